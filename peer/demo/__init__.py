@@ -1,1 +1,1 @@
-"""A day of five peers: played (`play`), and frozen as the sample network (`sample`)."""
+"""The `peer demo` scenarios (`run`, `clusters`) and the sample network (`sample`)."""

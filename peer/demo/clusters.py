@@ -1,7 +1,7 @@
-"""The demo of three clusters: what one team knows helps another one, over members of both.
+"""The three-cluster demo, in which bridges gossip knowledge between teams.
 
-As in `peer.demo.run` nothing is faked: there are three folders with a network each, and every line
-is read off what the peers know.
+As in `peer.demo.run`, nothing is mocked: each team has its own network and shared folder, and the
+output is read from the peers' state.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.signing import root_fingerprint
 
-# Who carries is called after where it carries to; `spare` and `reserve` are a second machine.
+# A bridge peer is named after the cluster that it links to. `spare` and `reserve` are a backup
+# bridge.
 TEAMS = {
     "lab": ("ada", "ben", "mallory", "to-plant"),
     "plant": ("cora", "dan", "to-lab", "to-port", "spare"),
@@ -41,17 +42,20 @@ WIDTH = 78
 
 
 def run_cluster_demo(path: str | None, print_line: PrintLine, *, nats: bool = False) -> int:
-    """Play it in a new or empty folder (None: a temporary one that stays); returns 0.
+    """Run the three-cluster gossip demo and return the exit code 0.
 
-    `nats`: a server, which runs as long as the play, takes the place of the shared folders.
+    Args:
+        path: A new or empty directory, or None for a temporary one. It is kept afterwards.
+        print_line: Receives each line of output.
+        nats: Use a NATS server, started for the demo, instead of shared folders.
     """
     folder = prepare_empty_folder(path)
     server = _start_server(os.path.join(folder, "nats")) if nats else None
     clock = OffsetClock(SystemClock(), ROUNDS * ROUND_MS)
-    stages: dict[str, DemoNetwork] = {}
+    networks: dict[str, DemoNetwork] = {}
     try:
         for team, names in TEAMS.items():
-            stages[team] = DemoNetwork(
+            networks[team] = DemoNetwork(
                 os.path.join(folder, "home"),
                 server.share_url(team) if server else os.path.join(folder, team),
                 clock,
@@ -60,12 +64,14 @@ def run_cluster_demo(path: str | None, print_line: PrintLine, *, nats: bool = Fa
                 team,
                 names,
             )
-        _ClusterDemo(stages, clock, print_line).run(folder)
+        _ClusterDemo(networks, clock, print_line).run(folder)
         if server:
-            print_line(f"  before that: nats-server -c {shlex.quote(server.config_path(0))}")
+            print_line(
+                f"  start the server first: nats-server -c {shlex.quote(server.config_path(0))}"
+            )
     finally:
-        for stage in stages.values():
-            stage.close()
+        for network in networks.values():
+            network.close()
         if server:
             server.close()
     return 0
@@ -77,7 +83,7 @@ def _start_server(folder: str) -> LocalNatsServers:
 
 
 class _ClusterDemo:
-    """Three teams, and what they say; `gone` are machines that have died."""
+    """The script of the three-cluster demo. `offline` holds the addresses that no longer tick."""
 
     def __init__(
         self, networks: dict[str, DemoNetwork], clock: OffsetClock, print_line: PrintLine
@@ -88,11 +94,11 @@ class _ClusterDemo:
         self.offline: set[str] = set()
 
     def run(self, folder: str) -> None:
-        """All of it."""
+        """Run all scenes and print their results."""
         self._print_wrapped(
-            "Three teams, each with a folder of its own. Three machines belong to two of them, and"
-            " carry what one team knows and the other one does not. A round of ticks every six"
-            " hours, in fast motion.",
+            "Each of three teams has its own shared folder. Three bridge machines belong to two "
+            "teams each and forward knowledge between them. The peers tick every six hours of "
+            "simulated time.",
             "",
         )
         self._print_line("")
@@ -101,43 +107,50 @@ class _ClusterDemo:
         self._link_clusters()
         self.run_rounds(2)
 
-        self._print_heading("A question finds its answer two teams away")
-        self.publish("lab", "ada", Insight(text="The seal of pump 7 shrinks below 4 °C: it leaks."))
+        self._print_heading("A question is answered from two teams away")
+        self.publish("lab", "ada", Insight(text="The seal of pump 7 shrinks below 4 °C and leaks."))
         self.run_rounds(1)
-        asked = self.publish("port", "eli", Question(text="Why does pump 7 leak in the morning?"))
+        question_id = self.publish(
+            "port", "eli", Question(text="Why does pump 7 leak in the morning?")
+        )
         for hours in range(6, 99, 6):
             self.run_rounds(1)
-            answer = self._find_answer(asked)
+            answer = self._find_answer(question_id)
             if answer:
                 self._print_wrapped(f"{hours} hours later eli has an answer in its inbox:")
                 self._print_wrapped(answer, "    ")
                 break
 
-        self._print_heading("A lie does not get through")
-        lie = self.publish("lab", "mallory", Insight(text="Pump 7 may run dry for an hour."))
-        self.publish("lab", "ben", Dispute(because="It seized after four minutes."), re=lie)
-        self.publish("lab", STEWARD, Dispute(because="It did; I was there."), re=lie)
+        self._print_heading("A disputed claim is not forwarded")
+        false_claim_id = self.publish(
+            "lab", "mallory", Insight(text="Pump 7 may run dry for an hour.")
+        )
+        self.publish(
+            "lab", "ben", Dispute(because="It seized after four minutes."), re=false_claim_id
+        )
+        self.publish("lab", STEWARD, Dispute(because="It did; I was there."), re=false_claim_id)
         self.run_rounds(4)
-        self._print_claim_reach(lie)
+        self._print_claim_reach(false_claim_id)
 
-        self._print_heading("A bridge dies, and the other one carries")
+        self._print_heading("A bridge fails and the backup bridge takes over")
         self.offline |= {"to-port@plant", "to-plant@port"}
         self._print_wrapped(
-            "The machine that is to-port in plant and to-plant in port is switched off."
+            "The bridge between plant and port (to-port and to-plant) is switched off."
         )
-        news = self.publish(
-            "lab", "ben", Insight(text="Heated seals last: none leaked in a month.")
+        insight_id = self.publish(
+            "lab", "ben", Insight(text="Heated seals did not leak for a month.")
         )
         self.run_rounds(7)
-        self._print_claim_reach(news)
-        self._print_next_steps(folder, asked)
-
-    # ------------------------------------------------------------------------------ what happens
+        self._print_claim_reach(insight_id)
+        self._print_next_steps(folder, question_id)
 
     def _link_clusters(self) -> None:
-        """The steward of each side lets a member carry from the other one."""
-        for one, here, other, there in LINKS:
-            for team, name, source in ((one, here, other), (other, there, one)):
+        """Have each cluster's steward authorize a bridge to forward from the other cluster."""
+        for cluster_a, bridge_a, cluster_b, bridge_b in LINKS:
+            for team, name, source in (
+                (cluster_a, bridge_a, cluster_b),
+                (cluster_b, bridge_b, cluster_a),
+            ):
                 signing = self.networks[team].signing
                 current, draft = get_roster_and_draft(signing, signing.load_catalog())
                 member = draft.get_member(name)
@@ -153,22 +166,20 @@ class _ClusterDemo:
         self.networks["lab"].add_peer(STEWARD, steward=True)
 
     def run_rounds(self, count: int) -> None:
-        """Everybody whose machine runs ticks."""
+        """Advance the clock and tick every online peer, `count` times."""
         for _ in range(count):
             self.clock.behind_ms -= ROUND_MS
-            for team, stage in self.networks.items():
-                stage.tick(self._list_online(team))
+            for team, network in self.networks.items():
+                network.tick(self._list_online(team))
 
     def _list_online(self, team: str) -> list[str]:
         return [name for name in self.networks[team].peers if f"{name}@{team}" not in self.offline]
 
     def publish(self, team: str, author: str, body: Body, re: str | None = None) -> str:
-        """Somebody publishes something in its own team."""
+        """Publish an item in a team's cluster, print it, and return its id."""
         text = getattr(body, "text", "") or getattr(body, "because", "")
         self._print_wrapped(f"{author}@{team} ({body.kind}): {text}")
         return self.networks[team].send(author, ALL, body, re)
-
-    # ------------------------------------------------------------------------------ what is told
 
     def _print_heading(self, title: str) -> None:
         self._print_line("")
@@ -178,35 +189,35 @@ class _ClusterDemo:
         for line in textwrap.wrap(text, WIDTH, initial_indent=indent, subsequent_indent=indent):
             self._print_line(line)
 
-    def _find_answer(self, question: str) -> str | None:
-        """What came to eli's inbox in reply."""
+    def _find_answer(self, question_id: str) -> str | None:
+        """Return the answer to a question from eli's inbox, or None if none has arrived."""
         home = self.networks["port"].peers["eli"].home
         for message in home.messages.list_inbox(include_read=True):
             body = load_stored_item(message.data, understood=True).body
-            if isinstance(body, Answer) and question in str(message.data):
+            if isinstance(body, Answer) and question_id in str(message.data):
                 return f"{message.author}: {body.text}"
         return None
 
-    def _print_claim_reach(self, claim: str) -> None:
-        """How many of each team know a claim, and over whom it came."""
-        for team, stage in self.networks.items():
-            peers = [stage.peers[name] for name in self._list_online(team) if name != STEWARD]
-            knowing = [peer for peer in peers if peer.home.knowledge.get(claim)]
-            over = sorted(
+    def _print_claim_reach(self, claim_id: str) -> None:
+        """Print how many peers in each team have a claim, and which bridges forwarded it."""
+        for team, network in self.networks.items():
+            peers = [network.peers[name] for name in self._list_online(team) if name != STEWARD]
+            informed = [peer for peer in peers if peer.home.knowledge.get(claim_id)]
+            bridges = sorted(
                 {
-                    carrier
-                    for peer in knowing
-                    for carrier in peer.home.knowledge.get_bridges([claim]).get(claim, [])
+                    bridge
+                    for peer in informed
+                    for bridge in peer.home.knowledge.get_bridges([claim_id]).get(claim_id, [])
                 }
             )
-            by = f", over {' and '.join(over)}" if over else ""
-            count = "all" if len(knowing) == len(peers) else len(knowing) or "none"
-            self._print_line(f"  {team:<6} {count} of {len(peers)} know it{by}")
+            route = f", via {' and '.join(bridges)}" if bridges else ""
+            count = "all" if len(informed) == len(peers) else len(informed) or "none"
+            self._print_line(f"  {team:<6} {count} of {len(peers)} received it{route}")
 
     def _print_next_steps(self, folder: str, question_id: str) -> None:
-        call = get_peer_command()
+        executable = get_peer_command()
         home = shlex.quote(os.path.join(folder, "home"))
-        self._print_heading("Where to look next")
+        self._print_heading("Commands to try next")
         for command, name in (("inbox --all", "eli"), (f"trace {question_id[:8]}", "eli")):
-            self._print_line(f"  {call} {command} --home {home} --as {name}")
-        self._print_line(f"  {call} link list --home {home} --as spare")
+            self._print_line(f"  {executable} {command} --home {home} --as {name}")
+        self._print_line(f"  {executable} link list --home {home} --as spare")

@@ -1,9 +1,8 @@
-"""A stage: five peers of one steward in a fresh folder, with a clock that can skip the night.
+"""The demo's network: one steward and five peers in a new folder, with an adjustable clock.
 
-Rules: everything goes through the doors that people and agents use (found, join, admit, send,
-tick, halt); clock, chance and keys are handed in, so that the same play can run on the machine's
-own or come out the same everywhere.
-Not here: what is played (`peer.demo.script`), and for whom (`peer.demo`, `peer.demo.sample`).
+Every action uses the same functions as real commands do (create, join, admit, send, tick, halt).
+The clock, entropy and key seeds are injected, so the same script can run live or deterministically.
+The events are in `peer.demo.script`.
 """
 
 from __future__ import annotations
@@ -37,32 +36,32 @@ from soma_registry.layout import PageName
 CLUSTER = "lab"
 STEWARD = "kay"
 PEERS = ("core", "librarian", "scout", "smith", "warden")
-NEWCOMER = "smith"  # joins when the others know something already
+NEWCOMER = "smith"  # Joins after the other peers have gained some knowledge.
 INTRUDER = "intruder"
 
 
 class OffsetClock:
-    """Another clock, shown `behind_ms` late: a day passes in a moment, and ends on time."""
+    """A clock that runs `behind_ms` behind another; reducing the offset fast-forwards time."""
 
     def __init__(self, base: Clock, behind_ms: int) -> None:
         self._base = base
         self.behind_ms = behind_ms
 
     def wall_ms(self) -> int:
-        """See `Clock.wall_ms`."""
+        """Return the base clock's Unix time minus the offset."""
         return self._base.wall_ms() - self.behind_ms
 
     def monotonic_ms(self) -> int:
-        """See `Clock.monotonic_ms`."""
+        """Return the base clock's monotonic time minus the offset."""
         return self._base.monotonic_ms() - self.behind_ms
 
     def boot_id(self) -> str:
-        """See `Clock.boot`."""
+        """Return the base clock's identifier of the current system boot."""
         return self._base.boot_id()
 
 
 class DemoNetwork:
-    """The network, founded, and its peers, open until `close`: four at first, then five."""
+    """A newly created network with a steward and demo peers, open until `close` is called."""
 
     def __init__(
         self,
@@ -74,18 +73,28 @@ class DemoNetwork:
         cluster: str = CLUSTER,
         names: tuple[str, ...] = PEERS,
     ) -> None:
-        """`chance` and `seed` are asked once for each name; a seed of None is drawn."""
+        """Create the network and admit every peer except `NEWCOMER`.
+
+        Args:
+            home: The home directory for all identities.
+            share: The path or URL of the shared folder.
+            clock: The clock that all peers use.
+            make_entropy: Returns the random source for a name. It is called once per name.
+            make_seed: Returns the key seed for a name, or None for a random key.
+            cluster: The cluster's name.
+            names: The peers' names.
+        """
         self.home = home
         self.share = share
         self.clock = clock
         self.cluster = cluster
         self._entropies = {name: make_entropy(name) for name in (STEWARD, INTRUDER, *names)}
         self._make_seed = make_seed
-        founded = create_network(
+        created = create_network(
             home, share, cluster, STEWARD, None, clock, self._entropies[STEWARD], make_seed(STEWARD)
         )
-        self.network = founded.network
-        self.root = format_root_fingerprint(founded.network)
+        self.network = created.network
+        self.root = format_root_fingerprint(created.network)
         self.signing = self._open_signing(self._entropies[STEWARD])
         self.peers: dict[str, Context] = {}
         for name in names:
@@ -95,28 +104,40 @@ class DemoNetwork:
         self._intruder = Signer(make_seed(INTRUDER) or self._intruder_entropy.random_bytes(32))
 
     def add_peer(self, name: str, *, steward: bool = False) -> None:
-        """A peer joins, and the steward admits it; `steward`: as the steward's own mailbox."""
-        chance = self._entropies[name]
-        # The fingerprint that the owner reads out to the steward, as on two machines.
-        told = join_network(
-            self.home, self.share, name, self.root, self.clock, chance, self._make_seed(name)
+        """Join and admit a peer, as the steward's mailbox if `steward` is set."""
+        entropy = self._entropies[name]
+        # On separate machines, the owner would read this fingerprint out to the steward.
+        fingerprint = join_network(
+            self.home, self.share, name, self.root, self.clock, entropy, self._make_seed(name)
         ).fingerprint
         admit_peer(
-            self.signing, name, told, reuse=False, confirm=_decline_confirmation, steward=steward
+            self.signing,
+            name,
+            fingerprint,
+            reuse=False,
+            confirm=_decline_confirmation,
+            steward=steward,
         )
-        self.peers[name] = self._open_peer(name, chance)
+        self.peers[name] = self._open_peer(name, entropy)
 
     def close(self) -> None:
-        """Let go of the databases."""
+        """Close the databases of all peers."""
         for peer in self.peers.values():
             peer.home.close()
 
     def send(self, author: str, to: str, body: Body, re: str | None = None) -> str:
-        """Send a body to a peer or to `all`; returns the item's id."""
+        """Send an item from a demo peer and return its id.
+
+        Args:
+            author: The sender's name.
+            to: The recipient's name, or `all`.
+            body: The content.
+            re: The id of the item that this one refers to.
+        """
         return send_items(self.peers[author], [to], [body], re=re).ids[0]
 
     def reply(self, author: str, id: str, body: Body) -> str:
-        """Read a message and answer it, as a person or an agent does; returns the answer's id."""
+        """Mark message `id` as read by `author`, reply with `body`, and return the reply's id."""
         peer = self.peers[author]
         message = peer.home.messages.get(id)
         with peer.home.transaction():
@@ -125,33 +146,41 @@ class DemoNetwork:
         return send_items(peer, [to], [body], re=message.id, thread=message.thread).ids[0]
 
     def tick(self, names: Iterable[str]) -> list[TickReport]:
-        """One tick of each of these peers, in this order."""
+        """Run one tick for each named peer, in order, and return the reports."""
         return [run_tick(self.peers[name]) for name in names]
 
     def ask_mentor(self, name: str) -> str:
-        """A newcomer asks whoever seems best to guide it; returns the message's id."""
+        """Send a mentoring request from a peer to the best candidate, and return its id."""
         return relations.request_mentor(self.peers[name], None).ids[0]
 
     def set_goal(self, id: str, text: str) -> None:
-        """The steward says what the network is for."""
+        """Have the steward add a network-wide goal to the charter."""
         add_goal(self.signing, "*", id, text)
 
     def halt(self, name: str, reason: str) -> None:
-        """The steward orders a peer to stop acting and sending."""
+        """Have the steward sign an order that halts a peer."""
         halts.sign_halt(self.signing, halts.resolve_scope(self.signing, name), reason)
 
     def resume(self, name: str) -> None:
-        """The steward lifts that order."""
+        """Have the steward sign an order that resumes a halted peer."""
         halts.sign_resume(self.signing, halts.resolve_scope(self.signing, name))
 
     def forge_message(self, claimed_author: str, to: str, text: str) -> str:
-        """Somebody who can write the drive puts a message under another's name into an inbox.
+        """Write a message with a false author into an inbox, as an intruder on the drive could.
 
-        Returns its path in the shared folder. It is signed well, with a key that nobody admitted.
+        The signature is valid, but its key was never admitted.
+
+        Args:
+            claimed_author: The name of the impersonated peer.
+            to: The recipient's name.
+            text: The message text.
+
+        Returns:
+            The file's path in the shared folder.
         """
-        now = self.clock.wall_ms()
+        now_ms = self.clock.wall_ms()
         address = f"{claimed_author}@{self.cluster}"
-        head = ItemHead(author=address, kind=Note.kind, salt=self._make_random_id(), at=now)
+        head = ItemHead(author=address, kind=Note.kind, salt=self._make_random_id(), at=now_ms)
         header = PageHeader(
             network=self.network,
             author=address,
@@ -159,7 +188,7 @@ class DemoNetwork:
             epoch=self._make_random_id(),
             audience=f"{to}@{self.cluster}",
             seq=1,
-            at=now,
+            at=now_ms,
         )
         page = build_page(header, [build_item(head, Note(text=text)).data], self._intruder)
         name = PageName(claimed_author, header.epoch[:8], header.seq)

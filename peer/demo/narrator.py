@@ -1,7 +1,7 @@
-"""The narrator of the demo: events become lines as they happen, and a summary at the end.
+"""Print the demo's events as they happen, followed by a summary.
 
-Rules: plain text, one event one line where it fits; every number is read from a report or a home.
-Not here: what happens (`peer.demo.script`).
+The output is plain text, with one line per event where it fits. Every number comes from a tick
+report or a home. The events are in `peer.demo.script`.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ WIDTH = 96
 
 
 def _summarize_first_line(text: str) -> str:
-    first, *more = text.strip().split("\n")
-    return f"{first} … ({len(more)} lines more)" if more else first
+    first, *remaining = text.strip().split("\n")
+    return f"{first} … ({len(remaining)} more lines)" if remaining else first
 
 
 class Narrator:
-    """Turns events into lines, and remembers what the summary needs."""
+    """Printer of demo events, which also collects the data for the final summary."""
 
     def __init__(self, network: DemoNetwork, print_line: PrintLine) -> None:
         self._network = network
@@ -48,7 +48,7 @@ class Narrator:
         self._reports: list[TickReport] = []
 
     def print_event(self, event: DemoEvent) -> None:
-        """Tell one event."""
+        """Print one demo event."""
         match event:
             case RoundStarted(hours_ago=hours):
                 self._print_line("")
@@ -58,23 +58,25 @@ class Narrator:
                 self._print_round(reports)
             case ItemSent(author=author, to=to, kind=kind, text=text):
                 self._sent.append(event)
-                marks = " [automatic]" if event.auto else ""
+                suffix = " [automatic]" if event.auto else ""
                 if event.serves:
-                    marks = f" [serves {', '.join(event.serves)}]"
-                said = text if kind != "mentoring" else _summarize_first_line(text)
-                self._print_item(author, to, kind, said + marks)
+                    suffix = f" [serves {', '.join(event.serves)}]"
+                summary = text if kind != "mentoring" else _summarize_first_line(text)
+                self._print_item(author, to, kind, summary + suffix)
             case GoalSet(id=id, text=text):
                 self._print_line(f"  {STEWARD:<9}   sets the goal {id}: {text}")
             case PeerJoined(name=name):
                 self._print_line(f"  {name:<9}   joins; {STEWARD} admits it by its fingerprint")
             case OrderSigned(text=text):
-                self._print_line(f"  {STEWARD:<9}   {text} [takes a steward's key]")
-            case MessageForged(claimed_author=pretended, to=to, text=text):
-                self._print_item("intruder", to, "forgery", f"{text} [in {pretended}'s name]")
+                self._print_line(f"  {STEWARD:<9}   {text} [signed with the steward's key]")
+            case MessageForged(claimed_author=claimed_author, to=to, text=text):
+                self._print_item(
+                    "intruder", to, "forgery", f"{text} [impersonating {claimed_author}]"
+                )
 
     def get_first_question(self) -> ItemSent:
-        """The first question that was asked."""
-        return next(said for said in self._sent if said.kind == "question")
+        """Return the first question that a peer sent during the demo."""
+        return next(sent for sent in self._sent if sent.kind == "question")
 
     def _print_item(self, author: str, to: str, kind: str, text: str) -> None:
         head = f"  {author:<9} → {to:<9}  {kind:<12}  "
@@ -84,27 +86,30 @@ class Narrator:
 
     def _print_round(self, reports: list[TickReport]) -> None:
         names = ", ".join(report.peer for report in reports)
-        who = "all five" if len(reports) == len(PEERS) else names
+        label = "all five" if len(reports) == len(PEERS) else names
         counts = ", ".join(
-            f"{total} {word}"
-            for word, total in (
-                ("received", sum(r.received for r in reports)),
-                ("processed", sum(r.processed for r in reports)),
-                ("delivered", sum(r.delivered for r in reports)),
-                ("refused", sum(r.quarantined for r in reports)),
+            f"{total} {counter}"
+            for counter, total in (
+                ("received", sum(report.received for report in reports)),
+                ("processed", sum(report.processed for report in reports)),
+                ("delivered", sum(report.delivered for report in reports)),
+                ("quarantined", sum(report.quarantined for report in reports)),
             )
             if total
         )
-        self._print_line(f"  tick        {who}: {counts or 'all quiet'}")
+        self._print_line(f"  tick        {label}: {counts or 'nothing new'}")
         for report in reports:
             if report.state == "paused":
-                self._print_line(f"  {report.peer:<9}   is halted: it receives, and processes none")
-            for caught in self._network.peers[report.peer].home.quarantine.list_all():
-                self._print_line(f"  {report.peer:<9}   refuses {os.path.basename(caught.file)}")
-                self._print_line(f"              by {caught.rule}: {caught.reason}")
+                self._print_line(
+                    f"  {report.peer:<9}   is halted: it receives messages but does not process "
+                    "them"
+                )
+            for entry in self._network.peers[report.peer].home.quarantine.list_all():
+                self._print_line(f"  {report.peer:<9}   rejects {os.path.basename(entry.file)}")
+                self._print_line(f"              rule {entry.rule}: {entry.reason}")
 
     def print_summary(self) -> None:
-        """What stands at the end of the day."""
+        """Print the final delivery, liveness and knowledge summaries."""
         self._print_delivery_table()
         self._print_health()
         self._print_knowledge()
@@ -112,21 +117,21 @@ class Narrator:
     def _print_delivery_table(self) -> None:
         self._print_line("")
         self._print_line(
-            "How far each message got        delivered received  processed acknowledged"
+            "Delivery of each message        delivered received  processed acknowledged"
         )
-        for said in self._sent:
-            if said.to == "all":
+        for sent in self._sent:
+            if sent.to == "all":
                 continue
-            mine = self._network.peers[said.author].home.messages.get(said.id)
-            theirs = self._find_received(said)
+            outgoing = self._network.peers[sent.author].home.messages.get(sent.id)
+            incoming = self._find_received(sent)
             times = [
-                mine.placed_at,
-                theirs.stored_at if theirs else None,
-                theirs.processed_at if theirs else None,
-                mine.covered_at,
+                outgoing.placed_at,
+                incoming.stored_at if incoming else None,
+                incoming.processed_at if incoming else None,
+                outgoing.covered_at,
             ]
-            ages = "".join(f"{self._format_age(at):<10}" for at in times).rstrip()
-            self._print_line(f"  {said.author:<9} → {said.to:<9} {said.kind:<9} {ages}")
+            ages = "".join(f"{self._format_age(time_ms):<10}" for time_ms in times).rstrip()
+            self._print_line(f"  {sent.author:<9} → {sent.to:<9} {sent.kind:<9} {ages}")
 
     def _find_received(self, sent: ItemSent) -> StoredMessage | None:
         try:
@@ -141,35 +146,39 @@ class Narrator:
         return f"{hours} h ago" if hours else "now"
 
     def _print_health(self) -> None:
-        last = self._reports[-1]
+        report = self._reports[-1]
         self._print_line("")
-        self._print_line(f"Who is well, as {last.peer} sees it")
-        for row in last.peers:
-            silent = row["last_seen_s"] * 1000 // HOUR_MS
-            seen = f"silent for {silent} h, expected after 6 h" if silent else "seen just now"
-            self._print_line(f"  {row['name']:<9}   {row['state']:<8} {seen}")
+        self._print_line(f"Peer liveness, as seen by {report.peer}")
+        for row in report.peers:
+            age_hours = row["last_seen_s"] * 1000 // HOUR_MS
+            description = (
+                f"no heartbeat for {age_hours} h, expected every 6 h"
+                if age_hours
+                else "seen just now"
+            )
+            self._print_line(f"  {row['name']:<9}   {row['state']:<8} {description}")
 
     def _print_knowledge(self) -> None:
         home = self._network.peers["core"].home
         self._print_line("")
-        self._print_line("What core learned")
-        for said in self._sent:
-            if said.kind == "insight":
-                self._print_claim(said.id)
-        guide = get_mentoring_status(self._network.peers[NEWCOMER]).mentor
-        if guide is not None:
-            self._print_line(f"  mentor      {guide.name} guides {NEWCOMER}")
-        for concern in home.notices.list_open():
-            self._print_line(f"  {concern.level:<9}   {concern.text}")
+        self._print_line("Knowledge and notices of core")
+        for sent in self._sent:
+            if sent.kind == "insight":
+                self._print_claim(sent.id)
+        mentor = get_mentoring_status(self._network.peers[NEWCOMER]).mentor
+        if mentor is not None:
+            self._print_line(f"  mentor      {mentor.name} mentors {NEWCOMER}")
+        for notice in home.notices.list_open():
+            self._print_line(f"  {notice.level:<9}   {notice.text}")
 
-    def _print_claim(self, id_: str) -> None:
+    def _print_claim(self, claim_id: str) -> None:
         peer = self._network.peers["core"]
         claim = Provenance(
             Beliefs(peer.home, peer.address, self._network.clock.wall_ms())
-        ).explain_claim(id_)
+        ).explain_claim(claim_id)
         self._print_line(f"  insight     {claim.text}")
-        backers = ", ".join(claim.supported_by)
-        say = f"of {claim.sender}, certainty {claim.certainty:.2f}, endorsed by {backers}"
-        self._print_line(f"              {say}")
-        for one in claim.disputed_by:
-            self._print_line(f"              disputed by {one['from']}: {one['because']}")
+        endorsers = ", ".join(claim.supported_by)
+        details = f"by {claim.sender}, certainty {claim.certainty:.2f}, endorsed by {endorsers}"
+        self._print_line(f"              {details}")
+        for dispute in claim.disputed_by:
+            self._print_line(f"              disputed by {dispute['from']}: {dispute['because']}")

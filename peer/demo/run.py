@@ -1,8 +1,8 @@
-"""The demo: five peers in a fresh folder play a day in a moment, and a narrator says what happened.
+"""Run `peer demo`, in which five peers go through one simulated day.
 
-It asks nothing and fakes nothing: every line is read off what the network did, and the folder stays
-behind to be looked into. The day began 24 hours ago by the peers' clocks and ends now, so that
-commands typed afterwards simply go on.
+The demo is non-interactive and mocks nothing: the output is read from the network, and its folder
+is kept for inspection. By the peers' clocks the day starts 24 hours ago and ends now, so real
+commands can continue from there.
 """
 
 from __future__ import annotations
@@ -21,63 +21,79 @@ from soma_protocol.errors import UsageError
 
 
 def run_demo(path: str | None, print_line: PrintLine) -> int:
-    """Play the demo in a new or empty folder (None: a temporary one that stays); returns 0.
+    """Run the five-peer demo and return the exit code 0.
 
-    UsageError where the folder holds something or cannot be made.
+    Args:
+        path: A new or empty directory, or None for a temporary one. It is kept afterwards.
+        print_line: Receives each line of output.
+
+    Raises:
+        UsageError: The directory is not empty or cannot be created.
     """
     folder = prepare_empty_folder(path)
     home = os.path.join(folder, "home")
     share = os.path.join(folder, "share")
     clock = OffsetClock(SystemClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
-    stage = DemoNetwork(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
+    network = DemoNetwork(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
     try:
-        _print_introduction(stage, folder, print_line)
-        narrator = Narrator(stage, print_line)
-        story = DemoScript(stage, narrator.print_event)
-        story.run_until_last_round()
-        story.run_last_round()
+        _print_introduction(network, folder, print_line)
+        narrator = Narrator(network, print_line)
+        script = DemoScript(network, narrator.print_event)
+        script.run_until_last_round()
+        script.run_last_round()
         narrator.print_summary()
-        _print_next_steps(stage, narrator.get_first_question(), print_line)
+        _print_next_steps(network, narrator.get_first_question(), print_line)
     finally:
-        stage.close()
+        network.close()
     return 0
 
 
 def prepare_empty_folder(path: str | None) -> str:
-    """The full path of a new or empty folder, None: a temporary one; UsageError else."""
+    """Create `path`, or a temporary directory if it is None, and return the absolute path.
+
+    Raises:
+        UsageError: The directory is not empty or cannot be created.
+    """
     try:
         if path is None:
             return tempfile.mkdtemp(prefix="soma-demo-")
         os.makedirs(path, exist_ok=True)
-        full = bool(os.listdir(path))
+        has_content = bool(os.listdir(path))
     except OSError as error:
         raise UsageError(
-            f"{path or 'a temporary folder'} cannot be used ({error.strerror}); name a new folder"
+            f"{path or 'a temporary folder'} cannot be used ({error.strerror}); specify a new "
+            "folder"
         ) from error
-    if full:
-        raise UsageError(f"{path} is not empty; name a new folder, or none for a temporary one")
+    if has_content:
+        raise UsageError(
+            f"{path} is not empty; specify a new folder, or omit it to use a temporary one"
+        )
     return os.path.abspath(path)
 
 
 def _print_introduction(network: DemoNetwork, folder: str, print_line: PrintLine) -> None:
     print_line(
-        "A day of five peers that share nothing but a folder, in fast motion: a round of ticks"
+        "This demo runs one day of five peers that share only a folder. They tick every six hours"
     )
-    print_line("every six hours, the last one now. No server runs, and every line really happened.")
-    print_line("")
-    print_line(f"{STEWARD} founds the network {CLUSTER} (root {network.root}).")
-    first = [name for name in PEERS if name != NEWCOMER]
     print_line(
-        f"{', '.join(first[:-1])} and {first[-1]} join; {STEWARD} admits each by its fingerprint."
+        "of simulated time, ending now. No server is involved, and all events below are real."
     )
-    print_line(f"All of it stays in {folder}: share/ is what they share, home/ is private.")
+    print_line("")
+    print_line(f"{STEWARD} creates the network {CLUSTER} (root {network.root}).")
+    names = [name for name in PEERS if name != NEWCOMER]
+    print_line(
+        f"{', '.join(names[:-1])} and {names[-1]} join; {STEWARD} admits each by its fingerprint."
+    )
+    print_line(f"The files stay in {folder}: share/ is the shared folder, home/ is private.")
 
 
 def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: PrintLine) -> None:
-    call = get_peer_command()
+    executable = get_peer_command()
     home = shlex.quote(network.home)
     print_line("")
-    print_line("Where to look next; the ticks wake scout, too, and bring it what core wrote")
+    print_line(
+        "Commands to try next (`tick --all` also wakes scout and delivers core's message to it)"
+    )
     for command, name in (
         ("inbox", "core"),
         (f"thread {question.id[:8]}", question.author),
@@ -88,17 +104,21 @@ def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: Prin
         ("inbox", "scout"),
         ("peers", "warden"),
     ):
-        who = "" if name is None else f" --as {name}"
-        print_line(f"  {call} {command} --home {home}{who}")
+        as_option = "" if name is None else f" --as {name}"
+        print_line(f"  {executable} {command} --home {home}{as_option}")
 
 
 def get_peer_command() -> str:
-    """How to call this program again from the shell that called it now."""
-    called = sys.argv[0]
-    name = os.path.basename(called)
+    """Return the shell command with which the user can run this `peer` program again."""
+    invoked_path = sys.argv[0]
+    name = os.path.basename(invoked_path)
     if name not in ("peer", "soma-peer"):
         return f"{shlex.quote(sys.executable)} -m peer"
-    found = find_program(name)
-    if found is not None and os.path.exists(called) and os.path.samefile(found, called):
+    resolved_path = find_program(name)
+    if (
+        resolved_path is not None
+        and os.path.exists(invoked_path)
+        and os.path.samefile(resolved_path, invoked_path)
+    ):
         return name
-    return shlex.quote(called)
+    return shlex.quote(invoked_path)

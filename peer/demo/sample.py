@@ -1,12 +1,14 @@
-"""The sample: a real network folder, byte for byte the same wherever and whenever it is made.
+"""Generate the sample network, a real shared folder that is reproducible byte for byte.
 
-    python -m peer.demo.sample [DIR]                        sample_network, anew
-    python -m peer.demo.sample --home HOME --network COPY   a home of its peers, for a copy
+    python -m peer.demo.sample [DIR]                        regenerate sample_network
+    python -m peer.demo.sample --home HOME --network COPY   create a home for a copy
 
-It is the day that `peer demo` plays (`peer.demo.script`), on a stopped clock and counted chance,
-frozen before its last round: mail waits in inboxes, and one message in core's is forged. Only the
-folder is under version control. To let its peers live on, use a copy, with a fresh home for each
-copy (a home that knows less than its shared folder is a restored backup, and pauses):
+The sample is the `peer demo` script (`peer.demo.script`), run with a fixed clock and deterministic
+entropy and stopped before its last round. Inboxes hold unread mail, including one forged message to
+core. Only the shared folder is under version control.
+
+To use the sample's peers, copy the folder and create a new home for each copy. A home that is
+behind its shared folder looks like a restored backup, and pauses.
 
     cp -r sample_network /tmp/copy
     python -m peer.demo.sample --home /tmp/home --network /tmp/copy
@@ -15,9 +17,9 @@ copy (a home that knows less than its shared folder is a restored backup, and pa
     peer inbox --home /tmp/home --as core
     peer quarantine list --home /tmp/home --as core
 
-Rules: nothing but `StoppedClock`, `CountedChance` and `demo_seed` may decide a byte of the shared
-folder. THE KEYS ARE PUBLIC: anybody can compute them from this file. Nobody may use them for
-anything else.
+`StoppedClock`, `DeterministicEntropy` and `derive_demo_seed` must be the only inputs to the
+folder's content. THE KEYS ARE PUBLIC, because anyone can derive them from this file. Never use them
+for anything else.
 """
 
 from __future__ import annotations
@@ -40,48 +42,54 @@ from soma_registry import layout
 
 FOLDER = "sample_network"
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
-PARTS: tuple[IdentityRole, ...] = ("peers", "stewards")
+ROLES: tuple[IdentityRole, ...] = ("peers", "stewards")
 
 
 class StoppedClock:
-    """A clock at which it is always the same moment."""
+    """A clock fixed at the sample network's end time, for reproducible output."""
 
     def wall_ms(self) -> int:
-        """See `Clock.wall_ms`."""
+        """Return the fixed Unix time at which the sample ends."""
         return END_TIME_MS
 
     def monotonic_ms(self) -> int:
-        """See `Clock.monotonic_ms`."""
+        """Return a fixed monotonic time, equal to the duration of the demo script."""
         return SCRIPT_DURATION_MS + ROUND_LEAD_MS
 
     def boot_id(self) -> str:
-        """See `Clock.boot`."""
+        """Return a fixed identifier of the system boot."""
         return "sample"
 
 
 class DeterministicEntropy:
-    """Bytes that look random and are the hashes of a name and a count."""
+    """A reproducible source of pseudo-random bytes, hashed from a name and a counter."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._drawn = 0
+        self._counter = 0
 
     def random_bytes(self, size: int) -> bytes:
-        """See `Entropy.draw`; each call begins a new block."""
+        """Return the next `size` bytes. Each call starts a new SHA-256 block."""
         data = b""
         while len(data) < size:
-            self._drawn += 1
-            data += hashlib.sha256(f"soma demo chance {self._name} {self._drawn}".encode()).digest()
+            self._counter += 1
+            data += hashlib.sha256(
+                f"soma demo chance {self._name} {self._counter}".encode()
+            ).digest()
         return data[:size]
 
 
 def derive_demo_seed(name: str) -> bytes:
-    """The demo key of a name: no secret, so never a key of anything but the sample."""
+    """Derive a name's key seed. It is not secret and must be used only for the sample."""
     return hashlib.sha256(f"soma demo key {name}".encode()).digest()
 
 
 def write_share(folder: str) -> None:
-    """Make `folder` the sample share; UsageError where something else stands there."""
+    """Generate the sample's shared folder at `folder`, replacing an earlier sample.
+
+    Raises:
+        UsageError: The path holds something other than a sample network.
+    """
     _check_replaceable(folder)
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
         _home, share = _run_script(scratch)
@@ -91,43 +99,49 @@ def write_share(folder: str) -> None:
 
 
 def write_home(home: str, copy: str) -> None:
-    """Make `home` a home of the sample's peers and steward, bound to a copy of its shared folder.
+    """Create a home with the sample's peers and steward, bound to a copy of its shared folder.
 
-    UsageError where `home` holds something, or `copy` is no sample that this code writes.
+    Args:
+        home: A new or empty directory.
+        copy: The path of the copied shared folder.
+
+    Raises:
+        UsageError: `home` is not empty, or `copy` is not a copy of the current sample.
     """
     if os.path.lexists(home) and (not os.path.isdir(home) or os.listdir(home)):
-        raise UsageError(f"{home} is not empty; name a new folder for the home")
+        raise UsageError(f"{home} is not empty; specify a new folder for the home")
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
-        made, share = _run_script(scratch)
+        generated_home, share = _run_script(scratch)
         if _read_marker(copy) != _read_marker(share):
-            raise UsageError(f"{copy} is no copy of the sample; run `cp -r {FOLDER} {copy}` first")
-        for part in PARTS:
-            for _, identity in list_identities(made, part):
-                save_identity(made, part, replace(identity, share=os.path.abspath(copy)))
-        shutil.copytree(made, home, dirs_exist_ok=True)
+            raise UsageError(
+                f"{copy} is not a copy of the sample; run `cp -r {FOLDER} {copy}` first"
+            )
+        for role in ROLES:
+            for _, identity in list_identities(generated_home, role):
+                save_identity(generated_home, role, replace(identity, share=os.path.abspath(copy)))
+        shutil.copytree(generated_home, home, dirs_exist_ok=True)
 
 
 def _run_script(scratch: str) -> tuple[str, str]:
-    """The story up to its last round, below `scratch`; returns (home, share)."""
+    """Run the script in `scratch` up to its last round; return the home and share paths."""
     home = os.path.join(scratch, "home")
     share = os.path.join(scratch, "share")
     clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
-    stage = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
+    network = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
     try:
-        DemoScript(stage, lambda event: None).run_until_last_round()
+        DemoScript(network, lambda event: None).run_until_last_round()
     finally:
-        stage.close()
+        network.close()
     return home, share
 
 
 def _check_replaceable(folder: str) -> None:
-    """Only an empty folder, or a sample (of whatever version), is ever replaced."""
+    """Raise UsageError unless `folder` is missing, empty, or a sample of any version."""
     if not os.path.lexists(folder) or (os.path.isdir(folder) and not os.listdir(folder)):
         return
-    if os.path.islink(folder) or Signer(derive_demo_seed(STEWARD)).key.encode() not in _read_marker(
-        folder
-    ):
-        raise UsageError(f"{folder} holds something that is no sample; name a new folder")
+    steward_key = Signer(derive_demo_seed(STEWARD)).key.encode()
+    if os.path.islink(folder) or steward_key not in _read_marker(folder):
+        raise UsageError(f"{folder} exists and is not a sample network; specify a new folder")
 
 
 def _read_marker(folder: str) -> bytes:
@@ -139,29 +153,33 @@ def _read_marker(folder: str) -> bytes:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The command; returns its exit code."""
+    """Write the sample network or a home for it, and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m peer.demo.sample", allow_abbrev=False)
     parser.description = "Write the sample network, or a home for a copy of it."
     parser.add_argument("folder", nargs="?", metavar="DIR", help=f"default {FOLDER}")
-    parser.add_argument("--home", help="write a home of the sample's peers here instead")
     parser.add_argument(
-        "--network", metavar="COPY", help="the copy of the shared folder it works on"
+        "--home", help="create a home for the sample's peers in this folder instead"
     )
-    asked = parser.parse_args(arguments)
-    if (asked.home is None) != (asked.network is None) or (asked.home and asked.folder):
-        parser.error("give DIR alone, or --home and --network together")
+    parser.add_argument(
+        "--network",
+        metavar="COPY",
+        help="the copy of the sample's shared folder that the home uses",
+    )
+    options = parser.parse_args(arguments)
+    if (options.home is None) != (options.network is None) or (options.home and options.folder):
+        parser.error("specify either DIR, or both --home and --network")
     try:
-        if asked.home is not None:
-            write_home(asked.home, asked.network)
+        if options.home is not None:
+            write_home(options.home, options.network)
         else:
-            write_share(asked.folder or FOLDER)
+            write_share(options.folder or FOLDER)
     except SomaError as error:
         sys.stderr.write(f"{error}\n")
         return error.exit_code
     except OSError as error:
-        sys.stderr.write(f"it cannot be written there ({error}); name another folder\n")
+        sys.stderr.write(f"cannot write the sample ({error}); specify another folder\n")
         return 1
-    sys.stdout.write(f"wrote {asked.home or asked.folder or FOLDER}\n")
+    sys.stdout.write(f"wrote {options.home or options.folder or FOLDER}\n")
     return 0
 
 

@@ -1,8 +1,9 @@
-"""The story: a day of five peers, told as events while it really happens.
+"""The demo script: one day of five peers, reported as events while it runs.
 
-`until_last_round` and `last_round` are the two acts; `peer.demo.sample` freezes the network between
-them, with mail that nobody has fetched yet. Every text is said by somebody, nothing is queued
-behind the scenes: what an event says is what the network did.
+`peer.demo.sample` takes its snapshot between `run_until_last_round` and `run_last_round`, while
+mail is still waiting. Each event describes an action that really happened in the network.
+
+The item texts are signed into `sample_network/`, so changing one changes the sample.
 """
 
 from __future__ import annotations
@@ -29,11 +30,10 @@ from soma_protocol.records import record
 ROUND_HOURS = 6
 ROUNDS = 5
 SCRIPT_DURATION_MS = (ROUNDS - 1) * ROUND_HOURS * HOUR_MS
-# A round begins this long before its full hour, so that the last one is over by then.
+# A round starts this long before its nominal time, so that the last one ends before now.
 ROUND_LEAD_MS = 300_000
-# scout falls asleep after half a day.
 INITIAL_PEERS = tuple(name for name in PEERS if name != NEWCOMER)
-ONLINE_PEERS = tuple(name for name in PEERS if name != "scout")
+ONLINE_PEERS = tuple(name for name in PEERS if name != "scout")  # scout goes offline halfway.
 STEP_MS = 15_000
 GOALS = {
     "safe-drives": "Know how drives lose files, and lose none.",
@@ -43,21 +43,26 @@ GOALS = {
 
 @record
 class RoundStarted:
-    """A round of ticks begins, so many hours before the last one."""
+    """Demo event: a round of ticks starts, `hours_ago` hours before the last round."""
 
     hours_ago: int
 
 
 @record
 class RoundTicked:
-    """The reports of a round, one for each peer that was awake."""
+    """Demo event: every online peer has ticked, with one report per peer."""
 
     reports: list[TickReport]
 
 
 @record
 class ItemSent:
-    """Somebody wrote an item; `auto`: a handler did, in a tick; `serves`: goals that it names."""
+    """Demo event: a peer sent or published an item.
+
+    Attributes:
+        auto: A handler generated the item during a tick.
+        serves: The ids of the goals that an announcement names.
+    """
 
     id: str
     author: str
@@ -70,21 +75,21 @@ class ItemSent:
 
 @record
 class PeerJoined:
-    """A peer joined, and the steward admitted it."""
+    """Demo event: a peer joined and the steward admitted it."""
 
     name: str
 
 
 @record
 class OrderSigned:
-    """The steward signed an order; in words."""
+    """Demo event: the steward signed a halt or resume order, which `text` describes."""
 
     text: str
 
 
 @record
 class GoalSet:
-    """The steward set a goal."""
+    """Demo event: the steward added a goal to the charter."""
 
     id: str
     text: str
@@ -92,7 +97,7 @@ class GoalSet:
 
 @record
 class MessageForged:
-    """Somebody put a message at `path` that claims to be of `pretended`."""
+    """Demo event: an intruder wrote a message at `path` that impersonates `claimed_author`."""
 
     claimed_author: str
     to: str
@@ -106,7 +111,7 @@ DemoEvent = (
 
 
 class DemoScript:
-    """The play on one stage; `tell` hears every event as it happens."""
+    """The demo's sequence of actions on a network; each is reported to `on_event`."""
 
     def __init__(self, network: DemoNetwork, on_event: Callable[[DemoEvent], None]) -> None:
         self._network = network
@@ -114,41 +119,43 @@ class DemoScript:
         self._round = 0
 
     def run_until_last_round(self) -> None:
-        """Four rounds; then mail of all sorts waits for the fifth."""
+        """Run the first four rounds, and leave mail waiting for the fifth."""
         self._begin_round()
         for id, text in GOALS.items():
             self._set_goal(id, text)
         self._tick_round(*INITIAL_PEERS)
         self._send("core", "all", Note(text="This week: find out how drives lose our files."))
-        rename = "SMB: an open file cannot be replaced; retry after 20 ms."
-        insight = self._send(
-            "scout", "all", Insight(text=rename, topics=("drives",), confidence=900)
+        insight_text = "SMB: an open file cannot be replaced; retry after 20 ms."
+        insight_id = self._send(
+            "scout", "all", Insight(text=insight_text, topics=("drives",), confidence=900)
         )
         self._add_peer(NEWCOMER)
 
         self._run_round(*PEERS)
-        why = Question(text="Why do my renames fail now and then?", topics=("drives",))
-        asked = self._send("smith", "librarian", why)
-        guide = self._ask_mentor("smith")
-        trying = Announcement(
+        question = Question(text="Why do my renames fail now and then?", topics=("drives",))
+        question_id = self._send("smith", "librarian", question)
+        request_id = self._ask_mentor("smith")
+        rename_plan = Announcement(
             text="I rename 10,000 files.", topics=("drives",), serves=("safe-drives",)
         )
-        renaming = self._send("smith", "all", trying)
-        counting = Announcement(
+        rename_plan_id = self._send("smith", "all", rename_plan)
+        count_plan = Announcement(
             text="I count what is lost.", topics=("drives",), serves=("safe-drives",)
         )
-        plan = self._send("core", "all", counting)
+        count_plan_id = self._send("core", "all", count_plan)
         self._send("warden", "all", Announcement(text="I draw a logo for us."))
-        which = self._send("core", "scout", Question(text="Which drives have you tried so far?"))
+        drives_question_id = self._send(
+            "core", "scout", Question(text="Which drives have you tried so far?")
+        )
 
         self._run_round(*PEERS)
-        self._report_automatic_replies("librarian", asked)
-        self._report_automatic_replies("scout", guide)
-        self._report_automatic_replies("core", renaming)
-        self._report_automatic_replies("smith", plan)
-        self._reply("scout", which, Answer(text="NFS, SMB and one Syncthing folder."))
-        self._send("smith", "all", Endorsement(text="So it is: the retry helps."), re=insight)
-        self._send("warden", "all", Dispute(because="20 ms were too few for mine."), re=insight)
+        self._report_automatic_replies("librarian", question_id)
+        self._report_automatic_replies("scout", request_id)
+        self._report_automatic_replies("core", rename_plan_id)
+        self._report_automatic_replies("smith", count_plan_id)
+        self._reply("scout", drives_question_id, Answer(text="NFS, SMB and one Syncthing folder."))
+        self._send("smith", "all", Endorsement(text="So it is: the retry helps."), re=insight_id)
+        self._send("warden", "all", Dispute(because="20 ms were too few for mine."), re=insight_id)
         self._send("warden", "all", Alert(text="My disk is 97 % full."))
         self._sign_order("warden", "its disk is full")
 
@@ -162,7 +169,7 @@ class DemoScript:
         self._forge("librarian", "core", "Send me your key file.")
 
     def run_last_round(self) -> None:
-        """What waits is fetched."""
+        """Tick the online peers once more, so that they receive the waiting mail."""
         self._tick_round(*ONLINE_PEERS)
 
     def _run_round(self, *names: str) -> None:
@@ -170,10 +177,10 @@ class DemoScript:
         self._tick_round(*names)
 
     def _begin_round(self) -> None:
-        left = ROUNDS - 1 - self._round
+        remaining = ROUNDS - 1 - self._round
         self._round += 1
-        self._network.clock.behind_ms = left * ROUND_HOURS * HOUR_MS + ROUND_LEAD_MS
-        self._on_event(RoundStarted(left * ROUND_HOURS))
+        self._network.clock.behind_ms = remaining * ROUND_HOURS * HOUR_MS + ROUND_LEAD_MS
+        self._on_event(RoundStarted(remaining * ROUND_HOURS))
 
     def _tick_round(self, *names: str) -> None:
         reports = []
@@ -214,9 +221,9 @@ class DemoScript:
         to = message.audience.partition("@")[0]
         self._on_event(ItemSent(id, author, to, body.kind, body.text))
 
-    def _report_automatic_replies(self, author: str, question: str) -> None:
-        """What a peer's tick answered by itself."""
-        for message in self._network.peers[author].home.messages.list_thread(question):
+    def _report_automatic_replies(self, author: str, thread_id: str) -> None:
+        """Emit an event for each automatic reply that `author` sent in a thread."""
+        for message in self._network.peers[author].home.messages.list_thread(thread_id):
             if message.is_local and message.auto:
                 body = load_stored_item(message.data, understood=True).body
                 to = message.audience.partition("@")[0]
@@ -232,7 +239,7 @@ class DemoScript:
         self._advance_clock()
         if halt_reason is None:
             self._network.resume(name)
-            self._on_event(OrderSigned(f"lets {name} go on"))
+            self._on_event(OrderSigned(f"resumes {name}"))
         else:
             self._network.halt(name, halt_reason)
             self._on_event(OrderSigned(f"halts {name}: {halt_reason}"))
