@@ -1,5 +1,5 @@
-"""Is everybody well? The failure detector, own checks, the doctor, metrics, log and pings.
+"""Health monitoring: liveness, self-checks, alerts, the doctor, metrics, the log and pings.
 
-This room finds and tells. It does *not* change anything by itself: `fixes` mends what is safe to
-mend, when a person asks for it.
+This package detects and reports problems. It repairs nothing unless the user asks the doctor to
+apply its safe fixes.
 """

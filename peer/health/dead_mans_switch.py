@@ -1,8 +1,8 @@
-"""Calling the addresses that a dead-man's switch watches: they are told, never asked.
+"""Ping the URLs of a dead man's switch, an external monitor that expects regular requests.
 
-Rules: a call takes at most its time, name look-up and slow answers included; nothing of an answer
-is kept; a redirection leads only to the same scheme, or from http to https. What goes wrong is one
-sentence for the log, without the address: such addresses are secrets.
+The timeout covers the whole request, including DNS lookup and slow responses. Responses are
+discarded. A redirect may only keep the scheme or upgrade it to https. Error messages never include
+the URL, because it is a secret.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ErrorCallback = Callable[[str], None]
 
 
 class Ping:
-    """One call, under way in threads of its own; `tell` hears of it when it failed."""
+    """One HTTP request to a monitoring URL, sent in the background."""
 
     def __init__(
         self,
@@ -36,7 +36,15 @@ class Ping:
         body: str = "",
         after: Ping | None = None,
     ) -> None:
-        """`after`: a call that must have ended before this one begins."""
+        """Start the request.
+
+        Args:
+            url: The monitoring URL.
+            timeout_s: The time limit for the whole request.
+            on_error: Called with a message if the request fails.
+            body: Text to POST. An empty body sends a GET.
+            after: A ping that must finish before this one starts.
+        """
         self._timeout_s = timeout_s
         self._on_error = on_error
         self._after = after
@@ -48,15 +56,17 @@ class Ping:
         self._connections: list[http.client.HTTPConnection] = []
         self._error: str | None = None
         self._done = threading.Event()
-        # A process that stays may tick many times while a server hangs.
+        # Limit the threads, because a daemon may tick many times while a server hangs.
         if _ping_slots.acquire(blocking=False):
             threading.Thread(target=self._run, name="ping", daemon=True).start()
         else:
-            on_error(f"not called, {MAX_CONCURRENT_PINGS} calls are still under way")
+            on_error(
+                f"ping skipped because {MAX_CONCURRENT_PINGS} earlier pings are still in progress"
+            )
             self._done.set()
 
     def wait(self) -> None:
-        """Come back when the call has ended, or has had its time."""
+        """Block until the request has finished or timed out."""
         self._done.wait()
 
     def _run(self) -> None:
@@ -67,14 +77,14 @@ class Ping:
             self._done.set()
 
     def _supervise(self) -> None:
-        """A look-up of a name cannot be ended from here; it ends by itself, and says nothing."""
+        """Enforce the timeout. A DNS lookup cannot be interrupted, so its thread is abandoned."""
         if self._after is not None:
             self._after.wait()
-        call = threading.Thread(target=self._send_request, name="ping-call", daemon=True)
-        call.start()
-        call.join(self._timeout_s)
-        if call.is_alive():
-            self._on_error(f"no answer within {self._timeout_s:g} s")
+        thread = threading.Thread(target=self._send_request, name="ping-call", daemon=True)
+        thread.start()
+        thread.join(self._timeout_s)
+        if thread.is_alive():
+            self._on_error(f"no response within {self._timeout_s:g} s")
             for connection in self._connections:
                 if (open_socket := connection.sock) is not None:
                     with suppress(OSError):
@@ -83,7 +93,8 @@ class Ping:
             self._on_error(self._error)
 
     def _send_request(self) -> None:
-        # The time of a socket is for each step, and only so that this thread ends some day.
+        # The socket timeout applies per operation and only ensures that this thread eventually
+        # ends.
         try:
             opener = urllib.request.build_opener(
                 _TrackingHttpHandler(self._connections),
@@ -92,10 +103,10 @@ class Ping:
             )
             opener.open(self._request, timeout=self._timeout_s + 1).close()
         except urllib.error.HTTPError as error:
-            self._error = f"the answer was {error.code}"
+            self._error = f"the server returned HTTP {error.code}"
             error.close()
         except (OSError, http.client.HTTPException, ValueError) as error:
-            # URLError hides what it was; neither says the address.
+            # Unwrap URLError to show the cause. Neither part contains the URL.
             reason = getattr(error, "reason", error)
             self._error = f"{type(reason).__name__}: {getattr(reason, 'strerror', None) or ''}"
 
@@ -137,5 +148,5 @@ class _SafeRedirectHandler(urllib.request.HTTPRedirectHandler):
         newurl: str,
     ) -> urllib.request.Request | None:
         if urlsplit(newurl).scheme not in (req.type, "https"):
-            return None  # which makes it an error with this code
+            return None  # urllib then raises an HTTPError with this status code.
         return super().redirect_request(req, fp, code, msg, headers, newurl)

@@ -1,4 +1,4 @@
-"""Handlers of alerts: a neighbour's trouble, and its end."""
+"""The handler for alerts received from other peers."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ NOTICE_LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critica
 
 
 def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
-    """A neighbour's trouble goes to status and escalations, once; its own all-clear ends it.
+    """Turn another peer's alert into a local notice, or resolve the notice on an all-clear.
 
-    What is told again, or became worse, takes the place of what was told first.
+    A repeated or more severe alert replaces the notice of the original one.
     """
     item = received.item
     assert isinstance(item.body, Alert)
     if item.body.severity == "info" and item.head.re is not None:
         return [ResolveAlert(about=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
-    mend = f"ask {item.head.author}: `peer reply {item.id[:8]} TEXT`"
+    remedy = f"contact {item.head.author} with `peer reply {item.id[:8]} TEXT`"
     return [
         Escalate(
             text=f"{item.head.author}: {line}",
-            remedy=mend,
+            remedy=remedy,
             level=NOTICE_LEVELS[item.body.severity],
             about=item.head.re,
         )

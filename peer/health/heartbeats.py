@@ -1,8 +1,8 @@
-"""What a heartbeat says, who sent it, and when the last and the next beat were and will be.
+"""Describe a peer's latest heartbeat and the times of its last and next ticks.
 
-Mine is what my home signed last. That of another one is read from the shared folder and believed
-under a key that the roster knows; where the shared folder cannot be read, what my last tick heard
-is all there is.
+The local heartbeat comes from the home. A remote one is read from the shared folder and accepted
+only if an active key in the roster signed it. If that fails, the values cached by the last tick are
+used.
 """
 
 from __future__ import annotations
@@ -20,42 +20,49 @@ from soma_protocol.errors import NotFoundError, RuleError, ShareError
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout
 
+_HEAD_FIELDS = ("of", "scope", "number")
+_CACHED_FIELDS = ("seq", "tick", "epoch", "at", "lifecycle")
+
 
 def get_last_tick_ms(peer: Context) -> int | None:
-    """When my last tick ended, however it did, ms; None before the first."""
+    """Return the Unix time at which the last tick ended or failed, or None if none has run."""
     state = peer.home.state
     return max(state.get_int("last_tick_at"), state.get_int("tick_ended")) or None
 
 
 def get_next_tick_ms(peer: Context) -> int | None:
-    """By when my next beat is due, ms: what my last one announced, which is what others go by.
+    """Return the Unix time by which the last heartbeat promised the next one.
 
-    It may lie in the past: then nothing has run a tick when it was due. None before the first.
+    The time is in the past if a tick is overdue. Returns None before the first heartbeat.
     """
-    beat = _load_own_heartbeat(peer)
-    return None if beat is None else beat.at + beat.next_beat_ms
+    heartbeat = _load_own_heartbeat(peer)
+    return None if heartbeat is None else heartbeat.at + heartbeat.next_beat_ms
 
 
 def describe_heartbeat(peer: Context, name: str | None) -> Row:
-    """The heartbeat of a member (None: mine); NotFoundError where no member is called so."""
+    """Return a member's latest heartbeat as JSON fields, or the local one if `name` is None.
+
+    Raises:
+        NotFoundError: No member has this name.
+    """
     if name is None or name == peer.name:
         return _describe_own_heartbeat(peer)
-    holds = get_authorization(peer)
-    if holds.find_member(name) is None:
-        raise NotFoundError(f"no member is called {name}; `peer peers` lists them")
-    return _describe_remote_heartbeat(peer, holds, name)
+    auth = get_authorization(peer)
+    if auth.find_member(name) is None:
+        raise NotFoundError(f"no member is named {name}; list the members with `peer peers`")
+    return _describe_remote_heartbeat(peer, auth, name)
 
 
 def _describe_own_heartbeat(peer: Context) -> Row:
-    now = peer.clock.wall_ms()
-    beat = _load_own_heartbeat(peer)
-    last = None if beat is None else beat.at
+    now_ms = peer.clock.wall_ms()
+    heartbeat = _load_own_heartbeat(peer)
+    last_ms = None if heartbeat is None else heartbeat.at
     return {
         "name": peer.name,
         "source": "home",
         "fault": None,
-        **_heartbeat_fields(beat),
-        **_format_tick_times(now, last, get_next_tick_ms(peer)),
+        **_heartbeat_fields(heartbeat),
+        **_format_tick_times(now_ms, last_ms, get_next_tick_ms(peer)),
     }
 
 
@@ -65,27 +72,34 @@ def _load_own_heartbeat(peer: Context) -> Heartbeat | None:
 
 
 def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) -> Row:
-    row = peer.home.neighbours.all().get(name)
-    now = peer.clock.wall_ms()
-    health = next(line for line in build_liveness_table(peer, auth) if line["name"] == name)
-    beat, fault = _read_remote_heartbeat(peer, auth, name)
-    # By my own clock: how long its silence is, not what it believes the time to be.
-    since = None if row is None else now - measure_heartbeat_age_ms(row, read_clock(peer.clock))
-    if beat is not None and (row is None or (beat.epoch, beat.seq) != (row.epoch, row.seq)):
-        # Newer than my last tick: since then, and its own clock says when, for what that is worth.
-        since = min(now, max(beat.at, get_last_tick_ms(peer) or 0))
-    announced = beat.next_beat_ms if beat is not None else row.next_ms if row is not None else None
-    coming = None if since is None or announced is None else since + announced
+    cached = peer.home.neighbours.all().get(name)
+    now_ms = peer.clock.wall_ms()
+    health = next(entry for entry in build_liveness_table(peer, auth) if entry["name"] == name)
+    heartbeat, error = _read_remote_heartbeat(peer, auth, name)
+    # Use the local clock, because the remote one may be wrong.
+    last_ms = (
+        None
+        if cached is None
+        else now_ms - measure_heartbeat_age_ms(cached, read_clock(peer.clock))
+    )
+    if heartbeat is not None and (
+        cached is None or (heartbeat.epoch, heartbeat.seq) != (cached.epoch, cached.seq)
+    ):
+        # The heartbeat arrived after the last tick. Its own timestamp is the best estimate within
+        # that range.
+        last_ms = min(now_ms, max(heartbeat.at, get_last_tick_ms(peer) or 0))
+    interval_ms = None if heartbeat is None else heartbeat.next_beat_ms
+    fields = _heartbeat_fields(heartbeat)
+    if heartbeat is None and cached is not None:
+        interval_ms = cached.next_ms
+        fields = _cached_heartbeat_fields(cached)
+    next_ms = None if last_ms is None or interval_ms is None else last_ms + interval_ms
     return {
         "name": name,
-        "source": "share" if beat is not None else "remembered",
-        "fault": fault,
-        **(
-            _heartbeat_fields(beat)
-            if beat is not None or row is None
-            else _cached_heartbeat_fields(row)
-        ),
-        **_format_tick_times(now, since, coming),
+        "source": "share" if heartbeat is not None else "remembered",
+        "fault": error,
+        **fields,
+        **_format_tick_times(now_ms, last_ms, next_ms),
         "state": health["state"],
         "phi": health["phi"],
     }
@@ -94,21 +108,21 @@ def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) ->
 def _read_remote_heartbeat(
     peer: Context, auth: Authorization, name: str
 ) -> tuple[Heartbeat | None, str | None]:
-    """The heartbeat in the shared folder, or why there is none to believe."""
+    """Return a member's verified heartbeat and None, or None and an error message."""
     path = layout.heartbeat_path(name)
     member = auth.find_member(name)
     try:
         data = call_with_timeout(lambda: peer.share.read(path, limits.document_bytes_max))
-        beat = verify_heartbeat(data, peer.identity.network, peer.full_address(name))
+        heartbeat = verify_heartbeat(data, peer.identity.network, peer.full_address(name))
     except (ShareError, RuleError) as error:
         return None, str(error)
-    if member is None or member.get_key_state(beat.key) != "active":
-        return None, f"the heartbeat in the shared folder is signed by a key that is not {name}'s"
-    return beat, None
+    if member is None or member.get_key_state(heartbeat.key) != "active":
+        return None, f"the heartbeat in the shared folder is not signed by an active key of {name}"
+    return heartbeat, None
 
 
 def _format_tick_times(now_ms: int, last_ms: int | None, next_ms: int | None) -> Row:
-    """`next_tick_s` below 0: it was due so long ago."""
+    """Return the tick time fields. A negative `next_tick_s` means that the tick is overdue."""
     return {
         "last_tick": None if last_ms is None else format_timestamp(last_ms),
         "last_tick_s": None if last_ms is None else max(now_ms - last_ms, 0) // 1000,
@@ -118,7 +132,7 @@ def _format_tick_times(now_ms: int, last_ms: int | None, next_ms: int | None) ->
 
 
 def _heartbeat_fields(heartbeat: Heartbeat | None) -> Row:
-    """What a heartbeat says; `at` by its author's clock."""
+    """Return a heartbeat's JSON fields. The time `at` comes from its author's clock."""
     if heartbeat is None:
         return dict.fromkeys((*_CACHED_FIELDS, "halted", "software", "feed", "mail", "heads"))
     feed = heartbeat.feed
@@ -137,13 +151,9 @@ def _heartbeat_fields(heartbeat: Heartbeat | None) -> Row:
 
 
 def _summarize_head(signed: Row) -> Row:
-    """What a steward's signed head names; a heartbeat may hold anything there."""
+    """Extract the identifying fields of a signed document head, which may be malformed."""
     body = signed.get("signed")
     return {key: body.get(key) if isinstance(body, dict) else None for key in _HEAD_FIELDS}
-
-
-_HEAD_FIELDS = ("of", "scope", "number")
-_CACHED_FIELDS = ("seq", "tick", "epoch", "at", "lifecycle")
 
 
 def _cached_heartbeat_fields(row: Neighbour) -> Row:

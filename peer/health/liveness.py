@@ -1,8 +1,8 @@
-"""Looking after the neighbours: what their silence means, told once.
+"""Failure detection: classify each neighbour as alive, late, suspect or dead.
 
-Rules: time is my own clock since I first saw the newest beat. After a jump of my clock nobody
-becomes suspect in that tick; when most fall silent at once, I am the broken one and declare no
-death for three looks.
+A heartbeat's age is measured by the local clock from the time it was first seen. No neighbour
+becomes suspect in a tick that follows a jump of the local clock. If most neighbours stop at once, a
+local outage is more likely, so no state gets worse than late for the next three checks.
 """
 
 from __future__ import annotations
@@ -38,32 +38,39 @@ MAX_GRACE_INTERVALS = 3
 
 
 def update_liveness(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """Judge every neighbour, remember changes, raise and resolve concerns, fill the report."""
+    """Update the stored liveness of every neighbour, and open or resolve dead-peer notices.
+
+    Args:
+        peer: The local peer.
+        authorization: The current membership and halts.
+        report: The tick report, which receives the liveness table and newly revoked peers.
+    """
     _reset_last_seen_after_reboot(peer)
     now = read_clock(peer.clock)
     rows = peer.home.neighbours.all()
-    names = authorization.other_members
-    watched = [rows[name] for name in names if name in rows]
-    verdicts = {row.name: evaluate_liveness(peer, authorization, row, now) for row in watched}
-    judged = _apply_grace_period(peer, watched, verdicts)
-    changed = [row for row in watched if judged[row.name] != row.state]
-    left = rows.keys() - verdicts.keys()
-    gone = [rows[name] for name in sorted(left) if rows[name].state != "unknown"]
-    if any(judged[row.name] == "dead" for row in changed):
-        verify_marker(peer)  # an empty mount point, where a drive was a moment ago, buries nobody
+    members = authorization.other_members
+    neighbours = [rows[name] for name in members if name in rows]
+    measured = {row.name: evaluate_liveness(peer, authorization, row, now) for row in neighbours}
+    states = _apply_grace_period(peer, neighbours, measured)
+    changed = [row for row in neighbours if states[row.name] != row.state]
+    former_names = rows.keys() - measured.keys()
+    former_members = [rows[name] for name in sorted(former_names) if rows[name].state != "unknown"]
+    if any(states[row.name] == "dead" for row in changed):
+        # Raises if the drive was just unmounted, which must not look like dead peers.
+        verify_marker(peer)
     with peer.home.transaction(durable=False):
-        for row in gone:
+        for row in former_members:
             _update_dead_notice(peer, row.name, row.state, "unknown")
-        peer.home.neighbours.set_states([("unknown", row.name) for row in gone])
-        peer.home.neighbours.set_states([(judged[row.name], row.name) for row in changed])
+        peer.home.neighbours.set_states([("unknown", row.name) for row in former_members])
+        peer.home.neighbours.set_states([(states[row.name], row.name) for row in changed])
         for row in changed:
-            _update_dead_notice(peer, row.name, row.state, judged[row.name])
+            _update_dead_notice(peer, row.name, row.state, states[row.name])
         peer.home.neighbours.record_history(now.wall_ms)
         _record_check_time(peer)
     report.problems += [
-        f"{row.name} is revoked: a steward withdrew its key, and nothing that it signs counts"
+        f"{row.name} is revoked: a steward withdrew its key, so its signatures are no longer valid"
         for row in changed
-        if judged[row.name] == "revoked"
+        if states[row.name] == "revoked"
     ]
     report.health = _snapshot_liveness(now, peer, authorization)
 
@@ -71,7 +78,16 @@ def update_liveness(peer: Context, authorization: Authorization, report: TickRep
 def evaluate_liveness(
     peer: Context, authorization: Authorization, row: Neighbour, now: ClockReading
 ) -> str:
-    """The state of a neighbour now. Halted is whom an order covers, not who says so."""
+    """Return a neighbour's current liveness state, such as "alive", "dead" or "halted".
+
+    A neighbour is halted only if a signed order covers it, regardless of what its heartbeat claims.
+
+    Args:
+        peer: The local peer.
+        authorization: The current membership and halts.
+        row: The neighbour's last stored heartbeat.
+        now: The current local time.
+    """
     if row.name not in authorization.active_members:
         return "revoked"
     if authorization.all_halts and authorization.get_halts_for(peer.full_address(row.name)):
@@ -84,39 +100,41 @@ def evaluate_liveness(
 def _apply_grace_period(
     peer: Context, rows: list[Neighbour], states: dict[str, str]
 ) -> dict[str, str]:
-    """Hold back what is more likely my own fault: then nobody's state gets worse."""
-    state = peer.home.state
-    silent = {row.name: row.state for row in rows if states[row.name] in _UNRESPONSIVE_STATES}
-    # Those whose silence was held back before do not make a second fault of mine.
-    held = [name for name in (state.get_text("held") or "").split() if name in silent]
+    """Keep states from getting worse than late while a local problem is the likelier cause."""
+    store = peer.home.state
+    unresponsive = {row.name: row.state for row in rows if states[row.name] in _UNRESPONSIVE_STATES}
+    # Neighbours that already got a grace period do not trigger another one.
+    deferred = [name for name in (store.get_text("held") or "").split() if name in unresponsive]
     if _get_ms_since_last_check(peer) > MAX_GRACE_INTERVALS * peer.next_beat_ms:
-        held = []  # of another silence, long ago
-    fallen = [
-        n for n, shown in silent.items() if n not in held and shown not in _UNRESPONSIVE_STATES
+        deferred = []  # The stored names belong to an earlier outage.
+    newly_unresponsive = [
+        name
+        for name, old_state in unresponsive.items()
+        if name not in deferred and old_state not in _UNRESPONSIVE_STATES
     ]
-    # Looks are counted, not ticks: one that could not use the shared folder has learned nothing.
-    left = before = state.get_int("patience")
-    left = max(left - 1, 0)
-    if is_local_outage(len(rows), len(fallen)):
-        left = GRACE_CHECKS
-        held += fallen
-    if held or left or before or state.get_text("held"):
+    # Count liveness checks instead of ticks, because a tick without the shared folder learns
+    # nothing.
+    checks_left = previous_checks_left = store.get_int("patience")
+    checks_left = max(checks_left - 1, 0)
+    if is_local_outage(len(rows), len(newly_unresponsive)):
+        checks_left = GRACE_CHECKS
+        deferred += newly_unresponsive
+    if deferred or checks_left or previous_checks_left or store.get_text("held"):
         with peer.home.transaction(durable=False):
-            state.put("patience", left)
-            state.put("held", " ".join(held))
-    if not left and not _has_clock_jumped(peer):
+            store.put("patience", checks_left)
+            store.put("held", " ".join(deferred))
+    if not checks_left and not _has_clock_jumped(peer):
         return states
-    return {
-        row.name: states[row.name]
-        if STATE_SEVERITY[states[row.name]]
-        <= max(STATE_SEVERITY[row.state], STATE_SEVERITY["late"])
-        else row.state
-        for row in rows
-    }
+    capped = dict(states)
+    for row in rows:
+        max_severity = max(STATE_SEVERITY[row.state], STATE_SEVERITY["late"])
+        if STATE_SEVERITY[states[row.name]] > max_severity:
+            capped[row.name] = row.state
+    return capped
 
 
 def _get_ms_since_last_check(peer: Context) -> int:
-    """For how long I could not look, by my own clock."""
+    """Return the local time that has passed since the last liveness check."""
     state = peer.home.state
     clock = peer.clock
     if clock.boot_id() == state.get_text("last_boot"):
@@ -125,33 +143,33 @@ def _get_ms_since_last_check(peer: Context) -> int:
 
 
 def _has_clock_jumped(peer: Context) -> bool:
-    """Whether my wall clock moved by over an hour against what else I know of time."""
+    """Return whether the wall clock moved by over an hour more than can be accounted for."""
     state = peer.home.state
     clock = peer.clock
-    last = state.get_int("last_wall")
-    if not last:
+    last_wall_ms = state.get_int("last_wall")
+    if not last_wall_ms:
         return False
-    passed = clock.wall_ms() - last
+    elapsed_ms = clock.wall_ms() - last_wall_ms
     if clock.boot_id() == state.get_text("last_boot"):
-        return abs(passed - (clock.monotonic_ms() - state.get_int("last_mono"))) > HOUR_MS
-    return abs(passed) > HOUR_MS
+        return abs(elapsed_ms - (clock.monotonic_ms() - state.get_int("last_mono"))) > HOUR_MS
+    return abs(elapsed_ms) > HOUR_MS
 
 
 def _reset_last_seen_after_reboot(peer: Context) -> None:
-    """After a reboot with a clock that cannot be right, everybody's silence begins now."""
-    boot = peer.clock.boot_id()
-    if boot == peer.home.state.get_text("last_boot") or not _has_clock_jumped(peer):
+    """Reset all heartbeat ages to zero after a reboot across which the clock jumped."""
+    boot_id = peer.clock.boot_id()
+    if boot_id == peer.home.state.get_text("last_boot") or not _has_clock_jumped(peer):
         return
     with peer.home.transaction(durable=False):
         peer.home.neighbours.put(
             [
                 row._replace(
-                    seen_boot=boot,
+                    seen_boot=boot_id,
                     seen_mono=peer.clock.monotonic_ms(),
                     seen_wall=peer.clock.wall_ms(),
                 )
                 for row in peer.home.neighbours.all().values()
-                if row.seen_boot != boot
+                if row.seen_boot != boot_id
             ]
         )
 
@@ -170,25 +188,28 @@ def _record_check_time(peer: Context) -> None:
 
 
 def _update_dead_notice(peer: Context, name: str, old_state: str, new_state: str) -> None:
-    concerns = peer.home.notices
-    at = peer.clock.wall_ms()
-    if peer.identity.for_link:  # who meets on a stick is silent for weeks
+    notices = peer.home.notices
+    now_ms = peer.clock.wall_ms()
+    if peer.identity.for_link:  # Peers that share a removable drive may be silent for weeks.
         return
     if new_state == "dead":
-        concerns.open(
+        notices.open(
             f"dead:{name}",
             "warn",
-            f"{name} has been silent for far longer than it announced",
-            f"see whether the machine of {name} runs, and its schedule",
-            at,
+            f"{name} has sent no heartbeat for much longer than its announced interval",
+            f"check that the machine of {name} is running and that its ticks are scheduled",
+            now_ms,
         )
-    elif STATE_SEVERITY[old_state] == 3:
-        concerns.resolve(f"dead:{name}", at)
+    elif old_state == "dead":
+        notices.resolve(f"dead:{name}", now_ms)
 
 
 def build_liveness_table(peer: Context, authorization: Authorization) -> list[dict[str, Any]]:
-    """The health table: one row for each other member, as `peer peers --json` shows it."""
-    from peer.reputation.scores import ReputationScorer  # which no tick works out
+    """Return one row per other member with its liveness, reputation and mentoring role.
+
+    `peer peers --json` prints these rows.
+    """
+    from peer.reputation.scores import ReputationScorer  # Deferred: ticks do not need it.
 
     reputation = ReputationScorer(peer.home, peer.address)
     roles = mentoring.get_mentoring_roles(peer.home, peer.age_ms)
@@ -203,25 +224,25 @@ def build_liveness_table(peer: Context, authorization: Authorization) -> list[di
 def _snapshot_liveness(
     now: ClockReading, peer: Context, authorization: Authorization
 ) -> Callable[[], list[dict[str, Any]]]:
-    """The table as of now, made when it is asked for; the home may be closed by then.
+    """Return a function that builds the current liveness table, even after the home is closed.
 
-    Without reputations and mentors, which no tick works out: that takes longer with each opinion.
+    It omits reputation and mentoring, whose cost grows with the number of opinions.
     """
     rows = peer.home.neighbours.all()
-    complete = not peer.home.documents.list_withheld()
+    is_complete = not peer.home.documents.list_withheld()
 
-    def made() -> list[dict[str, Any]]:
-        lines = []
+    def build_table() -> list[dict[str, Any]]:
+        table = []
         for name in authorization.other_members:
             row = rows.get(name)
             phi = 0.0
             state = None if row is None else evaluate_liveness(peer, authorization, row, now)
             if row is not None and state not in ("halted", "revoked", "unknown"):
                 phi = compute_phi(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
-            lines.append(_liveness_row(name, row, phi, now, complete))
-        return lines
+            table.append(_liveness_row(name, row, phi, now, is_complete))
+        return table
 
-    return made
+    return build_table
 
 
 def _liveness_row(
@@ -238,14 +259,14 @@ def _liveness_row(
             "reputation": None,
             "mentoring": None,
         }
-    left = row.lifecycle == "left"
+    has_left = row.lifecycle == "left"
     return {
         "name": name,
         "state": row.state if is_complete else "unknown",
         "phi": round(phi, 3),
         "last_seen_s": measure_heartbeat_age_ms(row, now) // 1000,
-        "lifecycle": "paused" if left else row.lifecycle,
-        "left": left,
+        "lifecycle": "paused" if has_left else row.lifecycle,
+        "left": has_left,
         "reputation": None,
         "mentoring": None,
     }

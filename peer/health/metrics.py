@@ -1,9 +1,8 @@
-"""Numbers of one identity in the text format of Prometheus, and the file that node-exporter reads.
+"""Export an identity's metrics in the Prometheus text format, also as a node-exporter textfile.
 
-Rules: base units (seconds, bytes), counters end in `_total`, every family has HELP and TYPE, and
-what is not known is left out. All of it comes from the home; the shared folder is not touched.
-Every sample has the labels `peer` and `network`, so that many identities can be collected from one
-folder.
+Metrics use base units (seconds, bytes), counters end in `_total`, every family has HELP and TYPE
+lines, and unknown values are omitted. All values come from the home, not the shared folder. Every
+sample has `peer` and `network` labels, so that one directory can serve many identities.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _NO_LABELS: Labels = {}
 
 
 class MetricFamily(NamedTuple):
-    """Samples of one name: (labels, value); `name` without the prefix."""
+    """A Prometheus metric and its (labels, value) samples. `name` excludes the common prefix."""
 
     name: str
     kind: Literal["counter", "gauge"]
@@ -40,36 +39,46 @@ class MetricFamily(NamedTuple):
 
 
 def collect_metrics(peer: Context) -> list[MetricFamily]:
-    """Every family with its samples as the home knows them now."""
-    holds = get_authorization(peer)
+    """Collect the current values of all Prometheus metrics from the peer's home."""
+    auth = get_authorization(peer)
     return [
         *_collect_tick_metrics(peer),
         *_collect_throughput_metrics(peer),
         *_collect_mail_metrics(peer),
-        *_collect_status_metrics(peer, holds),
+        *_collect_status_metrics(peer, auth),
     ]
 
 
 def format_metrics(peer: Context, families: Iterable[MetricFamily]) -> str:
-    """The exposition format, version 0.0.4."""
+    """Format metrics in the Prometheus text exposition format, version 0.0.4."""
     common = {"peer": peer.address, "network": peer.identity.network[:_NETWORK_CHARS]}
     lines = []
     for family in families:
         name = PREFIX + family.name
         lines += [f"# HELP {name} {family.help}", f"# TYPE {name} {family.kind}"]
         for labels, value in family.samples:
-            said = ",".join(
-                f'{key}="{_escape_label(word)}"' for key, word in (common | dict(labels)).items()
+            label_text = ",".join(
+                f'{key}="{_escape_label(label)}"' for key, label in (common | dict(labels)).items()
             )
-            lines.append(f"{name}{{{said}}} {value:.15g}")
+            lines.append(f"{name}{{{label_text}}} {value:.15g}")
     return "\n".join(lines) + "\n"
 
 
 def write_textfile(peer: Context, path: str) -> str:
-    """Replace the file for node-exporter's textfile collector; OSError where that fails.
+    """Atomically write the metrics file for node-exporter's textfile collector.
 
-    A folder has one file for each identity. A relative path begins at the identity's directory.
-    Returns the path of the file. Whoever calls holds the tick lock.
+    The caller must hold the tick lock.
+
+    Args:
+        peer: The local peer.
+        path: A file, or a directory that gets one file per identity. A relative path starts at the
+            identity's directory.
+
+    Returns:
+        The path of the written file.
+
+    Raises:
+        OSError: The file cannot be written.
     """
     path = os.path.join(peer.folder or "", path)
     if os.path.isdir(path):
@@ -77,15 +86,15 @@ def write_textfile(peer: Context, path: str) -> str:
             path, f"soma-{get_identity_dir_name(peer.address, peer.identity.network)}.prom"
         )
     folder, name = os.path.split(path)
-    # The collector reads what ends in `.prom`. The name is the same each time: a tick that died
-    # here leaves one file, which the next one takes.
+    # The collector reads only `*.prom`. The temporary name is fixed, so that a crashed tick leaves
+    # at most one file, which the next tick reuses.
     temporary = os.path.join(folder, f".{name}.{peer.name}.new")
     data = format_metrics(peer, collect_metrics(peer)).encode()
     try:
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         with os.fdopen(descriptor, "wb") as file:
             if os.name == "posix":
-                os.fchmod(file.fileno(), 0o644)  # another user reads it, whatever the umask
+                os.fchmod(file.fileno(), 0o644)  # node-exporter runs as another user.
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
@@ -106,77 +115,80 @@ def _collect_tick_metrics(peer: Context) -> Iterator[MetricFamily]:
     yield MetricFamily(
         "build_info",
         "gauge",
-        "The software that runs; always 1.",
+        "Version of the running software; the value is always 1.",
         [({"version": version.VERSION}, 1)],
     )
-    ran = bool(state.get_int("last_tick_at"))
+    has_ticked = bool(state.get_int("last_tick_at"))
     result = state.get_text("last_tick_result")
     yield MetricFamily(
         "last_tick_timestamp_seconds",
         "gauge",
-        "When the last tick ended, however it did.",
-        _single_sample(state.get_int("last_tick_at") / 1000) if ran else [],
+        "Unix time at which the last tick ended, whatever its result.",
+        _single_sample(state.get_int("last_tick_at") / 1000) if has_ticked else [],
     )
-    good = state.get_int("last_success_at")
+    success_ms = state.get_int("last_success_at")
     yield MetricFamily(
         "last_success_timestamp_seconds",
         "gauge",
-        "When the last tick ended that went well.",
-        _single_sample(good / 1000) if good else [],
+        "Unix time at which the last successful tick ended.",
+        _single_sample(success_ms / 1000) if success_ms else [],
     )
     yield MetricFamily(
         "last_tick_duration_seconds",
         "gauge",
-        "How long the last tick took.",
-        _single_sample(state.get_int("last_tick_ms") / 1000) if ran else [],
+        "Duration of the last tick.",
+        _single_sample(state.get_int("last_tick_ms") / 1000) if has_ticked else [],
     )
     yield MetricFamily(
         "last_tick_success",
         "gauge",
-        "1 where the last tick went well, 0 where it did not.",
-        _single_sample(result in ("ok", "halted")) if ran else [],
+        "1 if the last tick succeeded, otherwise 0.",
+        _single_sample(result in ("ok", "halted")) if has_ticked else [],
     )
     yield MetricFamily(
         "ticks_total",
         "counter",
-        "Ticks, by how they ended.",
-        [({"result": word}, statistics.get_counter(state, f"ticks-{word}")) for word in RESULTS],
+        "Number of ticks, by result.",
+        [
+            ({"result": outcome}, statistics.get_counter(state, f"ticks-{outcome}"))
+            for outcome in RESULTS
+        ],
     )
     yield MetricFamily(
         "share_away",
         "gauge",
-        "1 where the shared folder could not be used when last tried.",
+        "1 if the shared folder was unavailable at the last attempt.",
         _single_sample(outages.get_outage(state) is not None),
     )
 
 
 def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
     counters = (
-        ("items_received_total", "received", "Items received from others and journalled."),
-        ("items_processed_total", "processed", "Received items processed."),
+        ("items_received_total", "received", "Items received from other peers and stored."),
+        ("items_processed_total", "processed", "Received items that have been processed."),
         (
             "pages_delivered_total",
             "delivered",
-            "Pages of messages that ticks put in the shared folder.",
+            "Pages of direct messages that ticks wrote to the shared folder.",
         ),
-        ("pages_published_total", "published", "Pages that ticks put into the own feed."),
+        ("pages_published_total", "published", "Pages that ticks published to this peer's feed."),
         (
             "files_quarantined_total",
             "quarantined",
-            "Files and items set aside for breaking a rule.",
+            "Files and items quarantined for violating a protocol rule.",
         ),
-        ("problems_total", "problems", "Problems that ticks told of."),
+        ("problems_total", "problems", "Problems reported by ticks."),
     )
-    for name, key, means in counters:
+    for name, key, help_text in counters:
         yield MetricFamily(
-            name, "counter", means, _single_sample(statistics.get_counter(peer.home.state, key))
+            name, "counter", help_text, _single_sample(statistics.get_counter(peer.home.state, key))
         )
-    formed = statistics.count_built_pages(peer.home.db)
+    page_counts = statistics.count_built_pages(peer.home.db)
     yield MetricFamily(
         "pages_formed_total",
         "counter",
-        "Pages signed in all epochs, by sends and ticks alike.",
-        [({"stream": stream}, count) for stream, count in formed.items()],
+        "Pages built and signed by sends and ticks, across all epochs.",
+        [({"stream": stream}, count) for stream, count in page_counts.items()],
     )
 
 
@@ -186,13 +198,13 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     yield MetricFamily(
         "outbox_messages",
         "gauge",
-        "Own messages that no receipt covers, by state.",
+        "Sent messages that have not been acknowledged, by state.",
         [({"state": state}, count) for state, count in waiting.items()],
     )
     yield MetricFamily(
         "unread_messages",
         "gauge",
-        "Messages nobody has read.",
+        "Unread messages in the inbox.",
         _single_sample(home.messages.count_inbox()),
     )
     yield MetricFamily(
@@ -204,14 +216,14 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     yield MetricFamily(
         "quarantine_entries",
         "gauge",
-        "Entries of the quarantine.",
+        "Current number of quarantine entries.",
         _single_sample(home.quarantine.count()),
     )
     head = home.sent.get_feed_head()
     yield MetricFamily(
         "feed_head_pages",
         "gauge",
-        "Number of the newest page of the own feed in its epoch.",
+        "Sequence number of the newest page of this peer's feed in its epoch.",
         _single_sample(head[1] if head else 0),
     )
     yield MetricFamily(
@@ -224,37 +236,37 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
 
 def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[MetricFamily]:
     state = peer.home.state
-    levels = Counter(concern.level for concern in peer.home.notices.list_open())
+    levels = Counter(notice.level for notice in peer.home.notices.list_open())
     yield MetricFamily(
         "concerns",
         "gauge",
-        "Open concerns; those of level human wait for a person.",
+        "Open notices, by level; the level `human` requires user action.",
         [({"level": level}, levels[level]) for level in LEVELS],
     )
-    seen = Counter(row["state"] for row in liveness.build_liveness_table(peer, auth))
+    state_counts = Counter(row["state"] for row in liveness.build_liveness_table(peer, auth))
     yield MetricFamily(
         "neighbours",
         "gauge",
-        "Other members of the cluster, by how they seem.",
-        [({"state": word}, seen[word]) for word in STATES],
+        "Other members of the cluster, by liveness state.",
+        [({"state": peer_state}, state_counts[peer_state]) for peer_state in STATES],
     )
     yield MetricFamily(
         "admitted",
         "gauge",
-        "1 where this peer is a member.",
+        "1 if this peer is an admitted member.",
         _single_sample(auth.member is not None),
     )
     yield MetricFamily(
         "halted",
         "gauge",
-        "1 where a halt of a steward covers this peer.",
+        "1 if a steward has halted this peer.",
         _single_sample(auth.halted),
     )
     paused = any(state.get_text(name) for name in ("paused", "left", "moved"))
     yield MetricFamily(
         "paused",
         "gauge",
-        "1 where this home signs nothing until a person has looked.",
+        "1 if this peer is paused and signs nothing until the user intervenes.",
         _single_sample(paused),
     )
 
@@ -262,12 +274,12 @@ def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[Metr
 def measure_home_bytes(folder: str | None) -> int:
     """Return the size of an identity's files, without the directories that agents write."""
     size = 0
-    for part, directories, names in os.walk(folder) if folder is not None else ():
-        if os.path.dirname(part) == os.path.join(folder or "", "tasks"):
+    for parent, directories, names in os.walk(folder) if folder is not None else ():
+        if os.path.dirname(parent) == os.path.join(folder or "", "tasks"):
             directories.clear()
         for name in names:
             with suppress(OSError):
-                size += os.stat(os.path.join(part, name), follow_symlinks=False).st_size
+                size += os.stat(os.path.join(parent, name), follow_symlinks=False).st_size
     return size
 
 

@@ -1,10 +1,9 @@
-"""What a peer looks for in itself: checks, each of which finds troubles or nothing.
+"""Health checks that a peer runs on itself: disk space, missed ticks and a custom command.
 
-A check is a function without arguments that returns troubles; a program adds its own with
-`Peer.check`, an owner without Python a command (`checks.command`). Rules: no check makes a tick
-fail, and none is asked for longer than it may take, but for functions of a program, which run in
-its own thread. Text for everybody names no path of this machine. Not here: who is told of what was
-found (`peer.health.alerts`).
+A check is a function without arguments that returns health issues. Programs add checks with
+`Peer.check`, and users with the `checks.command` setting. A check never makes a tick fail. The
+built-in checks have timeouts; a program's checks run in its own thread without one. An issue's text
+is published, so it must not contain local paths. `peer.health.alerts` publishes the issues.
 """
 
 from __future__ import annotations
@@ -23,15 +22,22 @@ from peer.core.safe_call import call_safely
 from peer.storage import outages
 from soma_protocol.health_issues import HealthIssue, sanitize_issue_text, validate_issue
 
-MAX_ISSUES_PER_CHECK = 16  # troubles of one check
+BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")
+MAX_ISSUES_PER_CHECK = 16
 MAX_COUNTED_SLOTS = 1_000
 SHARE_USAGE_TIMEOUT_S = 5.0
+_SHARE_DISK_KEY = "disk/share"
 _MIB = 1 << 20
 _PASSING_SEVERITIES = ("ok", "info")
 
 
+def enable_builtin_checks(peer: Context) -> None:
+    """Make the peer run the built-in checks in its ticks, in addition to its custom checks."""
+    peer.checks = builtin_checks(peer) | dict(peer.checks)
+
+
 def builtin_checks(peer: Context) -> dict[str, HealthCheck]:
-    """The checks that every peer makes, by name."""
+    """Return the health checks that every peer runs, by name."""
     return {
         "disk": lambda: check_disk_space(peer),
         "ticks": lambda: check_missed_ticks(peer),
@@ -40,7 +46,7 @@ def builtin_checks(peer: Context) -> dict[str, HealthCheck]:
 
 
 class CheckFailedError(Exception):
-    """A check could not look, or not to the end; `found` is what it has found before."""
+    """A health check could not finish. `issues` holds those that it found before failing."""
 
     def __init__(self, text: str, issues: Iterable[HealthIssue] = (), remedy: str = "") -> None:
         super().__init__(text)
@@ -49,85 +55,91 @@ class CheckFailedError(Exception):
 
 
 class CheckResult(NamedTuple):
-    """What a check found, by key, and whether that is all: a check that failed knows no more."""
+    """The outcome of one health check.
+
+    Attributes:
+        issues: The issues that it found, by key.
+        is_complete: False if the check failed, in which case absent issues do not count as
+            resolved.
+    """
 
     issues: Mapping[str, HealthIssue]
     is_complete: bool
 
 
 def run_check(name: str, check: HealthCheck) -> CheckResult:
-    """Make a check. That it failed is a trouble, too, and ends none of those it found before."""
-    found = call_safely(_collect_issues, name, check)
-    if isinstance(found, CheckFailedError):
-        kept = [_prefix_issue_key(name, one) for one in found.issues[:MAX_ISSUES_PER_CHECK]]
+    """Run one health check, and report its failure as an issue instead of raising."""
+    outcome = call_safely(_collect_issues, name, check)
+    if isinstance(outcome, CheckFailedError):
+        issues = [_prefix_issue_key(name, issue) for issue in outcome.issues[:MAX_ISSUES_PER_CHECK]]
         return _make_result(
-            [*kept, _make_failure_issue(name, str(found), found.remedy)], is_complete=False
+            [*issues, _make_failure_issue(name, str(outcome), outcome.remedy)], is_complete=False
         )
-    if isinstance(found, Exception):
+    if isinstance(outcome, Exception):
         return _make_result(
-            [_make_failure_issue(name, f"raised {type(found).__name__}")], is_complete=False
+            [_make_failure_issue(name, f"raised {type(outcome).__name__}")], is_complete=False
         )
-    if len(found) > MAX_ISSUES_PER_CHECK:
-        text = f"the check {name} finds more than {MAX_ISSUES_PER_CHECK} troubles"
-        found[MAX_ISSUES_PER_CHECK:] = [HealthIssue(f"{name}/more", "warn", text)]
-    return _make_result(found, is_complete=True)
+    if len(outcome) > MAX_ISSUES_PER_CHECK:
+        text = f"the health check {name} found more than {MAX_ISSUES_PER_CHECK} issues"
+        outcome[MAX_ISSUES_PER_CHECK:] = [HealthIssue(f"{name}/more", "warn", text)]
+    return _make_result(outcome, is_complete=True)
 
 
 def _collect_issues(name: str, check: HealthCheck) -> list[HealthIssue]:
-    return [_prefix_issue_key(name, one) for one in islice(check(), MAX_ISSUES_PER_CHECK + 1)]
+    return [_prefix_issue_key(name, issue) for issue in islice(check(), MAX_ISSUES_PER_CHECK + 1)]
 
 
 def _prefix_issue_key(name: str, issue: HealthIssue) -> HealthIssue:
-    """Keys belong to the check that found them."""
+    """Prefix an issue's key with the name of its check, and validate the issue."""
     return validate_issue(replace(issue, key=f"{name}/{issue.key}" if issue.key else name))
 
 
 def _make_failure_issue(name: str, text: str, remedy: str = "") -> HealthIssue:
     return HealthIssue(
-        f"{name}/failed", "warn", sanitize_issue_text(f"the check {name} {text}"), remedy
+        f"{name}/failed",
+        "warn",
+        sanitize_issue_text(f"the health check {name} failed: {text}"),
+        remedy,
     )
 
 
 def _make_result(issues: Iterable[HealthIssue], *, is_complete: bool) -> CheckResult:
-    return CheckResult({one.key: one for one in issues}, is_complete)
-
-
-# --------------------------------------------------------------------------------------- disks
-
-
-_SHARE_DISK_KEY = "disk/share"
+    return CheckResult({issue.key: issue for issue in issues}, is_complete)
 
 
 def check_disk_space(peer: Context) -> list[HealthIssue]:
-    """The disk of the home, and that of the shared folder where its system tells, nearly full.
+    """Return an issue for the home's disk and the shared folder's disk if nearly full.
 
-    That of the shared folder is the trouble of all its peers; the one tells whose name comes first
-    among those who seem alive to it, or a thousand would.
+    A full shared disk affects every peer. To avoid duplicate alerts, only the live peer whose name
+    sorts first reports it.
     """
     if peer.folder is None or not peer.settings.checks.disk_warn_percent:
         return []
     home = _get_disk_usage(peer.folder)
     share = _get_disk_usage_with_timeout(peer.identity.share)
-    found = []
+    issues = []
     if home is not None:
-        both = share is not None and share.device == home.device
-        what = "the disk of home and shared folder" if both else "the disk of the home"
-        found += _evaluate_disk(peer, "home", what, home, peer.folder)
-        share = None if both else share
-    # Whoever told it goes on, or it would seem over where another one begins to speak.
-    told = any(
-        one.key == _SHARE_DISK_KEY and one.alert is not None
-        for one in peer.home.health_issues.list_all()
+        is_same_disk = share is not None and share.device == home.device
+        label = (
+            "the disk of the home and the shared folder" if is_same_disk else "the disk of the home"
+        )
+        issues += _evaluate_disk(peer, "home", label, home, peer.folder)
+        share = None if is_same_disk else share
+    # A peer that has reported the issue keeps doing so. Otherwise it would seem resolved when
+    # another peer takes over.
+    is_reporting = any(
+        issue.key == _SHARE_DISK_KEY and issue.alert is not None
+        for issue in peer.home.health_issues.list_all()
     )
-    if share is not None and (told or _is_designated_reporter(peer)):
-        found += _evaluate_disk(
+    if share is not None and (is_reporting or _is_designated_reporter(peer)):
+        issues += _evaluate_disk(
             peer, "share", "the disk of the shared folder", share, peer.identity.share
         )
-    return found
+    return issues
 
 
 class DiskUsage(NamedTuple):
-    """A disk, and how much of it is used and free, bytes."""
+    """A disk's device id and its used and free space in bytes."""
 
     device: int
     used: int
@@ -135,7 +147,7 @@ class DiskUsage(NamedTuple):
 
 
 def _get_disk_usage(path: str) -> DiskUsage | None:
-    """None where the system does not tell."""
+    """Return the usage of the disk that holds `path`, or None if it is unavailable."""
     try:
         usage = shutil.disk_usage(path)
         device = os.stat(path).st_dev
@@ -145,27 +157,27 @@ def _get_disk_usage(path: str) -> DiskUsage | None:
 
 
 def _get_disk_usage_with_timeout(path: str) -> DiskUsage | None:
-    """The same of a drive that may stand still: nobody waits for it."""
-    found: list[DiskUsage | None] = []
-    thread = Thread(target=lambda: found.append(_get_disk_usage(path)), daemon=True)
+    """Return the usage of a disk that may hang, or None after `SHARE_USAGE_TIMEOUT_S`."""
+    results: list[DiskUsage | None] = []
+    thread = Thread(target=lambda: results.append(_get_disk_usage(path)), daemon=True)
     thread.start()
     thread.join(SHARE_USAGE_TIMEOUT_S)
-    return found[0] if found else None
+    return results[0] if results else None
 
 
 def _evaluate_disk(
     peer: Context, key: str, label: str, usage: DiskUsage, path: str
 ) -> list[HealthIssue]:
-    said = peer.settings.checks
-    # As `df` counts: what only root may still write is not free.
+    settings = peer.settings.checks
+    # As in `df`, space reserved for root does not count as free.
     percent = -(-100 * usage.used // (usage.used + usage.free))
-    if percent < said.disk_warn_percent:
+    if percent < settings.disk_warn_percent:
         return []
-    short = usage.free < said.disk_free_mib * _MIB
-    severe = percent >= said.disk_critical_percent or short
+    is_low = usage.free < settings.disk_free_mib * _MIB
+    is_critical = percent >= settings.disk_critical_percent or is_low
     text = f"{label} is {percent} % full, {usage.free // _MIB} MiB are free"
-    mend = f"make room at {path}; `peer config show` has the bounds (checks.disk_warn_percent …)"
-    return [HealthIssue(key, "critical" if severe else "warn", text, mend)]
+    remedy = f"free some space at {path}, or see the checks.disk_* limits in `peer config show`"
+    return [HealthIssue(key, "critical" if is_critical else "warn", text, remedy)]
 
 
 def _is_designated_reporter(peer: Context) -> bool:
@@ -175,30 +187,28 @@ def _is_designated_reporter(peer: Context) -> bool:
     )
 
 
-# --------------------------------------------------------------------------------------- ticks
-
-
 def check_missed_ticks(peer: Context) -> list[HealthIssue]:
-    """Slots of the schedule since the last tick came to its end, which no tick has kept.
+    """Return an issue if too many scheduled ticks were missed since the last completed one.
 
-    By this home's own clock: no wrong date makes anything missed. The newest slot is the one of
-    the tick under way.
+    Elapsed time comes from the home's monotonic age, so a wrong date causes no false alert. The
+    latest slot belongs to the current tick and is not counted.
     """
-    most = peer.settings.checks.missed_ticks
-    passed = peer.since_last_tick_ms
-    if not most or passed < 2 * peer.next_beat_ms or peer.identity.for_link:  # it is away at will
+    threshold = peer.settings.checks.missed_ticks
+    elapsed_ms = peer.since_last_tick_ms
+    # A link-only peer is allowed to be offline.
+    if not threshold or elapsed_ms < 2 * peer.next_beat_ms or peer.identity.for_link:
         return []
-    now = peer.clock.wall_ms()
-    missed = _count_due_ticks(peer, now - passed, now) - 1
-    if missed < most:
+    now_ms = peer.clock.wall_ms()
+    missed = _count_due_ticks(peer, now_ms - elapsed_ms, now_ms) - 1
+    if missed < threshold:
         return []
     count = f"more than {MAX_COUNTED_SLOTS}" if missed >= MAX_COUNTED_SLOTS else str(missed)
-    text = f"{count} ticks were missed since {_format_utc_minute(now - passed)}"
-    away = outages.get_outage(peer.home.state)
-    if away is not None:
-        text += f"; the shared folder was away since {_format_utc_minute(away.since_ms)}"
-    mend = "see whether the machine was off, and `peer schedule show`, `peer log`"
-    return [HealthIssue("missed", "warn", text, mend)]
+    text = f"{count} ticks were missed since {_format_utc_minute(now_ms - elapsed_ms)}"
+    outage = outages.get_outage(peer.home.state)
+    if outage is not None:
+        text += f"; the shared folder was unavailable since {_format_utc_minute(outage.since_ms)}"
+    remedy = "check whether the machine was off, then run `peer schedule show` and `peer log`"
+    return [HealthIssue("missed", "warn", text, remedy)]
 
 
 def _format_utc_minute(at_ms: int) -> str:
@@ -206,54 +216,57 @@ def _format_utc_minute(at_ms: int) -> str:
 
 
 def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:
-    """How many beats fell due after one instant and by another one, as far as that is counted."""
-    table = peer.settings.schedule.build_timetable(peer.address)
-    delay = table.jitter_ms()
+    """Count the ticks due in (after_ms, until_ms], stopping just above `MAX_COUNTED_SLOTS`."""
+    timetable = peer.settings.schedule.build_timetable(peer.address)
+    jitter_ms = timetable.jitter_ms()
     count = 0
-    slot = table.next_slot(after_ms - delay)
-    while slot.at_ms + delay <= until_ms and count <= MAX_COUNTED_SLOTS:
+    slot = timetable.next_slot(after_ms - jitter_ms)
+    while slot.at_ms + jitter_ms <= until_ms and count <= MAX_COUNTED_SLOTS:
         count += 1
-        slot = table.next_slot(slot.at_ms, slot.local)
+        slot = timetable.next_slot(slot.at_ms, slot.local)
     return count
 
 
-# ------------------------------------------------------------------------------------- command
-
-
 def run_check_command(peer: Context) -> list[HealthIssue]:
-    """What the owner's command prints: a line for each trouble, `severity key text`.
+    """Run the `checks.command` setting and parse its `severity key text` lines as issues.
 
-    `ok` and `info` are no troubles, and empty lines say nothing. CheckFailedError where it fails,
-    hangs, or prints something else.
+    Empty lines and the severities `ok` and `info` are ignored.
+
+    Raises:
+        CheckFailedError: The command failed, timed out or printed a malformed line.
     """
-    said = peer.settings.checks
-    if not said.command:
+    settings = peer.settings.checks
+    if not settings.command:
         return []
     import shlex
 
     from peer.core import subprocesses
 
     environment = {**os.environ, "PEER_NAME": peer.name}
-    command = [os.path.expanduser(word) for word in shlex.split(said.command)]
-    ran = subprocesses.run_command(
-        command, said.timeout_s * 1000, peer.clock, peer.folder, environment
+    command = [os.path.expanduser(argument) for argument in shlex.split(settings.command)]
+    result = subprocesses.run_command(
+        command, settings.timeout_s * 1000, peer.clock, peer.folder, environment
     )
-    found = []
-    odd = 0
-    for line in filter(str.strip, ran.output.splitlines()):
-        one = _parse_issue_line(line)
-        odd += one is None
-        found += [one] if one is not None and one.severity != "info" else []
-    mend = "try it by hand: `peer config show` has it as checks.command"
-    if ran.error:
-        raise CheckFailedError(ran.error, found, mend)
-    if odd:
-        raise CheckFailedError("prints what is no `severity key text`", found, mend)
-    return found
+    issues = []
+    has_malformed_line = False
+    for line in filter(str.strip, result.output.splitlines()):
+        issue = _parse_issue_line(line)
+        if issue is None:
+            has_malformed_line = True
+        elif issue.severity != "info":
+            issues.append(issue)
+    remedy = "run the command manually; `peer config show` lists it as checks.command"
+    if result.error:
+        raise CheckFailedError(result.error, issues, remedy)
+    if has_malformed_line:
+        raise CheckFailedError(
+            "its output is not in the format `severity key text`", issues, remedy
+        )
+    return issues
 
 
 def _parse_issue_line(line: str) -> HealthIssue | None:
-    """A line of the command; None where it is in another form. Severity info: no trouble."""
+    """Parse one output line, or return None if it is malformed. Passing lines become "info"."""
     severity, key, text = [*line.split(None, 2), "", ""][:3]
     if severity in _PASSING_SEVERITIES:
         return HealthIssue("ok", "info", "")

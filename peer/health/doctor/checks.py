@@ -1,8 +1,8 @@
-"""The doctor: checks everything that a peer depends on, and says how to fix whatever is wrong.
+"""The checks of `peer doctor`, which diagnoses everything that a peer depends on.
 
-Rules: each check is a function that yields findings and changes nothing; one that fails never keeps
-the others from being made. What it writes into the shared folder is a probe, which it removes
-again. A finding carries with it how to fix it where that is safe (`findings.mend`).
+Each check yields findings and changes nothing, apart from probe files that it removes again. A
+failed check never prevents the others from running. A finding carries an automatic fix if one is
+safe; see `findings.apply_fixes`.
 """
 
 from __future__ import annotations
@@ -56,36 +56,40 @@ def run_diagnostics(
     clock: Clock,
     errors: Iterable[HomeError] = (),
 ) -> list[Finding]:
-    """Every check of the machine, the home, and those of its identities that are meant.
+    """Run all doctor checks on the machine, the home and the selected peers.
 
-    `faults`: identities that are too damaged to be among `mine`.
+    Args:
+        home: The home directory.
+        local_peers: The directory and identity of each peer to check.
+        clock: The system clock.
+        errors: The errors of identities that were too damaged to load. Each becomes a finding.
     """
-    found = [
+    findings = [
         *_check_python(),
         *_check_packages(),
         *_check_home_folder(home),
         *_check_steward_keys(home, clock),
     ]
-    shown = textfile.list_metrics_paths(home)
-    found += [finding_from_error("identity", error) for error in errors]
+    metrics_paths = textfile.list_metrics_paths(home)
+    findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
-    found += check_sandbox(local_peers)
+    findings += check_sandbox(local_peers)
     for folder, identity in local_peers:
-        found += _check_key(folder, identity)
-        found += _check_settings(folder, identity)
-        found += fixes.check_identity_permissions(identity.name, folder, shown)
-        found += textfile.check_metrics_path(identity.name, folder)
-        found += _check_database(folder, identity, clock)
-        found += _check_home_drive(home, identity)
-        found += _check_share(identity, clock, folder)
+        findings += _check_key(folder, identity)
+        findings += _check_settings(folder, identity)
+        findings += fixes.check_identity_permissions(identity.name, folder, metrics_paths)
+        findings += textfile.check_metrics_path(identity.name, folder)
+        findings += _check_database(folder, identity, clock)
+        findings += _check_home_drive(home, identity)
+        findings += _check_share(identity, clock, folder)
     members = [*local_peers, *list_identities(home, "stewards", errors=[])]
     for identity in {identity.share: identity for _, identity in members}.values():
-        found += check_share_permissions(identity)
-    return found
+        findings += check_share_permissions(identity)
+    return findings
 
 
 def get_exit_code(findings: Iterable[Finding]) -> int:
-    """0 where nothing is bad; 5 where a shared folder is, 1 where only other things are."""
+    """Return the doctor's exit code: 0 if healthy, 5 for a bad shared folder, else 1."""
     return max((finding.exit for finding in findings), default=0)
 
 
@@ -98,37 +102,44 @@ def _check_python() -> Findings:
 
 
 def _check_packages() -> Findings:
-    """Old distributions on the package index own the names of our packages and can hide ours."""
+    """Check that no other distribution shadows one of this project's packages."""
     origins = {}
     for name in PACKAGES:
         file = str(importlib.import_module(name).__file__)
         origins[name] = os.path.dirname(os.path.dirname(os.path.abspath(file)))
-    if len(set(origins.values())) == 1:
+    # In a source checkout, `soma_protocol` is in `protocol/` and `soma_registry` in `registry/`.
+    root = origins["peer"]
+    if all(
+        origin in (root, os.path.join(root, name.removeprefix("soma_")))
+        for name, origin in origins.items()
+    ):
         yield finding_ok("packages", f"installed in {origins['peer']}")
         return
     yield finding_bad(
         "packages",
         ", ".join(f"{name} from {origin}" for name, origin in origins.items()),
-        f"another package of that name hides ours: `{sys.executable} -m pip uninstall peer protocol"
-        " registry`, then install soma-network again",
+        f"another distribution shadows this package; run `{sys.executable} -m pip uninstall "
+        "peer`, then reinstall soma-network",
     )
 
 
 def _check_home_folder(home: str) -> Findings:
     if not os.path.isdir(home):
-        mend = (
-            "`peer init DIR` creates a network; `peer join DIR --code CODE` joins one, with the"
-            " code that a steward's `peer invite` prints"
+        advice = (
+            "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE` "
+            "and the code from a steward's `peer invite`"
         )
-        yield finding_warn("home", f"nothing is set up here: {home} does not exist yet", mend)
+        yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
         return
-    if open_ones := [*fixes.check_home_permissions(home, textfile.list_metrics_paths(home))]:
-        yield from open_ones
+    if permission_findings := [
+        *fixes.check_home_permissions(home, textfile.list_metrics_paths(home))
+    ]:
+        yield from permission_findings
     elif (remedy := diagnose_unwritable_disk(home)) is not None:
-        yield finding_bad("home", f"nothing can be written to the disk of {home}", remedy)
+        yield finding_bad("home", f"the disk that holds {home} is not writable", remedy)
     elif not os.access(home, os.W_OK | os.X_OK):
-        mend = "run this as its owner, or name another home with --home"
-        yield finding_bad("home", f"{home} cannot be written", mend)
+        advice = "run the command as the home's owner, or select another home with --home"
+        yield finding_bad("home", f"{home} is not writable", advice)
     else:
         yield finding_ok("home", home)
     yield from _check_free_space("home", home)
@@ -138,23 +149,28 @@ def _check_home_drive(home: str, identity: Identity) -> Findings:
     try:
         warning = check_home_location(home, identity.share)
     except UsageError as error:
-        mend = "move it, join again with a new key, and ask a steward for `peer admit --reuse`"
-        yield finding_bad("home", str(error).partition(";")[0], mend)
+        remedy = (
+            "move the home, join again with a new key, and ask a steward to run `peer admit "
+            "--reuse`"
+        )
+        yield finding_bad("home", str(error).partition(";")[0], remedy)
         return
     if warning is not None:
-        mend = "move it to a disk of this machine and name it with PEER_HOME"
-        yield finding_warn("home", warning.partition(";")[0], mend)
+        remedy = "move the home to a local disk and set PEER_HOME to its path"
+        yield finding_warn("home", warning.partition(";")[0], remedy)
 
 
 def _check_steward_keys(home: str, clock: Clock) -> Findings:
-    """Whatever runs beside a steward's key can sign as the steward."""
-    faults: list[HomeError] = []
-    agents = ", ".join(identity.name for _, identity in list_identities(home, "peers", errors=[]))
-    stewards = list_identities(home, "stewards", errors=faults)
-    yield from (finding_from_error("steward key", error) for error in faults)
+    """Check the steward keys. Any program with access to such a key can sign as the steward."""
+    errors: list[HomeError] = []
+    peer_names = ", ".join(
+        identity.name for _, identity in list_identities(home, "peers", errors=[])
+    )
+    stewards = list_identities(home, "stewards", errors=errors)
+    yield from (finding_from_error("steward key", error) for error in errors)
     for folder, steward in stewards:
         try:
-            guard = (
+            protection = (
                 "encrypted with a passphrase" if keys.is_key_encrypted(folder) else "not encrypted"
             )
         except HomeError as error:
@@ -164,16 +180,18 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
         if not keys.has_backup(folder, steward.key):
             yield finding_warn(
                 "backup",
-                f"the key of {steward.name} has no backup: without it nobody is admitted or halted",
-                "`peer steward backup DIR` makes one; `peer steward backup --done` if you have one",
+                f"the key of {steward.name} has no backup; if it is lost, no peer can be admitted "
+                "or halted",
+                "run `peer steward backup DIR`, or `peer steward backup --done` if you already "
+                "have a backup",
             )
-        text = f"the key of {steward.name} is {guard}"
-        if agents:
+        text = f"the key of {steward.name} is {protection}"
+        if peer_names:
             yield finding_warn(
                 "steward key",
-                f"{text}, and peers use the same home: {agents}",
-                "fine for trying out; for real work keep stewards/ in the home of an account that"
-                " no agent uses",
+                f"{text}, and peers use the same home: {peer_names}",
+                "this is fine for a trial; in production, keep stewards/ under an account that "
+                "no agent uses",
             )
         else:
             yield finding_ok("steward key", text)
@@ -188,10 +206,10 @@ def _check_key(folder: str, identity: Identity) -> Findings:
         yield finding_from_error(check, error)
         return
     if signer.key == identity.key:
-        yield finding_ok(check, "only its owner can read it")
+        yield finding_ok(check, "only its owner can read the key")
     else:
         text = f"the key in {folder} is not the one that {identity.name} joined with"
-        yield finding_bad(check, text, "restore it from a backup")
+        yield finding_bad(check, text, "restore the key from a backup")
 
 
 def _check_settings(folder: str, identity: Identity) -> Findings:
@@ -199,11 +217,10 @@ def _check_settings(folder: str, identity: Identity) -> Findings:
     try:
         settings.load_settings(folder, os.environ).schedule.build_timetable(identity.address)
     except UsageError as error:
-        found = finding_from_error(check, error)._replace(exit=1)
+        finding = finding_from_error(check, error)._replace(exit=1)
         path = os.path.join(folder, settings.SETTINGS_FILE)
-        yield (
-            found if found.mend else found._replace(mend=f"change it in {path} or where it is set")
-        )
+        remedy = finding.mend or f"correct the setting in {path} or in the environment"
+        yield finding._replace(mend=remedy)
     else:
         yield finding_ok(check, "valid")
 
@@ -225,57 +242,63 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 
 def _check_paused(identity: Identity, home: Home) -> Findings:
     if home.state.get_text("moved") is not None:
-        mend = "import it on the other machine; or run `peer repair` to use it here again"
-        yield finding_warn(f"{identity.name}: moved", "it was exported, and is stopped here", mend)
-    why = home.state.get_text("paused")
-    if why is not None:
-        yield finding_bad(f"{identity.name}: paused", why, describe_pause_fix(home))
+        remedy = "import it on the other machine, or run `peer repair` to use it here again"
+        yield finding_warn(
+            f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
+        )
+    reason = home.state.get_text("paused")
+    if reason is not None:
+        yield finding_bad(f"{identity.name}: paused", reason, describe_pause_fix(home))
 
 
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
     check = f"{identity.name}: clock"
-    behind = home.state.get_int("last_wall") - clock.wall_ms()
-    ahead = _get_median_skew_ms(home)
-    if behind > MAX_CLOCK_ROLLBACK_MS:
-        mend = "set the clock, for instance with `timedatectl set-ntp true`; nothing was lost"
-        yield finding_bad(check, f"it is {behind // 1000} s behind the time of the last tick", mend)
-    elif ahead > MAX_CLOCK_SKEW_MS:
-        mend = "set the clock; nothing depends on it, but the times shown are wrong"
-        yield finding_warn(check, f"it is {ahead // 1000} s behind the clocks of the others", mend)
+    rollback_ms = home.state.get_int("last_wall") - clock.wall_ms()
+    skew_ms = _get_median_skew_ms(home)
+    if rollback_ms > MAX_CLOCK_ROLLBACK_MS:
+        remedy = "correct the clock, for example with `timedatectl set-ntp true`; no data was lost"
+        yield finding_bad(
+            check, f"the clock is {rollback_ms // 1000} s behind the time of the last tick", remedy
+        )
+    elif skew_ms > MAX_CLOCK_SKEW_MS:
+        remedy = "correct the clock; the skew only affects displayed times"
+        yield finding_warn(
+            check, f"the clock is {skew_ms // 1000} s behind the other peers' clocks", remedy
+        )
     else:
-        yield finding_ok(check, "agrees with the others")
+        yield finding_ok(check, "in sync with the other peers")
 
 
 def _get_median_skew_ms(home: Home) -> int:
-    """By how many ms the middle one of three or more others dates its beat after I saw it."""
+    """Return the median lead of the neighbours' clocks, or 0 with fewer than three neighbours."""
     rows = home.neighbours.all().values()
-    ahead = sorted(row.at - row.seen_wall for row in rows)
-    return int(ahead[len(ahead) // 2]) if len(ahead) >= 3 else 0
+    skews_ms = sorted(row.at - row.seen_wall for row in rows)
+    return int(skews_ms[len(skews_ms) // 2]) if len(skews_ms) >= 3 else 0
 
 
 def _check_share(identity: Identity, clock: Clock, folder: str | None = None) -> Findings:
-    """`folder` is that of a peer, which has files of its own in the shared folder."""
+    """Check the shared folder and, if a peer's directory is given, that peer's files in it."""
     check = f"{identity.name}: folder"
     try:
         drive = open_share(identity.share, identity.name)
         share = start_watchdog(drive, clock)
         data = steward_documents.fetch_marker(share)
         open_marker(data, identity.network, identity.cluster)
-        yield finding_ok(check, f"{identity.share} is the right network")
-        documents = sum(1 for _ in steward_documents.iter_document_paths(share))
-        yield finding_ok(check, f"{documents} documents of stewards can be read")
+        yield finding_ok(check, f"{identity.share} contains the expected network")
+        document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
+        yield finding_ok(check, f"{document_count} steward documents are readable")
         if folder is not None:
             yield from _check_own_files(share, identity, folder, clock)
-        on_drive = not is_nats_url(identity.share)
-        yield from (
-            _check_free_space(check, identity.share)
-            if on_drive
-            else nats.check_nats_stream(identity)
-        )
+        if is_nats_url(identity.share):
+            yield from nats.check_nats_stream(identity)
+        else:
+            yield from _check_free_space(check, identity.share)
     except (ShareError, UsageError) as error:
         if identity.for_link and isinstance(error, ShareUnavailableError):
             yield finding_warn(
-                check, f"{identity.share} is away", "unless it lies on a stick: " + str(error)
+                check,
+                f"{identity.share} is unavailable",
+                "this is normal for a removable drive; otherwise: " + str(error),
             )
         else:
             yield finding_from_error(check, error)
@@ -292,9 +315,9 @@ def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock
     if on_drive:
         yield from fixes.check_leftover_files(identity, folder)
     try:
-        with lock.try_acquire(folder) as alone:
-            # A tick that is running probes for itself, and our probe would spoil that.
-            if alone:
+        with lock.try_acquire(folder) as acquired:
+            # A running tick writes its own probe, which this one would disturb.
+            if acquired:
                 yield from _probe_write(share, identity)
                 if on_drive:
                     yield from _probe_drive(identity, clock)
@@ -305,34 +328,38 @@ def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock
 def _probe_write(share: Share, identity: Identity) -> Findings:
     check = f"{identity.name}: folder"
     try:
-        heard = peer_folder.probe_write(share, identity.name, b"doctor")
+        matches = peer_folder.probe_write(share, identity.name, b"doctor")
     except ShareDeniedError as error:
-        mend = f"let this user own peers/{identity.name}, or mount the drive writable"
-        text = f"its own folder cannot be written ({error})"
-        yield Finding(check, "bad", text, mend, error.exit_code)
+        remedy = f"make this user the owner of peers/{identity.name}, or mount the drive writable"
+        text = f"the peer's folder is not writable ({error})"
+        yield Finding(check, "bad", text, remedy, error.exit_code)
         return
-    if heard:
+    if matches:
         kind = get_network_drive_type(identity.share) or "local folder"
-        yield finding_ok(check, f"can be written and read ({kind})")
+        yield finding_ok(check, f"readable and writable ({kind})")
     else:
-        yield Finding(check, "bad", "other bytes were read than written", "check the drive", 5)
+        yield Finding(
+            check, "bad", "a test file was read back with different content", "check the drive", 5
+        )
 
 
 def _probe_drive(identity: Identity, clock: Clock) -> Findings:
-    """What kind of drive it is, and what it turned out to do worse than a local disk."""
+    """Report the drive's type and any weaknesses compared with a local disk."""
     check = f"{identity.name}: drive"
-    type_ = get_filesystem_type(identity.share)
-    kind = drives.classify_drive(type_, identity.share)
-    own = os.path.join(identity.share, *layout.peer_folder(identity.name).split("/"))
-    tried = probe_drive(own, clock.monotonic_ms)
-    watched = "changes are seen at once"
-    if drives.select_watch_mode(kind, tried) == "polling":
-        watched = f"changes are looked for every {drives.MIN_NETWORK_POLL_S} s"
-    expect = f"; {kind.caveat}" if kind.caveat else ""
-    yield finding_ok(check, f"looks like {kind.label} ({type_ or 'unknown'}): {watched}{expect}")
-    for weakness in drives.list_drive_weaknesses(tried):
-        mend = "nothing is lost: every message is sent again until its reader has confirmed it"
-        yield finding_warn(check, weakness, mend)
+    filesystem = get_filesystem_type(identity.share)
+    kind = drives.classify_drive(filesystem, identity.share)
+    peer_path = os.path.join(identity.share, *layout.peer_folder(identity.name).split("/"))
+    capabilities = probe_drive(peer_path, clock.monotonic_ms)
+    watch_text = "changes are detected immediately"
+    if drives.select_watch_mode(kind, capabilities) == "polling":
+        watch_text = f"changes are polled every {drives.MIN_NETWORK_POLL_S} s"
+    caveat = f"; {kind.caveat}" if kind.caveat else ""
+    yield finding_ok(
+        check, f"looks like {kind.label} ({filesystem or 'unknown'}): {watch_text}{caveat}"
+    )
+    for weakness in drives.list_drive_weaknesses(capabilities):
+        remedy = "no action is needed; every message is resent until its recipient acknowledges it"
+        yield finding_warn(check, weakness, remedy)
 
 
 def _check_free_space(check: str, path: str) -> Findings:
@@ -341,6 +368,4 @@ def _check_free_space(check: str, path: str) -> Findings:
     drive = os.statvfs(path)
     if drive.f_bavail * drive.f_frsize < MIN_FREE_BYTES:
         text = f"less than {MIN_FREE_BYTES >> 20} MiB are free at {path}"
-        yield finding_warn(
-            check, text, "free some space; messages that cannot be delivered wait in the home"
-        )
+        yield finding_warn(check, text, "free some space; undelivered messages wait in the home")

@@ -1,7 +1,7 @@
-"""What kind of drive a shared folder lies on: what is slower or weaker there, how to watch it.
+"""Classify the drive that holds a shared folder, from its file system type and a probe.
 
-From the type of the file system and a probe. Nothing depends on being right: peers distrust every
-drive alike; this tells a person what to expect, and `peer run` how often to look.
+The result tells the user what to expect and selects the watch mode of `peer run`. Correctness does
+not depend on it, because peers treat every drive as unreliable.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from soma_protocol.records import record
 from soma_registry.probe import DriveCapabilities
 
 WatchMode = Literal["native", "polling"]
-MIN_NETWORK_POLL_S = 2  # on CIFS and NFS a file that is read again sooner may be seen old
+MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
 _SLOW_MS = 100
 _COARSE_NS = 1_000_000_000
 
 
 @record
 class DriveKind:
-    """What drives of one kind are called, and what to expect of them."""
+    """A type of drive, with its display name, its main limitation and its watch mode."""
 
     label: str
     caveat: str
@@ -29,62 +29,60 @@ class DriveKind:
 
 _LOCAL = DriveKind("a local disk", "", "native")
 _KINDS = {
-    "cifs": DriveKind("an SMB share", "a replaced file may be seen old for half a minute"),
-    "smb": DriveKind("an SMB share", "a replaced file may be seen old for half a minute"),
-    "nfs": DriveKind(
-        "an NFS mount", "replaced files, and names looked for too soon, may be seen late"
-    ),
-    "fuse.sshfs": DriveKind("an SSH mount", "new names may be seen 20 s late"),
-    "fuse.rclone": DriveKind("a cloud drive", "it says that data is safe before it is"),
-    "vfat": DriveKind(
-        "a FAT drive", "what was written last may be gone after a power cut", "native"
-    ),
-    "msdos": DriveKind(
-        "a FAT drive", "what was written last may be gone after a power cut", "native"
-    ),
+    "cifs": DriveKind("an SMB share", "a replaced file may be stale for 30 s"),
+    "smb": DriveKind("an SMB share", "a replaced file may be stale for 30 s"),
+    "nfs": DriveKind("an NFS mount", "replaced files and cached lookups may be stale"),
+    "fuse.sshfs": DriveKind("an SSH mount", "new files may appear 20 s late"),
+    "fuse.rclone": DriveKind("a cloud drive", "writes are acknowledged before they are durable"),
+    "vfat": DriveKind("a FAT drive", "recent writes may be lost in a power failure", "native"),
+    "msdos": DriveKind("a FAT drive", "recent writes may be lost in a power failure", "native"),
     "exfat": DriveKind(
-        "an exFAT drive", "a file may be missing for a moment while replaced", "native"
+        "an exFAT drive", "a file may briefly vanish while it is replaced", "native"
     ),
     "fuseblk": DriveKind(
-        "an NTFS drive", "a file may be missing for a moment while replaced", "native"
+        "an NTFS drive", "a file may briefly vanish while it is replaced", "native"
     ),
-    "nats": DriveKind("a stream of NATS servers", "", "native"),
-    "9p": DriveKind("a folder of the host", "changes made by the host may be seen late"),
-    "fuse": DriveKind("a FUSE mount", "it may show changes late"),
+    "nats": DriveKind("a NATS stream", "", "native"),
+    "9p": DriveKind("a folder shared by the host", "changes made by the host may appear late"),
+    "fuse": DriveKind("a FUSE mount", "changes may appear late"),
 }
 _SYNCTHING = DriveKind(
     "a Syncthing folder",
-    "files arrive late, in any order, and deleted ones may come back",
+    "files arrive late and out of order, and deleted files may reappear",
     "native",
 )
 
 
 def classify_drive(filesystem: str, root: str) -> DriveKind:
-    """What a drive looks like, by the type of its file system and what lies at its root."""
+    """Return the kind of drive, given its file system type and the shared folder's path."""
     if os.path.isdir(os.path.join(root, ".stfolder")):
         return _SYNCTHING
-    fitting = [prefix for prefix in _KINDS if filesystem.startswith(prefix)]
-    return _KINDS[max(fitting, key=len)] if fitting else _LOCAL
+    prefixes = [prefix for prefix in _KINDS if filesystem.startswith(prefix)]
+    return _KINDS[max(prefixes, key=len)] if prefixes else _LOCAL
 
 
 def select_watch_mode(kind: DriveKind, probe: DriveCapabilities) -> WatchMode:
-    """How to notice changes: only looking is sure where the system tells of none."""
+    """Return the drive's usual watch mode, or "polling" if the probe saw no change events."""
     return kind.watch_mode if probe.supports_change_events else "polling"
 
 
 def list_drive_weaknesses(probe: DriveCapabilities) -> list[str]:
-    """What a probe found that a drive does worse than a local disk."""
-    found = []
+    """Describe each way in which a probed drive is weaker or slower than a local disk."""
+    weaknesses = []
     if not probe.supports_replace:
-        found.append("a file cannot be replaced in one step")
+        weaknesses.append("files cannot be replaced atomically")
     if not probe.supports_exclusive_create:
-        found.append("two machines can create one file at once")
+        weaknesses.append("exclusive file creation is not supported")
     if not (probe.syncs_files and probe.syncs_folders):
-        found.append("it does not say when data is safe")
+        weaknesses.append("the drive does not confirm that writes are durable")
     if probe.case_insensitive:
-        found.append("names that differ in case only are one")
+        weaknesses.append("file names are case-insensitive")
     if probe.mtime_resolution_ns >= _COARSE_NS:
-        found.append(f"files are dated to {probe.mtime_resolution_ns // _COARSE_NS} s")
+        weaknesses.append(
+            f"file timestamps have a resolution of {probe.mtime_resolution_ns // _COARSE_NS} s"
+        )
     if max(probe.write_ms, probe.list_ms) >= _SLOW_MS:
-        found.append(f"a file takes {probe.write_ms} ms to place, a listing {probe.list_ms} ms")
-    return found
+        weaknesses.append(
+            f"the drive is slow: a write takes {probe.write_ms} ms and a listing {probe.list_ms} ms"
+        )
+    return weaknesses

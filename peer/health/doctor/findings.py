@@ -1,4 +1,4 @@
-"""What an examination finds: one line for a person, how to mend it, and whether that is safe."""
+"""The result types of `peer doctor`, and the function that applies its automatic fixes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,16 @@ from soma_protocol.errors import SomaError
 
 
 class Finding(NamedTuple):
-    """`level`: ok, warn or bad; `mend` is empty where all is well. `exit` is what it exits with.
+    """The result of one doctor check.
 
-    `fix` mends it where that can do no harm and decides nothing for a person; it may raise
-    SomaError or OSError.
+    Attributes:
+        check: The name of the check.
+        level: "ok", "warn" or "bad".
+        text: A one-line description of the result.
+        mend: The remedy to show to the user. It is empty if the check passed.
+        exit: The exit code that this finding causes.
+        fix: An automatic repair, if one is safe and needs no decision. It may raise SomaError or
+            OSError.
     """
 
     check: str
@@ -27,7 +33,7 @@ Findings = Iterator[Finding]
 
 
 class FixResult(NamedTuple):
-    """A finding that was mended, or (`error`) could not be."""
+    """The outcome of applying a finding's automatic fix; `error` is None on success."""
 
     check: str
     text: str
@@ -35,33 +41,47 @@ class FixResult(NamedTuple):
 
 
 def finding_ok(check: str, text: str) -> Finding:
-    """All is well."""
+    """Create a finding for a doctor check that passed."""
     return Finding(check, "ok", text)
 
 
 def finding_warn(
     check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
 ) -> Finding:
-    """It works, and could be better."""
+    """Create a finding for a problem that does not stop the peer from working.
+
+    Args:
+        check: The name of the check.
+        text: The problem.
+        remedy: Instructions for the user.
+        fix: A safe automatic repair, if there is one.
+    """
     return Finding(check, "warn", text, remedy, 0, fix)
 
 
 def finding_bad(
     check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
 ) -> Finding:
-    """It does not work, or is not safe."""
+    """Create a finding for something that is broken or unsafe, with exit code 1.
+
+    Args:
+        check: The name of the check.
+        text: The problem.
+        remedy: Instructions for the user.
+        fix: A safe automatic repair, if there is one.
+    """
     return Finding(check, "bad", text, remedy, 1, fix)
 
 
 def finding_from_error(check: str, error: SomaError) -> Finding:
-    """An error whose line says what is wrong and, after the last semicolon, what to do."""
-    text, _, mend = str(error).rpartition("; ")
-    return Finding(check, "bad", text or mend, mend if text else "", error.exit_code)
+    """Convert an error to a failed finding; the text after its last semicolon is the remedy."""
+    text, _, remedy = str(error).rpartition("; ")
+    return Finding(check, "bad", text or remedy, remedy if text else "", error.exit_code)
 
 
 def apply_fixes(findings: list[Finding]) -> list[FixResult]:
-    """Mend what is safe to mend; what cannot be is told."""
-    done = []
+    """Run the automatic fix of each finding that has one, and return the outcomes."""
+    results = []
     for finding in findings:
         if finding.fix is None:
             continue
@@ -70,5 +90,5 @@ def apply_fixes(findings: list[Finding]) -> list[FixResult]:
             error = None
         except (SomaError, OSError) as failure:
             error = str(failure)
-        done.append(FixResult(finding.check, finding.text, error))
-    return done
+        results.append(FixResult(finding.check, finding.text, error))
+    return results

@@ -1,9 +1,8 @@
-"""What is safe to mend: rights of a home, own folders and card, leftover temporaries.
+"""Doctor checks that offer automatic fixes: permissions, folders, the card and leftover files.
 
-Rules: each function yields findings and changes nothing; the `fix` of a finding does, and touches
-only what this user wrote: files of the home, and what lies below the own folder or under own names
-in the shared folder. Nothing is mended that decides something for a person. Not here: what can only
-be told (`doctor`).
+Each function yields findings and changes nothing. A finding's `fix` touches only this user's files:
+those in the home, and those in the peer's own folder or under its own name in the shared folder. No
+fix makes a decision for the user.
 """
 
 from __future__ import annotations
@@ -36,197 +35,233 @@ from soma_registry.interface import Share
 
 POSIX = os.name == "posix"
 MAX_SCANNED_PATHS = 20_000
-MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # what is being written now is younger
+MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
-_PARTS = ("peers", "stewards")
+_ROLE_FOLDERS = ("peers", "stewards")
 
 
 def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Findings:
-    """Nobody but its owner can look into a home; `shown`: see `textfile.for_others`."""
+    """Check that only the owner can access the home's top-level directories.
+
+    Args:
+        home: The home directory.
+        metrics_paths: The metrics files or directories that other accounts may read.
+    """
     if not POSIX:
         return
-    for path in (home, *(os.path.join(home, part) for part in _PARTS)):
+    for path in (home, *(os.path.join(home, role) for role in _ROLE_FOLDERS)):
         if not os.path.isdir(path) or (path != home and os.path.islink(path)):
             continue
-        found = os.stat(path)
-        others = textfile.get_allowed_mode_bits(path, metrics_paths)
-        mode = stat.S_IMODE(found.st_mode)
-        if not mode & 0o077 & ~others:
+        status = os.stat(path)
+        allowed_bits = textfile.get_allowed_mode_bits(path, metrics_paths)
+        mode = stat.S_IMODE(status.st_mode)
+        if not mode & 0o077 & ~allowed_bits:
             continue
-        if found.st_uid != os.geteuid():
-            yield finding_warn("home", f"{path} belongs to somebody else", "run this as its owner")
+        if status.st_uid != os.geteuid():
+            yield finding_warn(
+                "home", f"{path} is owned by another user", "run the command as that user"
+            )
             continue
-        wanted = 0o700 | mode & others
-        # Somebody may have named a folder as home in which it keeps other things, too.
-        alone = path != home or set(os.listdir(home)) <= set(_PARTS)
-        fix = partial(os.chmod, path, wanted) if alone else None
-        say = finding_bad if mode & 0o022 else finding_warn
-        text = f"others can {'write' if mode & 0o022 else 'look into'} {path}"
-        yield say("home", text, f"`chmod {wanted:o} {path}`", fix)
+        safe_mode = 0o700 | mode & allowed_bits
+        # Do not change the mode of a directory that the user also keeps other files in.
+        is_dedicated = path != home or set(os.listdir(home)) <= set(_ROLE_FOLDERS)
+        fix = partial(os.chmod, path, safe_mode) if is_dedicated else None
+        make_finding = finding_bad if mode & 0o022 else finding_warn
+        text = f"other users can {'write to' if mode & 0o022 else 'access'} {path}"
+        yield make_finding("home", text, f"`chmod {safe_mode:o} {path}`", fix)
 
 
 def check_identity_permissions(
     name: str, folder: str, metrics_paths: Sequence[str] = ()
 ) -> Findings:
-    """Nobody but its owner can read or write what lies in a directory of the home.
+    """Check that only the owner can read or write the files in an identity's directory.
 
-    `shown`: see `textfile.for_others`.
+    Args:
+        name: The identity's name, used to label the findings.
+        folder: The identity's directory.
+        metrics_paths: The metrics files or directories that other accounts may read.
     """
-    check = f"{name}: rights"
+    check = f"{name}: permissions"
     if not POSIX:
         yield finding_ok(
-            check, "not checked here: a home has the rights of the folder that it lies in"
+            check,
+            "not checked on this platform; the home inherits the permissions of its parent folder",
         )
         return
-    mine = list(_walk_paths(folder))
-    if foreign := [path for path in mine if os.lstat(path).st_uid != os.geteuid()]:
+    paths = list(_walk_paths(folder))
+    if foreign := [path for path in paths if os.lstat(path).st_uid != os.geteuid()]:
         yield finding_bad(
-            check, f"{foreign[0]} belongs to somebody else", _format_chown_command(folder)
+            check, f"{foreign[0]} is owned by another user", _format_chown_command(folder)
         )
         return
-    open_ones = [
+    exposed = [
         path
-        for path in mine
+        for path in paths
         if _get_mode(path) & 0o077 & ~textfile.get_allowed_mode_bits(path, metrics_paths)
     ]
-    if not open_ones:
-        yield finding_ok(check, "its owner alone can read and write it")
+    if not exposed:
+        yield finding_ok(check, "only the owner can read and write the files")
         return
-    for path in open_ones:
-        right = 0o700 if os.path.isdir(path) else 0o600
-        right |= _get_mode(path) & textfile.get_allowed_mode_bits(path, metrics_paths)
-        text = f"others can read {path}"
+    for path in exposed:
+        safe_mode = 0o700 if os.path.isdir(path) else 0o600
+        safe_mode |= _get_mode(path) & textfile.get_allowed_mode_bits(path, metrics_paths)
+        text = f"other users can read {path}"
         if os.path.basename(path).startswith(keys.KEY_FILE):
-            text += "; whoever did can sign for it: see `peer rekey --compromised`"
-        yield finding_warn(check, text, f"`chmod {right:o} {path}`", partial(os.chmod, path, right))
+            text += (
+                "; anyone who has read it can sign as this identity: see `peer rekey --compromised`"
+            )
+        yield finding_warn(
+            check, text, f"`chmod {safe_mode:o} {path}`", partial(os.chmod, path, safe_mode)
+        )
 
 
 def check_own_folders(share: Share, identity: Identity) -> Findings:
     """Check that a peer's folders exist in the shared folder and that it can write to them."""
     check = f"{identity.name}: folder"
     name = identity.name
-    top = layout.peer_folder(name)
-    wanted = (
+    peer_path = layout.peer_folder(name)
+    required = (
         layout.inbox_folder(name),
         layout.feed_folder(name),
-        f"{top}/outbox/mail",
-        f"{top}/receipts",
+        f"{peer_path}/outbox/mail",
+        f"{peer_path}/receipts",
     )
-    if missing := [path for path in wanted if not _folder_exists(share, path)]:
-        text = f"folders of mine are missing in the shared folder: {', '.join(missing)}"
+    if missing := [path for path in required if not _folder_exists(share, path)]:
+        text = f"the peer's folders are missing from the shared folder: {', '.join(missing)}"
         fix = partial(peer_folder.ensure_peer_folders, share, name)
-        yield finding_warn(check, text, "the next tick makes them anew", fix)
+        yield finding_warn(check, text, "the next tick recreates them", fix)
         return
     if is_nats_url(identity.share):
         return
-    if foreign := [
-        path for path in _walk_paths(_to_local_path(identity, top)) if _is_unwritable_folder(path)
+    if unwritable := [
+        path
+        for path in _walk_paths(_to_local_path(identity, peer_path))
+        if _is_unwritable_folder(path)
     ]:
         yield finding_bad(
             check,
-            f"{foreign[0]} takes nothing that I write",
-            _format_chown_command(_to_local_path(identity, top)),
+            f"{unwritable[0]} is not writable by this user",
+            _format_chown_command(_to_local_path(identity, peer_path)),
         )
 
 
 def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> Findings:
-    """The own card, by which a steward admits a key."""
+    """Check the peer's card, the published file from which a steward admits its key.
+
+    Args:
+        share: The shared folder.
+        identity: The peer.
+        folder: The peer's directory in the home.
+        clock: The clock used if the card has to be rewritten.
+    """
     check = f"{identity.name}: card"
     try:
         signer = keys.find_key(folder, identity.key)
-        asked = keys.load_next_key(folder)
+        next_signer = keys.load_next_key(folder)
     except HomeError:
-        return  # told where keys are looked at
-    wanted = (asked or signer).key
-    fix = partial(publish_card, identity, share, signer, clock, asked)
-    mend = f"`peer join {quote(identity.share)} --name {identity.name}` writes it again"
+        return  # The key check reports this.
+    expected_key = (next_signer or signer).key
+    fix = partial(publish_card, identity, share, signer, clock, next_signer)
+    remedy = f"rewrite it with `peer join {quote(identity.share)} --name {identity.name}`"
     try:
         data = peer_folder.fetch_card(share, identity.name)
-        found = verify_card(data, identity.network, identity.name, identity.cluster).key
+        card_key = verify_card(data, identity.network, identity.name, identity.cluster).key
     except (MissingError, SpecialFileError):
-        yield finding_warn(check, "it is missing in the shared folder", mend, fix)
+        yield finding_warn(check, "the card is missing from the shared folder", remedy, fix)
         return
     except RuleError as error:
-        yield finding_warn(check, f"what stands at its place is none ({error})", mend, fix)
+        yield finding_warn(
+            check, f"the card in the shared folder is invalid ({error})", remedy, fix
+        )
         return
-    if found == signer.key != wanted:
-        # Not to be mended without a person: so a peer says that two came with its code.
-        again = f"`peer rekey --as {identity.name}` asks again"
-        yield finding_warn(check, "it does not ask for the new key that this home has", again)
-    elif found != wanted:
-        yield finding_warn(check, "what stands at its place shows another key than mine", mend, fix)
-    elif asked is not None:
-        yield finding_ok(check, "it asks for a new key, which a steward has to admit")
+    if card_key == signer.key != expected_key:
+        # There is no automatic fix, because this is how a peer signals that two applicants used its
+        # invitation code.
+        rekey_remedy = f"request it again with `peer rekey --as {identity.name}`"
+        yield finding_warn(
+            check, "the card does not request the new key stored in this home", rekey_remedy
+        )
+    elif card_key != expected_key:
+        yield finding_warn(
+            check, "the card in the shared folder has a different key than this peer", remedy, fix
+        )
+    elif next_signer is not None:
+        yield finding_ok(check, "the card requests a new key, which a steward must admit")
     else:
-        yield finding_ok(check, "it shows my key")
+        yield finding_ok(check, "the card has this peer's key")
 
 
 def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
-    """The own heartbeat, where one was written."""
+    """Check that the peer's heartbeat file is in the shared folder, if it ever wrote one."""
     if home.state.get_bytes("beat") is None:
         return
     check = f"{identity.name}: heartbeat"
-    mend = f"`peer tick --as {identity.name}` writes it again"
+    remedy = f"rewrite it with `peer tick --as {identity.name}`"
     try:
         share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
     except MissingError:
-        yield finding_warn(check, "it is missing in the shared folder", mend)
+        yield finding_warn(check, "the heartbeat is missing from the shared folder", remedy)
     except (OversizedError, SpecialFileError) as error:
-        yield finding_warn(check, f"something else stands at its place ({error})", mend)
+        yield finding_warn(
+            check, f"the heartbeat was replaced by an invalid file ({error})", remedy
+        )
 
 
 def check_share_root(identity: Identity) -> Findings:
-    """Whether everybody could rename what lies at the top of the shared folder."""
+    """Warn if the shared folder is world-writable without the sticky bit."""
     mode = _get_mode(identity.share)
     if POSIX and mode & 0o002 and not mode & stat.S_ISVTX:
         yield finding_warn(
             f"{identity.name}: folder",
-            f"everybody can move or remove whole folders in {identity.share}",
-            "nothing is lost by that, it only makes trouble; where the drive knows users, let its"
-            f" owner run `chmod +t {identity.share}`",
+            f"any user can move or delete whole folders in {identity.share}",
+            "this can disrupt delivery but loses no data; if the drive supports permissions, its "
+            f"owner should run `chmod +t {identity.share}`",
         )
 
 
 def check_leftover_files(identity: Identity, folder: str) -> Findings:
-    """Files that a process of this peer was writing when it died."""
-    mine = re.compile(rf"\.{re.escape(identity.name)}\.[a-z2-7]{{16}}\Z").match
-    own = _to_local_path(identity, layout.peer_folder(identity.name))
+    """Report the temporary files that crashed processes of this peer left behind."""
+    is_own_temporary = re.compile(rf"\.{re.escape(identity.name)}\.[a-z2-7]{{16}}\Z").match
+    peer_path = _to_local_path(identity, layout.peer_folder(identity.name))
     common = [os.path.join(identity.share, name) for name in (layout.CHARTER, layout.ORDERS)]
-    places = [own, *_list_other_inboxes(identity), *common]
+    directories = [peer_path, *_list_other_inboxes(identity), *common]
     on_share = [
-        path for place in places for path in _walk_paths(place) if mine(os.path.basename(path))
+        path
+        for directory in directories
+        for path in _walk_paths(directory)
+        if is_own_temporary(os.path.basename(path))
     ]
     at_home = [path for path in _walk_paths(folder) if _HOME_LEFTOVER(path)]
-    old = _filter_stale(at_home, folder) + _filter_stale(on_share, own)
-    if old:
+    stale = _filter_stale(at_home, folder) + _filter_stale(on_share, peer_path)
+    if stale:
         yield finding_warn(
             f"{identity.name}: leftovers",
-            f"{len(old)} files were being written by a process that died: {old[0]}"
-            + (" …" if len(old) > 1 else ""),
-            "they do no harm, and take room",
-            partial(_remove_files, old),
+            f"{len(stale)} temporary files were left by a crashed process: {stale[0]}"
+            + (" …" if len(stale) > 1 else ""),
+            "they are harmless and can be deleted to free space",
+            partial(_remove_files, stale),
         )
 
 
 def _filter_stale(paths: list[str], folder: str) -> list[str]:
-    """Those that are much older than what is written into a folder now, by the drive's clock."""
+    """Return the paths older than `MIN_LEFTOVER_AGE_NS`, by the clock of the folder's drive."""
     if not paths:
         return []
     probe = os.path.join(folder, f".doctor.{os.getpid()}")
     with open(probe, "xb"):
         pass
     try:
-        now = os.lstat(probe).st_mtime_ns
+        now_ns = os.lstat(probe).st_mtime_ns
     finally:
         os.unlink(probe)
-    return [path for path in paths if now - _get_mtime_ns(path) > MIN_LEFTOVER_AGE_NS]
+    return [path for path in paths if now_ns - _get_mtime_ns(path) > MIN_LEFTOVER_AGE_NS]
 
 
 def _get_mtime_ns(path: str) -> int:
     try:
         return os.lstat(path).st_mtime_ns
     except FileNotFoundError:
-        return 1 << 62  # it was being written, and is done
+        return 1 << 62  # The write has just finished, so the file is not stale.
 
 
 def _remove_files(paths: list[str]) -> None:
@@ -243,7 +278,7 @@ def _list_other_inboxes(identity: Identity) -> Iterator[str]:
 
 
 def _walk_paths(folder: str) -> Iterator[str]:
-    """Yield a folder and at most `paths_max` paths below it, without following links.
+    """Yield a folder and at most `MAX_SCANNED_PATHS` paths below it, without following links.
 
     The content of `tasks` and `mirrors` is left out. Agents and git choose the names and modes in
     there, and only the owner can enter those two directories.
@@ -251,14 +286,14 @@ def _walk_paths(folder: str) -> Iterator[str]:
     if not os.path.isdir(folder):
         return
     yield folder
-    left = MAX_SCANNED_PATHS
-    for where, folders, files in os.walk(folder):
+    remaining = MAX_SCANNED_PATHS
+    for parent, folders, files in os.walk(folder):
         for name in (*folders, *files):
-            path = os.path.join(where, name)
-            if left and not os.path.islink(path):
-                left -= 1
+            path = os.path.join(parent, name)
+            if remaining and not os.path.islink(path):
+                remaining -= 1
                 yield path
-        if where == folder:
+        if parent == folder:
             folders[:] = [name for name in folders if name not in ("tasks", "mirrors")]
 
 
@@ -270,7 +305,7 @@ def _get_mode(path: str) -> int:
 
 
 def _is_unwritable_folder(path: str) -> bool:
-    """Whether a folder is closed to this user, as root leaves it behind who works for others."""
+    """Return whether this user cannot write to a directory, for example one created by root."""
     return os.path.isdir(path) and not os.access(path, os.W_OK | os.X_OK)
 
 

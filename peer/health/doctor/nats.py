@@ -1,67 +1,78 @@
-"""What can be wrong with a stream of NATS servers that is a shared folder."""
+"""Doctor checks for a NATS stream that serves as a shared folder."""
 
 from __future__ import annotations
 
 import json
 from contextlib import closing
+from http.client import HTTPConnection, HTTPException
 
 from peer.core.shared_folder import get_stream_info
 from peer.health.doctor.findings import Findings, finding_ok, finding_warn
 from peer.storage.paths import Identity
 
-MONITOR_PORT_OFFSET = 4_000  # a server at 4222 is monitored at 8222, one at 4223 at 8223
+MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
 
 
 def check_nats_stream(identity: Identity) -> Findings:
-    """Whether the stream keeps what it is given, as far as its servers tell."""
+    """Check that the stream's retention, replication and sync settings prevent data loss."""
     check = f"{identity.name}: stream"
     info = get_stream_info(identity.share)
-    found = info["config"]
+    config = info["config"]
     servers = info["servers"]
-    name = found["name"]
-    copies = found["num_replicas"]
-    loses = found["retention"] != "limits" or found["storage"] != "file" or found["max_age"] > 0
-    if loses or (found["discard"] != "new" and found["max_bytes"] > 0):
+    name = config["name"]
+    replicas = config["num_replicas"]
+    may_lose_data = (
+        config["retention"] != "limits" or config["storage"] != "file" or config["max_age"] > 0
+    )
+    if may_lose_data or (config["discard"] != "new" and config["max_bytes"] > 0):
         yield finding_warn(
             check,
-            f"{name} forgets by itself what was written to it",
-            f"`nats stream edit {name}`: keep files, without an age, and refuse what is new"
-            " where it is full",
+            f"stream {name} is configured to discard stored data",
+            f"run `nats stream edit {name}` and set file storage, no maximum age and the discard "
+            "policy `new`",
         )
-    if found["max_msgs_per_subject"] != 1:
+    if config["max_msgs_per_subject"] != 1:
         yield finding_warn(
             check,
-            f"{name} keeps what was replaced, and grows",
+            f"stream {name} keeps old versions of files and grows without limit",
             f"`nats stream edit {name} --max-msgs-per-subject 1`",
         )
-    if copies == 1 < len(servers):
-        yield finding_warn(
-            check, f"only one server has {name}", f"`nats stream edit {name} --replicas 3`"
-        )
-    if copies > len(servers):
+    if replicas == 1 < len(servers):
         yield finding_warn(
             check,
-            f"{copies} servers have {name}, and only those in its address are tried and checked",
-            f"a steward names them all: `peer network move nats://HOST1,HOST2,HOST3:PORT/{name}`",
+            f"stream {name} is stored on only one server",
+            f"`nats stream edit {name} --replicas 3`",
+        )
+    if replicas > len(servers):
+        yield finding_warn(
+            check,
+            f"stream {name} has {replicas} replicas, but only the servers in its URL are used and "
+            "checked",
+            "ask a steward to list them all with `peer network move "
+            f"nats://HOST1,HOST2,HOST3:PORT/{name}`",
         )
     for host, port in servers:
         syncs = _query_sync_always(host, port)
-        mend = "give it `jetstream { sync_interval: always }`"
+        remedy = "add `jetstream { sync_interval: always }` to the server's configuration"
         if syncs:
             yield finding_ok(check, f"{host}:{port} syncs every write")
         elif syncs is None:
-            text = f"{host}:{port} does not tell whether it syncs every write"
+            text = f"{host}:{port} does not report whether it syncs every write"
             yield finding_warn(
-                check, text, f"{mend}, and `http: {port + MONITOR_PORT_OFFSET}` so that it tells"
+                check,
+                text,
+                f"{remedy}, and `http: {port + MONITOR_PORT_OFFSET}` to enable monitoring",
             )
         else:
-            text = f"{host}:{port} does not sync every write: a power cut takes the last ones"
-            yield finding_warn(check, text, mend)
+            text = (
+                f"{host}:{port} does not sync every write, so a power failure can lose recent "
+                "writes"
+            )
+            yield finding_warn(check, text, remedy)
 
 
 def _query_sync_always(host: str, port: int) -> bool | None:
-    """What a server says at its port for monitoring, since no client is told; None: nothing."""
-    from http.client import HTTPConnection, HTTPException
+    """Ask a server's monitoring port whether it syncs every write; return None if unknown."""
 
     try:
         with closing(HTTPConnection(host, port + MONITOR_PORT_OFFSET, timeout=3)) as http:

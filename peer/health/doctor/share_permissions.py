@@ -109,7 +109,7 @@ def check_share_permissions(identity: Identity) -> Findings:
     if not is_shared:
         yield finding_warn(
             _CHECK,
-            f"only its owner can enter {root}",
+            f"only the owner can access the shared folder {root}",
             f"if members use other accounts, its owner runs `chmod go+rx {shlex.quote(root)}`",
         )
     groups: dict[tuple[str, int, bool], list[_Defect]] = {}
@@ -193,7 +193,7 @@ def _repair_defects(root: str, defects: Sequence[_Defect]) -> None:
         try:
             _repair_defect(root, defect)
         except FileNotFoundError:
-            continue  # Readers delete messages all the time.
+            continue  # Recipients delete messages all the time.
         except OSError as error:
             errors.append(error)
     if errors:

@@ -1,7 +1,7 @@
-"""The file that a setting leaves for node-exporter, which runs under another account.
+"""Doctor checks for the metrics file that node-exporter reads under another account.
 
-Rules: a home is for its owner alone, but for what the setting `metrics.textfile` puts there, and
-the way to it. Not here: what the file says (`metrics`).
+A home is private to its owner, except for the `metrics.textfile` path and the directories leading
+to it. `peer.health.metrics` writes the file.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ _TRAVERSE_BITS = 0o011
 
 
 def list_metrics_paths(home: str) -> list[str]:
-    """Where the settings of a home's identities put it; a file or a folder, absolute."""
+    """Return the absolute `metrics.textfile` paths of all peers in a home."""
     folders = [folder for folder, _ in list_identities(home, "peers", errors=[])]
     return [path for folder in folders if (path := get_metrics_path(folder)) is not None]
 
 
 def get_metrics_path(folder: str) -> str | None:
-    """The same of one identity's directory; None where there is none, or settings are damaged."""
+    """Return an identity's absolute `metrics.textfile` path, or None if unset or unreadable."""
     try:
         path = load_settings(folder, os.environ).metrics.textfile
     except UsageError:
-        return None  # told where settings are looked at
+        return None  # The settings check reports this.
     return os.path.abspath(os.path.join(folder, os.path.expanduser(path))) if path else None
 
 
 def get_allowed_mode_bits(path: str, metrics_paths: Iterable[str]) -> int:
-    """The rights that others may have at a path of a home, where these places are shown to them."""
-    rights = 0
-    for one in metrics_paths:
-        if _is_within(path, one):
-            rights |= _READ_BITS
-        elif _is_within(one, path):
-            rights |= _TRAVERSE_BITS
-    return rights if os.path.isdir(path) else rights & 0o044
+    """Return the group and other mode bits that `path` may have to expose the metrics files."""
+    bits = 0
+    for metrics_path in metrics_paths:
+        if _is_within(path, metrics_path):
+            bits |= _READ_BITS
+        elif _is_within(metrics_path, path):
+            bits |= _TRAVERSE_BITS
+    return bits if os.path.isdir(path) else bits & 0o044
 
 
 def _is_within(path: str, parent: str) -> bool:
@@ -49,18 +49,18 @@ def _is_within(path: str, parent: str) -> bool:
 
 
 def check_metrics_path(name: str, folder: str) -> Findings:
-    """Whether a tick can write it, and node-exporter would read it."""
+    """Check that the directory for a peer's `metrics.textfile` exists and is writable."""
     path = get_metrics_path(folder)
     if path is None:
         return
     is_file = path.endswith(".prom") and not os.path.isdir(path)
-    there = os.path.dirname(path) if is_file else path
-    what = f"{name}: metrics"
-    if not os.path.isdir(there):
-        text = f"metrics.textfile cannot be used: there is no folder {there}"
+    directory = os.path.dirname(path) if is_file else path
+    check = f"{name}: metrics"
+    if not os.path.isdir(directory):
+        text = f"metrics.textfile cannot be used: the folder {directory} does not exist"
         yield finding_warn(
-            what, text, f"`mkdir {there}`, or name another one with `peer config set`"
+            check, text, f"run `mkdir {directory}`, or change the path with `peer config set`"
         )
-    elif not os.access(there, os.W_OK | os.X_OK):
-        text = f"metrics.textfile cannot be written: {there} takes nothing from this user"
-        yield finding_warn(what, text, f"let this user write {there}")
+    elif not os.access(directory, os.W_OK | os.X_OK):
+        text = f"metrics.textfile cannot be written: {directory} is not writable by this user"
+        yield finding_warn(check, text, f"give this user write access to {directory}")
