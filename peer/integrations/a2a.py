@@ -1,11 +1,12 @@
-"""`/a2a/NAME`: a program that speaks A2A writes to a peer, and gets what that answers.
+"""The `/a2a/NAME` endpoint, through which an Agent2Agent (A2A) client messages a peer.
 
-Rules: a message is `peer send`, by the peer whose pages these are, and it is the task: that is over
-when the reader has answered. Nothing waits for an answer, which may take hours; the program asks
-again. Only what the protocol, version 1.0, cannot do without: no streams, no files, no lists.
+The dashboard's peer sends each A2A message as an ordinary message. That message is also the A2A
+task, which completes when the recipient answers. An answer may take hours, so calls never block and
+the client polls. Only the required parts of A2A 1.0 are supported: no streaming, files or task
+lists.
 
-A client reads only the messages that were sent through this endpoint, and their answers. It never
-acts as a steward's mailbox, whose messages other peers treat as the steward's own words.
+A client can read only the messages sent through this endpoint, and their answers. It never acts as
+a steward's mailbox, whose messages other peers treat as coming from the steward.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, Usa
 
 _MAX_TOPICS = 10
 _MAX_REMEMBERED_CALLS = 1_000
-_SENT_KEY = "a2a"  # in the home's state: the last calls, and the message that each became
-_SEND_LOCK = threading.Lock()  # a program may call again while its first call waits for the drive
+_SENT_KEY = "a2a"  # State key that maps recent calls to the ids of their messages.
+_SEND_LOCK = threading.Lock()  # A client may retry while its first call is waiting for the drive.
 _OUTBOX_TASK_STATES = {
     "held": "TASK_STATE_AUTH_REQUIRED",
     "expired": "TASK_STATE_FAILED",
-}  # of the outbox
-_INVALID = -32602
-_NO_METHOD = -32601
-_INTERNAL = -32603
-_NO_TASK = -32001
+}
+_INVALID_PARAMS = -32602
+_METHOD_NOT_FOUND = -32601
+_INTERNAL_ERROR = -32603
+_TASK_NOT_FOUND = -32001
 
 
 def check_client_peer(peer: Peer) -> None:
@@ -52,21 +53,30 @@ def check_client_peer(peer: Peer) -> None:
 
 
 def build_agent_card(peer: Peer, name: str, url: str) -> Row:
-    """Who `name` is and what it knows about, as it published; NotFoundError for no other member."""
+    """Build the A2A agent card of a member, with the topics that it has published on.
+
+    Args:
+        peer: The local peer.
+        name: The member to describe.
+        url: The URL of that member's A2A endpoint.
+
+    Raises:
+        NotFoundError: No other member has this name.
+    """
     _check_member(peer, name)
     published = peer.feed(name, limit=200)
-    topics = Counter(topic for one in published for topic in one.more.get("topics", ()))
-    known = [topic for topic, _ in topics.most_common(_MAX_TOPICS)]
-    about = f", which published on {', '.join(known)}" if known else ""
+    topics = Counter(topic for item in published for topic in item.more.get("topics", ()))
+    top_topics = [topic for topic, _ in topics.most_common(_MAX_TOPICS)]
+    expertise = f", which published on {', '.join(top_topics)}" if top_topics else ""
     skill = {
         "id": "message",
         "name": "Answer messages",
-        "tags": known or ["message"],
-        "description": "Reads a message in its inbox, and answers when it has time",
+        "tags": top_topics or ["message"],
+        "description": "Receives messages in its inbox and answers them asynchronously",
     }
     return {
         "name": name,
-        "description": f"{name}@{peer.identity.cluster}{about}",
+        "description": f"{name}@{peer.identity.cluster}{expertise}",
         "version": VERSION,
         "supportedInterfaces": [
             {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}
@@ -81,26 +91,36 @@ def build_agent_card(peer: Peer, name: str, url: str) -> Row:
 
 
 def handle_rpc_call(peer: Peer, name: str, data: bytes) -> Row:
-    """What a call of JSON-RPC comes back with; whatever is wrong with it is said in the answer."""
-    number = None
+    """Handle an A2A JSON-RPC request and return the response, which also carries any error.
+
+    Args:
+        peer: The local peer, which acts for the client.
+        name: The member that the request is addressed to.
+        data: The request body.
+    """
+    call_id = None
     try:
         call = _require_object(orjson.loads(data))
-        number = call.get("id")
+        call_id = call.get("id")
         params = _require_object(call.get("params"))
         check_client_peer(peer)  # The peer can become a mailbox after its token was issued.
         if call.get("method") == "SendMessage":
             result: Row = {"task": _build_task(peer, name, _send_message(peer, name, params))}
         elif call.get("method") == "GetTask":
-            peer.inbox(limit=0)  # takes in what has arrived
+            peer.inbox(limit=0)  # Receive any new answers.
             result = _build_task(peer, name, str(params.get("id")))
         else:
-            return _make_rpc_error(number, _NO_METHOD, "only SendMessage and GetTask, of A2A 1.0")
+            return _make_rpc_error(
+                call_id,
+                _METHOD_NOT_FOUND,
+                "unsupported method; use SendMessage or GetTask from A2A 1.0",
+            )
     except (orjson.JSONDecodeError, UsageError) as error:
-        return _make_rpc_error(number, _INVALID, str(error))
+        return _make_rpc_error(call_id, _INVALID_PARAMS, str(error))
     except SomaError as error:
-        code = _NO_TASK if isinstance(error, NotFoundError) else _INTERNAL
-        return _make_rpc_error(number, code, str(error))
-    return {"jsonrpc": "2.0", "id": number, "result": result}
+        code = _TASK_NOT_FOUND if isinstance(error, NotFoundError) else _INTERNAL_ERROR
+        return _make_rpc_error(call_id, code, str(error))
+    return {"jsonrpc": "2.0", "id": call_id, "result": result}
 
 
 def _check_member(peer: Peer, name: str) -> None:
@@ -110,25 +130,26 @@ def _check_member(peer: Peer, name: str) -> None:
 
 
 def _send_message(peer: Peer, name: str, params: Row) -> str:
+    """Send the message in a SendMessage call and return its id; idempotent by `messageId`."""
     _check_member(peer, name)
     message = _require_object(params.get("message"))
     parts = message.get("parts")
     texts = [_require_object(part).get("text") for part in parts] if isinstance(parts, list) else []
-    said = [text for text in texts if isinstance(text, str)]
-    if not said or len(said) < len(texts):
-        raise UsageError("a message is text, and nothing else")
-    before = message.get("taskId") or message.get("contextId")
-    re = str(before) if before else None
-    call = orjson.dumps([name, str(message.get("messageId")), said, re])
+    valid_texts = [text for text in texts if isinstance(text, str)]
+    if not valid_texts or len(valid_texts) < len(texts):
+        raise UsageError("a message must have at least one part, and all parts must be text")
+    parent = message.get("taskId") or message.get("contextId")
+    parent_id = str(parent) if parent else None
+    call = orjson.dumps([name, str(message.get("messageId")), valid_texts, parent_id])
     key = hashlib.sha256(call).hexdigest()[:32]
     with _SEND_LOCK:
         sent = _load_sent(peer)
         if key not in sent or not message.get("messageId"):
-            if re is not None and re not in sent.values():
+            if parent_id is not None and parent_id not in sent.values():
                 raise NotFoundError(
-                    f"unknown task or context {re[:40]}; use an id that SendMessage returned"
+                    f"unknown task or context {parent_id[:40]}; use an id that SendMessage returned"
                 )
-            message_id = peer.send(name, "\n".join(said), reply_to=re).ids[0]
+            message_id = peer.send(name, "\n".join(valid_texts), reply_to=parent_id).ids[0]
             if key in sent:  # An earlier call without a `messageId` keeps its own entry.
                 key = message_id
             sent[key] = message_id
@@ -146,24 +167,33 @@ def _load_sent(peer: Peer) -> dict[str, str]:
 
 
 def _build_task(peer: Peer, name: str, message_id: str) -> Row:
+    """Build the A2A task for a message that was sent through this endpoint."""
     if message_id not in _load_sent(peer).values():
         raise NotFoundError(f"unknown task {message_id[:40]}; use an id that SendMessage returned")
-    asked = peer.message(message_id)
-    if asked.to != name:
-        raise NotFoundError(f"{message_id} is no message to {name}")
-    answers = [one for one in peer.thread(message_id) if one.re == asked.id and one.sender == name]
-    waits = next((one.state for one in peer.outbox() if one.id == asked.id), "")
+    request = peer.message(message_id)
+    if request.to != name:
+        raise NotFoundError(f"message {message_id} was not sent to {name}")
+    answers = [
+        message
+        for message in peer.thread(message_id)
+        if message.re == request.id and message.sender == name
+    ]
+    outbox_state = next(
+        (message.state for message in peer.outbox() if message.id == request.id), ""
+    )
     state = (
         "TASK_STATE_COMPLETED"
         if answers
-        else _OUTBOX_TASK_STATES.get(waits, "TASK_STATE_SUBMITTED")
+        else _OUTBOX_TASK_STATES.get(outbox_state, "TASK_STATE_SUBMITTED")
     )
     return {
-        "id": asked.id,
-        "contextId": asked.thread,
+        "id": request.id,
+        "contextId": request.thread,
         "status": {"state": state},
-        "artifacts": [{"artifactId": one.id, "parts": [{"text": one.text}]} for one in answers],
-        "history": [_to_a2a_message(one) for one in (asked, *answers)],
+        "artifacts": [
+            {"artifactId": message.id, "parts": [{"text": message.text}]} for message in answers
+        ],
+        "history": [_to_a2a_message(message) for message in (request, *answers)],
     }
 
 
@@ -174,7 +204,7 @@ def _to_a2a_message(message: Message) -> Row:
 
 def _require_object(value: Any) -> Row:
     if not isinstance(value, dict):
-        raise UsageError("this is no call of A2A: an object is missing")
+        raise UsageError("invalid A2A request: expected a JSON object")
     return value
 
 

@@ -1,1 +1,1 @@
-"""`peer web`: what agents do, as pages for the person who runs them, on this machine alone."""
+"""`peer web`: the local dashboard on which a user monitors and controls agents."""

@@ -1,7 +1,7 @@
-"""What the forms of the pages do: each as the command that it names.
+"""Handlers for the dashboard's forms. Each does the same as one `peer` command.
 
-Rules: a form says what was decided; whatever is refused is an error in words. Who signs as a
-steward types the passphrase each time (`stewards`).
+A rejected action raises an error, which the dashboard shows. A steward enters the passphrase for
+every signature; see `peer.web.stewards`.
 """
 
 from __future__ import annotations
@@ -13,72 +13,97 @@ from soma_protocol.errors import NotFoundError
 
 
 def send_message(peer: Peer, form: Form) -> FormResult:
-    """`peer send`."""
+    """Handle the form that sends a new message, like `peer send`."""
     to = form.get("to", "")
     encrypt = "encrypt" in form
     sent = peer.send(to, require_form_text(form), encrypt=encrypt)
     command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
-    return FormResult(f"/messages/{sent.ids[0]}", f"Your message to {to} is on its way.", command)
+    return FormResult(f"/messages/{sent.ids[0]}", f"Your message to {to} was sent.", command)
 
 
 def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
-    """`peer reply`."""
+    """Handle the form that replies to message `id`, like `peer reply`."""
     to = peer.message(id).sender
     peer.reply(id, require_form_text(form))
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
-        f"Your answer to {to} is on its way.",
+        f"Your reply to {to} was sent.",
         f"peer reply {id[:8]} TEXT",
     )
 
 
 def mark_message_read(peer: Peer, form: Form, id: str) -> FormResult:
-    """`peer read`: a question that needs no answer."""
+    """Handle the form that marks message `id` as read without a reply, like `peer read`."""
     peer.read(id)
-    return FormResult(_get_return_path(form, "/"), "It waits no more.", f"peer read {id[:8]}")
+    return FormResult(_get_return_path(form, "/"), "Marked as read.", f"peer read {id[:8]}")
 
 
-def review_claim(peer: Peer, form: Form, id: str, what: str) -> FormResult:
-    """`peer knowledge endorse`, and `dispute`."""
-    if what == "endorse":
+def review_claim(peer: Peer, form: Form, id: str, action: str) -> FormResult:
+    """Handle the form that endorses or disputes a claim.
+
+    Args:
+        peer: The local peer.
+        form: The submitted fields. `text` is the reason for a dispute.
+        id: The claim's id.
+        action: "endorse" or "dispute".
+    """
+    if action == "endorse":
         peer.endorse(id)
-        said = "Everybody will see that you stand behind it."
-    elif what == "dispute":
+        message = "Your endorsement was published."
+    elif action == "dispute":
         peer.dispute(id, require_form_text(form))
-        said = "Everybody will see that you dispute it, and why."
+        message = "Your dispute and its reason were published."
     else:
-        raise NotFoundError(f"nobody can {what} a claim")
-    why = " --because TEXT" if what == "dispute" else ""
-    return FormResult(f"/knowledge/{id}", said, f"peer knowledge {what} {id[:8]}{why}")
+        raise NotFoundError(f"unknown action {action!r}; use endorse or dispute")
+    reason_option = " --because TEXT" if action == "dispute" else ""
+    return FormResult(
+        f"/knowledge/{id}", message, f"peer knowledge {action} {id[:8]}{reason_option}"
+    )
 
 
-def cast_vote(peer: Peer, form: Form, id: str, what: str) -> FormResult:
-    """`peer vote cast`."""
-    if what not in ("yes", "no"):
-        raise NotFoundError(f"a vote is yes or no, not {what}")
-    peer.vote(id, what == "yes")
-    return FormResult("/", f"You voted {what}.", f"peer vote cast {id[:8]} {what}")
+def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
+    """Handle the form that votes "yes" or "no" on proposal `id`, like `peer vote cast`."""
+    if choice not in ("yes", "no"):
+        raise NotFoundError(f"invalid vote {choice!r}; use yes or no")
+    peer.vote(id, choice == "yes")
+    return FormResult("/", f"You voted {choice}.", f"peer vote cast {id[:8]} {choice}")
 
 
-def decide_approval(peer: Peer, form: Form, id: str, what: str) -> FormResult:
-    """`peer approve`, and `deny`: of exactly what the id, which is a hash, stands for."""
-    if what not in ("approve", "deny"):
-        raise NotFoundError(f"a request is approved or denied, not {what}")
-    said = _run_signed(peer, form, what, id)
-    return FormResult("/", f"{said}.", f"peer {what} {id[:8]}")
+def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
+    """Handle the form with which a steward approves or denies a request.
+
+    Args:
+        peer: The steward's mailbox.
+        form: The submitted fields, with the passphrase and an optional reason.
+        id: The request's id. It is a hash, so the decision covers exactly the content shown.
+        decision: "approve" or "deny".
+    """
+    if decision not in ("approve", "deny"):
+        raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
+    output = _run_signed(peer, form, decision, id)
+    return FormResult("/", f"{output}.", f"peer {decision} {id[:8]}")
 
 
-def control_peer(peer: Peer, form: Form, name: str, what: str) -> FormResult:
-    """`peer halt`, `resume`, and `mute`."""
-    if what == "mute":
-        _, fresh = peer.mute(name)
+def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
+    """Handle the form that halts, resumes or mutes another peer.
+
+    Args:
+        peer: The local peer.
+        form: The submitted fields, with the steward's passphrase for a halt or resume.
+        name: The target peer.
+        action: "halt", "resume" or "mute".
+    """
+    if action == "mute":
+        _, has_changed = peer.mute(name)
         return FormResult(
-            "/network", f"{name} is muted" if fresh else "It was so already", f"peer mute {name}"
+            "/network",
+            f"{name} is muted" if has_changed else f"{name} was already muted",
+            f"peer mute {name}",
         )
-    if what not in ("halt", "resume"):
-        raise NotFoundError(f"nobody can {what} a peer")
-    said = _run_signed(peer, form, what, name)
-    return FormResult("/network", said.partition("\n")[0], f"peer {what} {name}")
+    if action not in ("halt", "resume"):
+        raise NotFoundError(f"unknown action {action!r}; use halt, resume or mute")
+    output = _run_signed(peer, form, action, name)
+    return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
 
 
 def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:
@@ -88,7 +113,7 @@ def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:
 
 
 def _get_return_path(form: Form, default: str) -> str:
-    """Back to where the form stood, if that is the first page."""
+    """Return the overview page's path if the form was submitted there, otherwise `default`."""
     return "/" if form.get("back") == "/" else default
 
 
@@ -96,10 +121,10 @@ FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
     ("/messages", send_message),
     ("/messages/{id}/reply", reply_to_message),
     ("/messages/{id}/read", mark_message_read),
-    ("/knowledge/{id}/{what}", review_claim),
-    ("/votes/{id}/{what}", cast_vote),
-    ("/approvals/{id}/{what}", decide_approval),
-    ("/peers/{name}/{what}", control_peer),
+    ("/knowledge/{id}/{action}", review_claim),
+    ("/votes/{id}/{choice}", cast_vote),
+    ("/approvals/{id}/{decision}", decide_approval),
+    ("/peers/{name}/{action}", control_peer),
     ("/do", tasks.submit_task),
-    ("/tasks/{id}/{what}", tasks.control_task),
+    ("/tasks/{id}/{action}", tasks.control_task),
 )

@@ -1,11 +1,11 @@
-"""Who may open the pages: an address of their own, links that count once, and cookies.
+"""Dashboard authentication: a unique host name, single-use login links and session cookies.
 
-Rules: the home keeps hashes, so nobody who reads it gets in. A browser sends a cookie to every port
-of a name; so that no other program on this machine is sent ours, the name is one that no other
-program has. What an agent can read with this account, it can also enter: nothing here keeps it out.
+The home stores only hashes of secrets, so reading it does not reveal a credential. Browsers send a
+cookie to every port of a host, so the dashboard uses a host name that no other local program has.
+None of this keeps out an agent that runs under the same account.
 
-An A2A token is a separate credential. It is stored under its own prefix, so it is never accepted
-as a link or a dashboard session, and neither of those is accepted as a token.
+An A2A token is a separate credential. It is stored under its own prefix, so it is never accepted as
+a link or a dashboard session, and neither of those is accepted as a token.
 """
 
 from __future__ import annotations
@@ -19,73 +19,80 @@ from soma_protocol import DAY_MS, canonical
 LOGIN_LINK_TTL_MS = 2 * 60_000
 SESSION_TTL_MS = 30 * DAY_MS
 A2A_TOKEN_TTL_MS = 30 * DAY_MS
-_HOST = "web_host"
-_ADDRESS = "web_address"
-_LINK = "web_link:"
+_HOST_KEY = "web_host"
+_ADDRESS_KEY = "web_address"
+_LOGIN_PREFIX = "web_link:"
 # Earlier versions also gave A2A clients sessions, under "web_session:". Those must stay invalid.
-_SESSION = "dashboard_session:"
-_A2A_TOKEN = "a2a_token:"
+_SESSION_PREFIX = "dashboard_session:"
+_A2A_TOKEN_PREFIX = "a2a_token:"
 
 
 def get_dashboard_host(home: Home, entropy: Entropy, cluster: str) -> str:
-    """The name under which browsers find the pages, the same every time."""
-    host = home.state.get_text(_HOST)
+    """Return the dashboard's unique `.localhost` host name, creating it on first use.
+
+    Args:
+        home: The home that stores the name.
+        entropy: The source of the name's random suffix.
+        cluster: The cluster's name, used as the prefix.
+    """
+    host = home.state.get_text(_HOST_KEY)
     if host is None:
-        word = cluster.partition(".")[0][:40]  # a label of a name has 63 characters at most
-        host = f"{word}-{canonical.encode_base32(entropy.random_bytes(7))[:10]}.localhost"
+        label = cluster.partition(".")[0][:40]  # A DNS label has at most 63 characters.
+        host = f"{label}-{canonical.encode_base32(entropy.random_bytes(7))[:10]}.localhost"
         with home.transaction():
-            home.state.put(_HOST, host)
+            home.state.put(_HOST_KEY, host)
     return host
 
 
 def sync_dashboard_address(home: Home, address: str | None = None) -> str | None:
-    """Where the pages are served; with `address` they are from now on."""
-    if address is not None and home.state.get_text(_ADDRESS) != address:
+    """Return the dashboard's stored host and port, after storing `address` if it is given."""
+    if address is not None and home.state.get_text(_ADDRESS_KEY) != address:
         with home.transaction():
-            home.state.put(_ADDRESS, address)
-    return home.state.get_text(_ADDRESS)
+            home.state.put(_ADDRESS_KEY, address)
+    return home.state.get_text(_ADDRESS_KEY)
 
 
 def issue_login_token(home: Home, clock: Clock, entropy: Entropy) -> str:
-    """A word that lets one browser in, within two minutes."""
-    return _issue_secret(home, _LINK, clock.wall_ms(), LOGIN_LINK_TTL_MS, entropy)
+    """Create the secret for a login link, which one browser can use within two minutes."""
+    return _issue_secret(home, _LOGIN_PREFIX, clock.wall_ms(), LOGIN_LINK_TTL_MS, entropy)
 
 
 def redeem_login_token(home: Home, token: str, clock: Clock, entropy: Entropy) -> str | None:
-    """The session of whoever has a link that still counts; it counts no more from now on."""
-    now = clock.wall_ms()
-    name = _secret_key(_LINK, token)
+    """Consume a login token and return a new session secret, or None if it is invalid."""
+    now_ms = clock.wall_ms()
+    key = _secret_key(_LOGIN_PREFIX, token)
     with home.transaction():
-        if not now < home.state.get_int(name) <= now + LOGIN_LINK_TTL_MS:
+        if not now_ms < home.state.get_int(key) <= now_ms + LOGIN_LINK_TTL_MS:
             return None
-        home.state.delete(name)
-    return _issue_secret(home, _SESSION, now, SESSION_TTL_MS, entropy)
+        home.state.delete(key)
+    return _issue_secret(home, _SESSION_PREFIX, now_ms, SESSION_TTL_MS, entropy)
 
 
 def is_valid_session(home: Home, session: str, clock: Clock) -> bool:
-    """Whether a cookie is that of a session."""
-    return clock.wall_ms() < home.state.get_int(_secret_key(_SESSION, session))
+    """Return whether a session cookie is known and has not expired."""
+    return clock.wall_ms() < home.state.get_int(_secret_key(_SESSION_PREFIX, session))
 
 
 def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
     """Create the bearer token for the A2A endpoint, and revoke the previous one."""
     with home.transaction():
-        for digest in list(home.state.list_suffixes(_A2A_TOKEN)):
-            home.state.delete(_A2A_TOKEN + digest)
-    return _issue_secret(home, _A2A_TOKEN, clock.wall_ms(), A2A_TOKEN_TTL_MS, entropy)
+        for digest in list(home.state.list_suffixes(_A2A_TOKEN_PREFIX)):
+            home.state.delete(_A2A_TOKEN_PREFIX + digest)
+    return _issue_secret(home, _A2A_TOKEN_PREFIX, clock.wall_ms(), A2A_TOKEN_TTL_MS, entropy)
 
 
 def is_valid_a2a_token(home: Home, token: str, clock: Clock) -> bool:
     """Return whether `token` is the current A2A token and has not expired."""
-    return clock.wall_ms() < home.state.get_int(_secret_key(_A2A_TOKEN, token))
+    return clock.wall_ms() < home.state.get_int(_secret_key(_A2A_TOKEN_PREFIX, token))
 
 
 def _issue_secret(home: Home, prefix: str, now_ms: int, ttl_ms: int, entropy: Entropy) -> str:
+    """Store the hash of a new secret, delete expired ones, and return the secret."""
     secret = canonical.encode_base32(entropy.random_bytes(20))
     with home.transaction():
-        for one in list(home.state.list_suffixes(prefix)):
-            if home.state.get_int(prefix + one) <= now_ms:
-                home.state.delete(prefix + one)
+        for digest in list(home.state.list_suffixes(prefix)):
+            if home.state.get_int(prefix + digest) <= now_ms:
+                home.state.delete(prefix + digest)
         home.state.put(_secret_key(prefix, secret), now_ms + ttl_ms)
     return secret
 

@@ -1,7 +1,6 @@
-"""Keeping the pages there while something else runs: `peer run --web`.
+"""Keep the dashboard running in the background for `peer run --web`.
 
-They are served by a process of their own, so nothing that they do can hold up who keeps them. This
-module is cheap to import.
+It runs in a separate process, so it cannot block the parent. This module is cheap to import.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ STOP_TIMEOUT_S = 5
 
 @contextmanager
 def run_dashboard_in_background(arguments: Sequence[str]) -> Iterator[None]:
-    """`peer web` for as long as the block lasts; it begins again where something has killed it."""
-    over = Event()
-    keeper = Thread(target=_supervise_dashboard, args=(arguments, over), daemon=True)
-    keeper.start()
+    """Run `peer web` with these arguments during a `with` block, restarting it if killed."""
+    stop = Event()
+    thread = Thread(target=_supervise_dashboard, args=(arguments, stop), daemon=True)
+    thread.start()
     try:
         yield
     finally:
-        over.set()
-        keeper.join(2 * STOP_TIMEOUT_S)
+        stop.set()
+        thread.join(2 * STOP_TIMEOUT_S)
 
 
 def exit_with_parent() -> None:
-    """End this process when its input ends: a keeper that was killed could not say so."""
+    """Terminate this process when stdin closes, which also happens if the parent is killed."""
 
     def wait() -> None:
         os.read(0, 1)
@@ -58,4 +57,6 @@ def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
             except subprocess.TimeoutExpired:
                 process.kill()
         if process.returncode >= 0 or stop.wait(RESTART_DELAY_S):
-            return  # it has said why it cannot, or is served by another one
+            # Do not restart after a normal exit, such as a reported error or another server on the
+            # port.
+            return

@@ -1,6 +1,6 @@
-"""What tells an open page that it is no longer fresh; its script then fetches it again.
+"""Server-sent events that make an open dashboard page refresh itself.
 
-A browser has six connections for one address, so a hidden page closes its own.
+A browser allows only six connections per host, so a hidden page closes its stream.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import os
 from collections.abc import AsyncIterator, Callable
 
 from peer.storage import open_home_in
-from peer.tasks.queue import LOG, TASKS_DIR
+from peer.tasks.paths import LOG, TASKS_DIR
 
 POLL_INTERVAL_S = 0.5
 _CHANGED = "data: changed\n\n"
@@ -19,15 +19,21 @@ _CHANGED = "data: changed\n\n"
 async def stream_changes(
     folder: str, page: str, should_stop: Callable[[], bool]
 ) -> AsyncIterator[str]:
-    """A server-sent event at once, and whenever the home changed, or the log of a task's page."""
+    """Yield a server-sent event immediately, and then whenever the home or a task's log changes.
+
+    Args:
+        folder: The identity's directory.
+        page: The path of the open page. For a task's page, that task's log is watched too.
+        should_stop: Returns True once the stream must end.
+    """
     log = os.path.join(folder, TASKS_DIR, os.path.basename(page), LOG)
     home = open_home_in(folder)
     try:
-        seen = None
+        previous = None
         while not should_stop():
-            now = home.db.get_data_version(), _get_file_size(log)
-            if now != seen:
-                seen = now
+            current = home.db.get_data_version(), _get_file_size(log)
+            if current != previous:
+                previous = current
                 yield _CHANGED
             await asyncio.sleep(POLL_INTERVAL_S)
     finally:
@@ -37,5 +43,5 @@ async def stream_changes(
 def _get_file_size(path: str) -> int:
     try:
         return os.stat(path).st_size
-    except OSError:  # most pages have none
+    except OSError:  # Only task pages have a log.
         return 0

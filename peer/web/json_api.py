@@ -1,4 +1,4 @@
-"""`/api/…`: what the pages are made of, as JSON in the forms of `--json`, for programs."""
+"""The dashboard's `/api/...` routes, which return the same JSON as the `--json` option."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
 
-JsonHandler = Callable[..., object]  # a peer, the query, and what stands in the path
+JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
 Query = Mapping[str, str]
 
 
@@ -28,9 +28,9 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
 JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
     ("peers", lambda peer, query: peer.peers()),
-    ("beats", lambda peer, query: peer.beats()),
-    ("story", lambda peer, query: peer.story(_parse_int_param(query, "since", 0))),
-    ("concerns", lambda peer, query: peer.concerns()),
+    ("beats", lambda peer, query: peer.liveness_history()),
+    ("story", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
+    ("concerns", lambda peer, query: peer.notices()),
     ("approvals", lambda peer, query: peer.approvals()),
     ("proposals", lambda peer, query: peer.proposals()),
     ("inbox", _get_inbox),

@@ -1,4 +1,4 @@
-"""A page and a form, as those see them who make them."""
+"""Types that the dashboard's page builders and form handlers share."""
 
 from __future__ import annotations
 
@@ -13,7 +13,13 @@ Form = Mapping[str, str]
 
 
 class FormResult(NamedTuple):
-    """What came of a form: the page to go on to, in words, and by which command."""
+    """The outcome of a submitted dashboard form.
+
+    Attributes:
+        next_path: The page to redirect to.
+        message: The confirmation to show there.
+        command: The equivalent `peer` command.
+    """
 
     next_path: str
     message: str
@@ -21,7 +27,14 @@ class FormResult(NamedTuple):
 
 
 class PageRequest(NamedTuple):
-    """What a browser asks a page for; `done`: what the form did that led here."""
+    """A browser's request for a dashboard page.
+
+    Attributes:
+        query: The URL's query parameters.
+        path: The route's path parameters.
+        form_result: The outcome of the form that redirected here, if any.
+        is_seen: False for a prefetch, which must not mark messages as read.
+    """
 
     query: Mapping[str, str]
     path: Mapping[str, str]
@@ -30,7 +43,7 @@ class PageRequest(NamedTuple):
 
 
 class Page(NamedTuple):
-    """A template, its place in the menu, its first sentence, and what it shows."""
+    """A dashboard page to render: its template, menu item, title and template variables."""
 
     template: str
     menu_item: str
@@ -39,12 +52,16 @@ class Page(NamedTuple):
 
 
 PageBuilder = Callable[[Peer, PageRequest], Page]
-FormHandler = Callable[..., FormResult]  # a peer, a form, and what stands in the path
+FormHandler = Callable[..., FormResult]  # Takes the peer, the form and the path parameters.
 
 
 def require_form_text(form: Form) -> str:
-    """What was typed: browsers end its lines as Windows does."""
+    """Return a form's `text` field, stripped and with Unix line endings.
+
+    Raises:
+        UsageError: The field is empty.
+    """
     text = form.get("text", "").replace("\r\n", "\n").strip()
     if not text:
-        raise UsageError("nothing was typed")
+        raise UsageError("the text field is empty; enter some text")
     return text

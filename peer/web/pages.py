@@ -1,8 +1,8 @@
-"""The pages: each function asks a peer for what one shows, and names its template.
+"""The dashboard's pages. Each builder queries a peer and selects a template.
 
-Rules: what is shown comes from the calls that `--json` prints. A template escapes everything, and
-what somebody else wrote stands behind a line there. The first sentence of a page is its title, the
-worst first. Not here: what a form does (`actions`).
+The data comes from the same calls as the `--json` output. Templates escape everything and show
+other peers' text as quotations. A page's title states its most serious problem first. Forms are
+handled in `peer.web.actions`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
-from peer.core.text import Row
+from peer.core.text import Row, format_count
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
@@ -29,22 +29,22 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 MENU = (
-    ("/", "Now"),
+    ("/", "Overview"),
     ("/messages", "Messages"),
     ("/tasks", "Tasks"),
     ("/knowledge", "Knowledge"),
     ("/network", "Network"),
     ("/spending", "Spending"),
 )
-VISIT_GAP_MS = 4 * HOUR_MS  # looks with less between them are one visit
-MAX_LISTED_PEERS = 12  # peers by name; of more only those that are not well
+VISIT_GAP_MS = 4 * HOUR_MS  # Page views closer together than this are one visit.
+MAX_LISTED_PEERS = 12  # In a larger cluster, only unhealthy peers are listed by name.
 MAX_TOPICS = 30
 MAX_OPINIONS_PER_SIDE = 8
 MAX_THREAD_MESSAGES = 100
 CLAIM_KINDS = ("insight", "answer")
 _OPINION_LABELS = {
     "claims": "claims it",
-    "supports": "vouches for it",
+    "supports": "endorses it",
     "refutes": "disputes it",
     "supersedes": "replaced it",
 }
@@ -56,38 +56,51 @@ _PREVIOUS_VISIT_KEY = "web_since"
 
 
 def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
-    """A whole page."""
+    """Build a dashboard page for a request and return its HTML."""
     return _render_template(peer, build_page(peer, request), request.form_result)
 
 
 def render_error_page(peer: Peer, error: SomaError, submitted_text: str = "") -> str:
-    """What could not be done, and what was typed for it, so that nobody types it twice."""
+    """Return the HTML of an error page.
+
+    Args:
+        peer: The local peer.
+        error: The error to show.
+        submitted_text: The text of the failed form, shown so that the user need not retype it.
+    """
     return _render_template(
         peer,
-        Page("fault.html", "", "That did not work", {"text": str(error), "typed": submitted_text}),
+        Page(
+            "error.html",
+            "",
+            "The request failed",
+            {"text": str(error), "submitted_text": submitted_text},
+        ),
     )
 
 
 def render_login_redirect() -> str:
-    """What leads on to the first page."""
-    return _load_templates().get_template("entered.html").render()
+    """Return the HTML page that redirects a browser to the overview after login."""
+    return _load_templates().get_template("login_redirect.html").render()
 
 
 def _render_template(peer: Peer, page: Page, form_result: FormResult | None = None) -> str:
-    now = peer.context.clock.wall_ms()
-    waiting = page.values["waits"] if "waits" in page.values else list_action_items(peer)
+    now_ms = peer.context.clock.wall_ms()
+    action_items = (
+        page.values["action_items"] if "action_items" in page.values else list_action_items(peer)
+    )
     template = _load_templates().get_template(page.template)
     return template.render(
         page.values,
         title=page.title,
-        here=page.menu_item,
+        menu_item=page.menu_item,
         menu=MENU,
-        done=form_result,
-        net=peer.identity.cluster,
-        me=peer.name,
+        form_result=form_result,
+        cluster=peer.identity.cluster,
+        peer_name=peer.name,
         unread=peer.home.messages.count_inbox(),
-        waiting=len(waiting),
-        when=partial(filters.render_time, now),
+        action_count=len(action_items),
+        time_tag=partial(filters.render_time, now_ms),
         keys=_get_member_keys(peer),
     )
 
@@ -95,7 +108,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
 @cache
 def _load_templates() -> Environment:
     folder = os.path.join(os.path.dirname(__file__), "templates")
-    found = Environment(
+    environment = Environment(
         loader=FileSystemLoader(folder),
         autoescape=True,
         undefined=StrictUndefined,
@@ -103,271 +116,289 @@ def _load_templates() -> Environment:
         lstrip_blocks=True,
         finalize=filters.replace_control_characters,
     )
-    found.globals |= {name: getattr(charts, name) for name in ("beats", "crowd", "mark", "share")}
-    found.globals["number"] = lambda: canonical.encode_base32(
-        SystemEntropy().random_bytes(10)
-    )  # of a form
-    found.filters |= {
+    environment.globals |= {
+        "liveness_history": charts.draw_liveness_history,
+        "peer_grid": charts.draw_peer_grid,
+        "identicon": charts.draw_identicon,
+        "progress_bar": charts.draw_progress_bar,
+        "new_form_id": lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
+    }
+    environment.filters |= {
         "code": filters.render_inline_code,
-        "many": filters.format_count,
+        "counted": partial(format_count, group_digits=True),
         "fingerprint": format_key_fingerprint,
     }
-    return found
+    return environment
 
 
 def _get_member_keys(peer: Peer) -> dict[str, str]:
-    """Name → the key that its figure is made of."""
+    """Return each member's active public key by name, for drawing identicons."""
     members = Mailbox(peer.home, peer.identity).list_members()
     return {
-        one["name"]: key["key"]
-        for one in members
-        for key in one["keys"]
+        member["name"]: key["key"]
+        for member in members
+        for key in member["keys"]
         if key.get("state", "active") == "active"
     }
 
 
-# ------------------------------------------------------------------------------------------- Now
-
-
 def build_overview_page(peer: Peer, request: PageRequest) -> Page:
-    """What is wrong, what waits, who is there, and what happened since the last visit."""
+    """Build the overview page: problems, action items, peers and activity since the last visit."""
     status = peer.status()
-    since = _record_visit(peer)
-    people = _list_peer_rows(peer, status.neighbours)
-    first = _list_headline_problems(status)
-    waiting = list_action_items(peer, status.concerns)
-    known = {part for one in status.concerns for part in one.key.split(":") if part}
-    told = peer.activity(since or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
-    story = [one for one in told if not known & {one.id, one.id[:8]}]
-    template = "now.html" if people else "nobody.html"
-    call = filters.format_attention_count(len(waiting))
+    last_visit_ms = _record_visit(peer)
+    peers = _list_peer_rows(peer, status.neighbours)
+    problems = _list_headline_problems(status)
+    action_items = list_action_items(peer, status.concerns)
+    notice_subjects = {part for notice in status.concerns for part in notice.key.split(":") if part}
+    recent = peer.activity(last_visit_ms or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
+    activity = [entry for entry in recent if not notice_subjects & {entry.id, entry.id[:8]}]
+    template = "overview.html" if peers else "no_peers.html"
+    attention_text = filters.format_attention_count(len(action_items))
     values = {
         "status": status,
-        "call": call,
-        "first": first,
-        "waits": waiting,
-        "people": people,
-        "listed": _select_listed_peers(people),
-        "field": _encode_peer_states(people),
-        "since": since,
+        "attention_text": attention_text,
+        "problems": problems,
+        "action_items": action_items,
+        "peers": peers,
+        "listed": _select_listed_peers(peers),
+        "peer_states": _encode_peer_states(peers),
+        "since": last_visit_ms,
         "steward": stewards.find_local_steward(peer),
-        "story": story,
-        "wrong": [one for one in status.concerns if one.level == "warn"][:5],
+        "activity": activity,
+        "warnings": [notice for notice in status.concerns if notice.level == "warn"][:5],
     }
-    title = " ".join([*first, call]).strip()
-    return Page(template, "Now", title or "All is well.", values)
+    title = " ".join([*problems, attention_text]).strip()
+    return Page(template, "Overview", title or "No problems.", values)
 
 
 def _list_headline_problems(status: Status) -> list[str]:
-    """What is wrong, in sentences, the worst first."""
+    """Return sentences that describe the current problems, the most serious first."""
     if status.away_since:
         return [f"The shared folder cannot be used: {status.away_fault}."]
-    found = [f"You are halted: {halt['because']}." for halt in status.halts]
-    silent = [one.name for one in status.neighbours if one.state in _UNHEALTHY_STATES]
-    if len(silent) > 1:
-        found.append(f"{len(silent)} of {len(status.neighbours)} peers are silent.")
-    found += [f"No sign of {name}." for name in silent if len(silent) == 1]
-    return found
+    problems = [f"You are halted: {halt['because']}." for halt in status.halts]
+    unresponsive = [
+        neighbour.name for neighbour in status.neighbours if neighbour.state in _UNHEALTHY_STATES
+    ]
+    if len(unresponsive) > 1:
+        problems.append(
+            f"{len(unresponsive)} of {len(status.neighbours)} peers are not responding."
+        )
+    problems += [f"{name} is not responding." for name in unresponsive if len(unresponsive) == 1]
+    return problems
 
 
 def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> list[Row]:
-    """What needs this person: each with its `kind`, which says how it is shown, and `what`."""
-    found: list[Row] = [
-        {"kind": "approval", "what": one}
-        for one in peer.approvals()
-        if one.state == "open" and one.request is not None
+    """Return the approvals, questions, votes and notices that need the user to act.
+
+    Args:
+        peer: The local peer.
+        notices: The open notices, if the caller has already loaded them.
+
+    Returns:
+        Rows with the `record` and its `kind`, which selects how the template shows it.
+    """
+    items: list[Row] = [
+        {"kind": "approval", "record": item}
+        for item in peer.approvals()
+        if item.state == "open" and item.request is not None
     ]
-    found += [{"kind": "question", "what": one} for one in _list_unread_questions(peer)]
-    found += [{"kind": "vote", "what": one} for one in peer.proposals() if peer.name in one.missing]
-    found += [
-        {"kind": "concern", "what": one}
-        for one in (peer.notices() if notices is None else notices)
-        if one.level == "human" and not one.key.startswith("request:")
+    items += [{"kind": "question", "record": item} for item in _list_unread_questions(peer)]
+    items += [
+        {"kind": "vote", "record": item} for item in peer.proposals() if peer.name in item.missing
     ]
-    return found
+    items += [
+        {"kind": "notice", "record": item}
+        for item in (peer.notices() if notices is None else notices)
+        if item.level == "human" and not item.key.startswith("request:")
+    ]
+    return items
 
 
 def _list_unread_questions(peer: Peer) -> list[Message]:
-    """Those that were put to this person and are not answered, which counts as reading, too."""
+    """Return the unread direct questions. Answering a question marks it as read."""
     unread = peer.inbox(offline=True, limit=50)
-    return [one for one in unread if is_direct_question(one)]
+    return [message for message in unread if is_direct_question(message)]
 
 
 def is_direct_question(message: Message) -> bool:
-    """Whether somebody wants an answer of this person."""
+    """Return whether a message is a question to a specific peer and not a broadcast."""
     return message.kind == "question" and message.to != "all"
 
 
 def _record_visit(peer: Peer) -> int:
-    """When this person was here last, before this visit; 0: never."""
+    """Record a page view, and return the time of the previous visit, or 0 if there was none."""
     state = peer.home.state
-    at = peer.context.clock.wall_ms()
-    seen = state.get_int(_LAST_SEEN_KEY)
-    since = state.get_int(_PREVIOUS_VISIT_KEY)
-    if at - seen > VISIT_GAP_MS:
-        since = seen
-    if at - seen > HOUR_MS // 6:  # not at every look: what is written makes open pages look again
+    now_ms = peer.context.clock.wall_ms()
+    last_seen_ms = state.get_int(_LAST_SEEN_KEY)
+    previous_visit_ms = state.get_int(_PREVIOUS_VISIT_KEY)
+    if now_ms - last_seen_ms > VISIT_GAP_MS:
+        previous_visit_ms = last_seen_ms
+    # Write at most every ten minutes, because each write makes open pages refresh.
+    if now_ms - last_seen_ms > HOUR_MS // 6:
         with peer.home.transaction(durable=False):
-            state.put_all({_LAST_SEEN_KEY: at, _PREVIOUS_VISIT_KEY: since})
-    return since
-
-
-# ------------------------------------------------------------------------------------- the others
+            state.put_all({_LAST_SEEN_KEY: now_ms, _PREVIOUS_VISIT_KEY: previous_visit_ms})
+    return previous_visit_ms
 
 
 def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
-    """The other members, those first that are not well."""
-    beats = peer.liveness_history()
-    at = peer.context.clock.wall_ms()
+    """Return template rows for the other members, the unhealthy ones first."""
+    histories = peer.liveness_history()
+    now_ms = peer.context.clock.wall_ms()
     rows = [
-        one.to_json()
+        neighbour.to_json()
         | {
-            "beats": beats.get(one.name, ""),
-            "told": filters.describe_liveness(one, at),
-            "bad": one.state in _UNHEALTHY_STATES,
+            "history": histories.get(neighbour.name, ""),
+            "liveness": filters.describe_liveness(neighbour, now_ms),
+            "is_unhealthy": neighbour.state in _UNHEALTHY_STATES,
         }
-        for one in _apply_current_halts(peer, neighbours)
-        if not one.left
+        for neighbour in _apply_current_halts(peer, neighbours)
+        if not neighbour.left
     ]
     return sorted(rows, key=lambda row: (_STATES_WORST_FIRST.index(row["state"]), row["name"]))
 
 
 def _apply_current_halts(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
-    """The same with who is halted by now: a tick tells only how it was then."""
-    holds = get_authorization(peer.context)
-    for one in neighbours:
+    """Update the neighbours' states with the halts and resumes signed since the last tick."""
+    auth = get_authorization(peer.context)
+    for neighbour in neighbours:
         is_halted = bool(
-            holds.all_halts and holds.get_halts_for(peer.context.full_address(one.name))
+            auth.all_halts and auth.get_halts_for(peer.context.full_address(neighbour.name))
         )
-        if is_halted != (one.state == "halted"):
-            yield replace(one, state="halted" if is_halted else "unknown")
+        if is_halted != (neighbour.state == "halted"):
+            yield replace(neighbour, state="halted" if is_halted else "unknown")
         else:
-            yield one
+            yield neighbour
 
 
 def _select_listed_peers(peers: list[Row]) -> list[Row]:
     if len(peers) <= MAX_LISTED_PEERS:
         return peers
-    return [one for one in peers if one["bad"]][:MAX_LISTED_PEERS]
+    return [row for row in peers if row["is_unhealthy"]][:MAX_LISTED_PEERS]
 
 
 def _encode_peer_states(peers: list[Row]) -> str:
-    """A letter for each, where there are too many to name them."""
+    """Return one state symbol per peer, or "" if there are few enough to list by name."""
+    if len(peers) <= MAX_LISTED_PEERS:
+        return ""
     rows = sorted(peers, key=lambda row: str(row["name"]))
-    return "".join(charts.STATE_SYMBOLS.get(row["state"], "-") for row in rows) * (
-        len(peers) > MAX_LISTED_PEERS
-    )
+    return "".join(charts.STATE_SYMBOLS.get(row["state"], "-") for row in rows)
 
 
 def build_network_page(peer: Peer, request: PageRequest) -> Page:
-    """Every peer, how it was for four weeks, and what can be done about it."""
-    people = _list_peer_rows(peer, peer.peers())
-    there = len([one for one in people if one["state"] in ("alive", "late")])
+    """Build the page that lists every peer with four weeks of liveness and its controls."""
+    peers = _list_peer_rows(peer, peer.peers())
+    online = len([row for row in peers if row["state"] in ("alive", "late")])
     title = (
-        f"{there} of {filters.format_count(len(people), 'peer')} are there."
-        if people
-        else "Nobody is here yet."
+        f"{online} of {format_count(len(peers), 'peer', group_digits=True)} online."
+        if peers
+        else "No other peers yet."
     )
     values = {
-        "people": people,
-        "field": _encode_peer_states(people),
-        "listed": _select_listed_peers(people) or people[:MAX_LISTED_PEERS],
-        "everybody": "all" in request.query,
+        "peers": peers,
+        "peer_states": _encode_peer_states(peers),
+        "listed": _select_listed_peers(peers) or peers[:MAX_LISTED_PEERS],
+        "show_all": "all" in request.query,
         "steward": stewards.find_local_steward(peer),
     }
     return Page("network.html", "Network", title, values | build_topology(peer))
 
 
-# -------------------------------------------------------------------------------------- messages
-
-
 def build_conversations_page(peer: Peer, request: PageRequest) -> Page:
-    """Conversations, the newest first."""
+    """Build the page that lists conversations, newest first, and previews the latest one."""
     values = _get_conversation_values(peer, request)
-    newest = values["threads"][0].id if values["threads"] else None
-    values |= _get_thread_values(peer, newest) if newest else {"one": None, "last": None}
-    return Page("messages.html", "Messages", "Messages", values | {"is_open": False, "how": None})
+    newest_id = values["threads"][0].id if values["threads"] else None
+    values |= (
+        _get_thread_values(peer, newest_id) if newest_id else {"selected": None, "reply_to": None}
+    )
+    return Page("messages.html", "Messages", "Messages", values | {"is_open": False, "trace": None})
 
 
 def build_thread_page(peer: Peer, request: PageRequest) -> Page:
-    """One conversation; what is shown counts as read, but for a question that waits."""
+    """Build the page of one conversation, and mark its messages as read except direct questions."""
     values = _get_thread_values(peer, request.path["id"])
-    how = request.query.get("how")
-    fresh = [one for one in values["thread"] if not (one.read or is_direct_question(one))]
-    if fresh and request.is_seen:
-        peer.mark_read(fresh)
+    trace_id = request.query.get("how")
+    unread = [
+        message for message in values["thread"] if not (message.read or is_direct_question(message))
+    ]
+    if unread and request.is_seen:
+        peer.mark_read(unread)
     values |= _get_conversation_values(peer, request) | {
         "is_open": True,
-        "how": peer.trace(how) if how else None,
+        "trace": peer.trace(trace_id) if trace_id else None,
     }
     return Page("messages.html", "Messages", values["subject"], values)
 
 
 def _get_thread_values(peer: Peer, message_id: str) -> Row:
-    """A conversation, the end of a long one, and the last message in it that can be answered."""
-    one = peer.message(message_id)
+    """Return the template variables for a conversation, limited to its latest messages."""
+    selected = peer.message(message_id)
     thread = peer.thread(message_id)
-    last = next((it for it in reversed(thread) if it.trust != "own"), None)
-    who = dict.fromkeys("you" if it.trust == "own" else it.sender for it in thread)
+    reply_to = next((message for message in reversed(thread) if message.trust != "own"), None)
+    participants = dict.fromkeys(
+        "you" if message.trust == "own" else message.sender for message in thread
+    )
     return {
-        "one": one,
+        "selected": selected,
         "thread": thread[-MAX_THREAD_MESSAGES:],
-        "last": last,
-        "who": list(who),
+        "reply_to": reply_to,
+        "participants": list(participants),
         "subject": filters.format_title(thread[0].text) or "Message",
     }
 
 
 def build_compose_page(peer: Peer, request: PageRequest) -> Page:
-    """A new message."""
-    names = [one.name for one in peer.peers() if not one.left]
+    """Build the page with the form for a new message."""
+    names = [neighbour.name for neighbour in peer.peers() if not neighbour.left]
     values = {"names": names, "to": request.query.get("to", "")}
-    return Page("write.html", "Messages", "A new message", values)
+    return Page("compose.html", "Messages", "New message", values)
 
 
 def _get_conversation_values(peer: Peer, request: PageRequest) -> Row:
     before = request.query.get("before")
-    found = peer.conversations(limit=40, before=before)
-    return {"threads": found, "older": found[-1].id if len(found) == 40 else None}
-
-
-# ------------------------------------------------------------------------------------- knowledge
+    threads = peer.conversations(limit=40, before=before)
+    return {"threads": threads, "older": threads[-1].id if len(threads) == 40 else None}
 
 
 def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
-    """What is known about something, or what is new."""
+    """Build the page that searches knowledge, or lists the newest claims if there is no query."""
     query = request.query.get("q", "").strip()
-    by = request.query.get("by") or None
-    # By words alone: what compares meanings takes seconds to load.
-    found = peer.recall(query, author=by, kinds=CLAIM_KINDS, limit=30, hybrid=False)
-    values: Row = {"query": query, "by": by, "hits": found.hits, "topics": {}, "open": []}
-    if not (query or by):
-        asks = {one.id: one for topic in peer.digest().topics for one in topic.open.entries}
-        open_ = [one for id_, one in asks.items() if peer.message(id_).to == "all"]
-        values |= {"open": open_, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
-    title = f"About {query}" if query else f"What {by} knows" if by else "Knowledge"
+    author = request.query.get("by") or None
+    # Use full-text search only, because the embedding model takes seconds to load.
+    result = peer.recall(query, author=author, kinds=CLAIM_KINDS, limit=30, hybrid=False)
+    values: Row = {"query": query, "author": author, "hits": result.hits, "topics": {}, "open": []}
+    if not (query or author):
+        questions = {
+            question.id: question
+            for topic in peer.digest().topics
+            for question in topic.open.entries
+        }
+        unanswered = [
+            question
+            for question_id, question in questions.items()
+            if peer.message(question_id).to == "all"
+        ]
+        values |= {"open": unanswered, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
+    title = "Knowledge"
+    if query:
+        title = f"Results for {query}"
+    elif author:
+        title = f"Claims by {author}"
     return Page("knowledge.html", "Knowledge", title, values)
 
 
 def build_claim_page(peer: Peer, request: PageRequest) -> Page:
-    """Who stands behind a claim, who disputes it, and what it rests on."""
-    found = peer.why(request.path["id"])
-    says = [
-        (
-            one["from"],
-            _OPINION_LABELS[one["link"]],
-            max(one["support"], one["dispute"]),
-            one["link"],
-        )
-        for one in found.words
-    ]
-    good, bad = (
-        [one[:3] for one in says if (one[3] in _OPPOSING_LINKS) is against][:MAX_OPINIONS_PER_SIDE]
-        for against in (False, True)
-    )
-    picture = charts.draw_claim_support(found.belief, found.disbelief, good, bad)
-    values = {"claim": found, "picture": picture}
-    return Page("claim.html", "Knowledge", filters.format_title(found.text), values)
+    """Build the page that shows a claim with its endorsements, disputes and sources."""
+    claim = peer.why(request.path["id"])
+    supporters: list[charts.OpinionLine] = []
+    opponents: list[charts.OpinionLine] = []
+    for opinion in claim.words:
+        side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
+        if len(side) < MAX_OPINIONS_PER_SIDE:
+            weight = max(opinion["support"], opinion["dispute"])
+            side.append((opinion["from"], _OPINION_LABELS[opinion["link"]], weight))
+    chart = charts.draw_claim_support(claim.belief, claim.disbelief, supporters, opponents)
+    values = {"claim": claim, "chart": chart}
+    return Page("claim.html", "Knowledge", filters.format_title(claim.text), values)
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (

@@ -1,11 +1,12 @@
-"""The server behind `peer web`: who is let in, which path is which page, how it starts and ends.
+"""The HTTP server of `peer web`: authentication, routing, startup and shutdown.
 
-Rules: it listens on this machine alone. Host, origin and session are checked before anything is
-looked at, and every answer forbids scripts and frames of others. A GET changes nothing but what
-counts as read. Each request opens a peer of its own, in the thread that serves it. A form is obeyed
-once, however often it is sent. Not here: what pages show (`pages`), and what forms do (`actions`).
+It listens only on the loopback interface. The host, origin and credential are checked before any
+data is read, and every response forbids third-party scripts and framing. Paths under `/a2a/` accept
+only the A2A bearer token; all other paths accept only a session cookie.
 
-Paths under `/a2a/` accept only the A2A bearer token. All other paths accept only a session cookie.
+A GET changes nothing except read markers. Each request opens its own `Peer` in the thread that
+serves it. Forms are idempotent: each has an id and is executed only once. Pages are built in
+`pages`, and forms are handled in `actions`.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, So
 ADDRESS = "127.0.0.1"
 STATIC = os.path.join(os.path.dirname(__file__), "static")
 MAX_BODY_BYTES = 1 << 20
-_MAX_REMEMBERED_FORMS = 1_000  # that are remembered
-_BODY_TOO_LARGE = PlainTextResponse("This is more than a form can hold", 413)
+_MAX_REMEMBERED_FORMS = 1_000
+_BODY_TOO_LARGE = PlainTextResponse("The request body is too large", 413)
 _REPLACED = PlainTextResponse(
-    "soma-network was upgraded or removed, so nothing was done. End `peer web` with Ctrl-C, and"
-    " start it again",
+    "soma-network was upgraded or removed, so the request was not processed. Stop `peer web` "
+    "with Ctrl-C and start it again",
     503,
 )
 _COOKIE = "peer"
@@ -81,7 +82,7 @@ _ERROR_STATUS_CODES: dict[type, int] = {
 
 
 class Dashboard:
-    """Whose pages these are, at which address, and what was done for forms lately."""
+    """The state of a dashboard server: its peer, address, sessions and recent form results."""
 
     def __init__(self, folder: str, identity: Identity, address: str) -> None:
         self.folder = folder
@@ -90,38 +91,36 @@ class Dashboard:
         self.clock = SystemClock()
         self.entropy = SystemEntropy()
         self.server: uvicorn.Server | None = None
-        self.form_lock = Lock()  # one form at a time: a double click finds that it is done
+        self.form_lock = Lock()  # Serializes forms, so that a double click finds the first result.
         self._sessions: set[str] = set()
-        self._form_results: OrderedDict[str, FormResult] = (
-            OrderedDict()
-        )  # by the number of the form
+        self._form_results: OrderedDict[str, FormResult] = OrderedDict()  # By form id.
 
     @property
     def origin(self) -> str:
-        """How a browser names this site."""
+        """The dashboard's origin, as browsers send it in the Origin header."""
         return f"http://{self.address}"
 
     def is_shutting_down(self) -> bool:
-        """Whether open streams have to end."""
+        """Return whether the server is exiting or was upgraded, so event streams must end."""
         return is_installation_replaced() or (self.server is not None and self.server.should_exit)
 
     def open_peer(self) -> Peer:
-        """The peer, for one request, in its thread."""
+        """Open a `Peer` for one request. It must be used in the calling thread."""
         return Peer(self.folder, self.identity)
 
     def log_in(self, token: str) -> str | None:
-        """The session for a link; None: it was used, or is too old."""
+        """Exchange a login token for a session secret, or return None if it is used or expired."""
         with closing(open_home_in(self.folder)) as home:
             return auth.redeem_login_token(home, token, self.clock, self.entropy)
 
     def accepts_session(self, session: str) -> bool:
-        """Whether a cookie is that of somebody who had a link."""
+        """Return whether a session cookie is valid. Valid sessions are cached."""
         if session in self._sessions:
             return True
         with closing(open_home_in(self.folder)) as home:
-            if found := auth.is_valid_session(home, session, self.clock):
+            if is_valid := auth.is_valid_session(home, session, self.clock):
                 self._sessions.add(session)
-            return found
+            return is_valid
 
     def accepts_a2a_token(self, token: str) -> bool:
         """Return whether `token` is valid. The result is not cached, so revocation is immediate."""
@@ -129,11 +128,11 @@ class Dashboard:
             return auth.is_valid_a2a_token(home, token, self.clock)
 
     def get_form_result(self, form_id: str) -> FormResult | None:
-        """What was done for the form of this number; None: nothing yet."""
+        """Return the result of a form that was already executed, or None."""
         return self._form_results.get(form_id)
 
     def store_form_result(self, form_id: str, result: FormResult) -> None:
-        """Do nothing more for this form."""
+        """Store a form's result, so that submitting the form again has no effect."""
         self._form_results[form_id] = result
         if len(self._form_results) > _MAX_REMEMBERED_FORMS:
             self._form_results.popitem(last=False)
@@ -142,40 +141,42 @@ class Dashboard:
 class AuthMiddleware:
     """Middleware that checks the host, the origin and the credential of every request.
 
-    Plain ASGI: what Starlette has for that holds streams back, and does not see them end.
+    It is plain ASGI, because Starlette's middleware base class buffers streams and misses their
+    end.
     """
 
-    def __init__(self, app: ASGIApp, site: Dashboard) -> None:
+    def __init__(self, app: ASGIApp, dashboard: Dashboard) -> None:
         self._app = app
-        self._site = site
+        self._site = dashboard
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Refuse, or pass on; either way with the headers of every answer."""
+        """Reject or forward a request, and add the security headers to the response."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
 
-        async def marked(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 message["headers"] = [*message["headers"], *_SECURITY_HEADERS]
             await send(message)
 
-        if is_installation_replaced():  # before a cookie is looked up: that opens the home
-            await _REPLACED(scope, receive, marked)
+        # Check this first, because validating a cookie opens the home.
+        if is_installation_replaced():
+            await _REPLACED(scope, receive, send_with_headers)
             return
         app = await self._check_request(Request(scope)) or self._app
-        await app(scope, receive, marked)
+        await app(scope, receive, send_with_headers)
 
     async def _check_request(self, request: Request) -> Response | None:
         """Return the response that rejects a request, or None if the request is allowed."""
         if request.headers.getlist("host") != [self._site.address]:
-            reason = f"This is not the address of these pages; they are at {self._site.origin}"
+            reason = f"Wrong host name; the dashboard is at {self._site.origin}"
             return PlainTextResponse(reason, 403)
         # The router matches on the scope's path, so the credential must be chosen by it too.
         if request.scope["path"].startswith(_A2A_PREFIX):
             return await self._check_a2a_request(request)
-        refusal = await self._get_rejection_reason(request)
-        return None if refusal is None else PlainTextResponse(refusal, 403)
+        rejection = await self._get_rejection_reason(request)
+        return None if rejection is None else PlainTextResponse(rejection, 403)
 
     async def _check_a2a_request(self, request: Request) -> Response | None:
         if request.headers.getlist("origin") not in ([], [self._site.origin]):
@@ -190,63 +191,68 @@ class AuthMiddleware:
     async def _get_rejection_reason(self, request: Request) -> str | None:
         origins = request.headers.getlist("origin")
         if request.method not in ("GET", "HEAD") and origins != [self._site.origin]:
-            return "This form is not one of these pages"
+            return "Forms can only be submitted from the dashboard itself"
         if request.scope["path"] == "/enter":
             return None
         session = request.cookies.get(_COOKIE, "")
         is_known: bool = await run_in_threadpool(self._site.accepts_session, session)
         if is_known:
             return None
-        return "Type `peer web` for a link that lets you in"
+        return "You are not logged in; run `peer web` to get a login link"
 
 
-def create_app(site: Dashboard) -> ASGIApp:
-    """The whole site."""
-    shown = [
-        Route(path, partial(_handle_page, site, make), methods=["GET"])
-        for path, make in pages.PAGE_ROUTES
+def create_app(dashboard: Dashboard) -> ASGIApp:
+    """Create the dashboard's ASGI application, with all routes behind authentication."""
+    page_routes = [
+        Route(path, partial(_handle_page, dashboard, handler), methods=["GET"])
+        for path, handler in pages.PAGE_ROUTES
     ]
-    told = [
-        Route(f"/api/{path}", partial(_handle_json, site, make), methods=["GET"])
-        for path, make in json_api.JSON_ROUTES
+    api_routes = [
+        Route(f"/api/{path}", partial(_handle_json, dashboard, handler), methods=["GET"])
+        for path, handler in json_api.JSON_ROUTES
     ]
-    acts = [
-        Route(path, partial(_handle_form, site, act), methods=["POST"])
-        for path, act in actions.FORM_ROUTES
+    form_routes = [
+        Route(path, partial(_handle_form, dashboard, handler), methods=["POST"])
+        for path, handler in actions.FORM_ROUTES
     ]
-    files = [
+    static_routes = [
         Route(f"/{name}", partial(_handle_static_file, name), methods=["GET"])
         for name in ("style.css", "live.js", "icon.svg")
     ]
-    own = [
-        Route("/enter", partial(_handle_login, site), methods=["GET"]),
-        Route("/live", partial(_handle_events, site), methods=["GET"]),
+    other_routes = [
+        Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),
+        Route("/live", partial(_handle_events, dashboard), methods=["GET"]),
         Route(
             "/a2a/{name}/.well-known/agent-card.json",
-            partial(_handle_agent_card, site),
+            partial(_handle_agent_card, dashboard),
             methods=["GET"],
         ),
-        Route("/a2a/{name}", partial(_handle_a2a_call, site), methods=["POST"]),
+        Route("/a2a/{name}", partial(_handle_a2a_call, dashboard), methods=["POST"]),
     ]
-    return AuthMiddleware(Starlette(routes=[*own, *files, *told, *shown, *acts]), site)
+    return AuthMiddleware(
+        Starlette(routes=[*other_routes, *static_routes, *api_routes, *page_routes, *form_routes]),
+        dashboard,
+    )
 
 
-async def _handle_login(site: Dashboard, request: Request) -> Response:
-    session = await run_in_threadpool(site.log_in, request.query_params.get("t", ""))
+async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
+    session = await run_in_threadpool(dashboard.log_in, request.query_params.get("t", ""))
     if session is None:
-        return PlainTextResponse("This link was used, or is too old; `peer web` makes one", 403)
-    # A page, and no redirection: where the link was clicked on another site, that would go without
-    # the cookie.
-    reply = HTMLResponse(pages.render_login_redirect())
-    reply.set_cookie(
+        return PlainTextResponse(
+            "This login link was already used or has expired; run `peer web` for a new one", 403
+        )
+    # Return a page instead of a redirect. After a click on another site, the browser would follow a
+    # redirect without the SameSite cookie.
+    response = HTMLResponse(pages.render_login_redirect())
+    response.set_cookie(
         _COOKIE, session, httponly=True, samesite="strict", max_age=auth.SESSION_TTL_MS // 1000
     )
-    return reply
+    return response
 
 
-async def _handle_events(site: Dashboard, request: Request) -> Response:
+async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
     page = request.query_params.get("page", "")
-    changes = events.stream_changes(site.folder, page, site.is_shutting_down)
+    changes = events.stream_changes(dashboard.folder, page, dashboard.is_shutting_down)
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
@@ -254,92 +260,96 @@ async def _handle_static_file(name: str, request: Request) -> Response:
     return FileResponse(os.path.join(STATIC, name))
 
 
-async def _handle_page(site: Dashboard, build_page: PageBuilder, request: Request) -> Response:
-    done = site.get_form_result(request.query_params.get("done", ""))
+async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: Request) -> Response:
+    form_result = dashboard.get_form_result(request.query_params.get("done", ""))
 
-    def page() -> Response:
-        with site.open_peer() as peer:
-            ahead = "prefetch" in request.headers.get("sec-purpose", "")
-            asked = PageRequest(request.query_params, request.path_params, done, is_seen=not ahead)
+    def respond() -> Response:
+        with dashboard.open_peer() as peer:
+            is_prefetch = "prefetch" in request.headers.get("sec-purpose", "")
+            page_request = PageRequest(
+                request.query_params, request.path_params, form_result, is_seen=not is_prefetch
+            )
             try:
-                return HTMLResponse(pages.render_page(peer, build_page, asked))
+                return HTMLResponse(pages.render_page(peer, build_page, page_request))
             except SomaError as error:
                 return HTMLResponse(pages.render_error_page(peer, error), _get_status_code(error))
 
-    return await run_in_threadpool(page)
+    return await run_in_threadpool(respond)
 
 
 async def _handle_json(
-    site: Dashboard, handler: json_api.JsonHandler, request: Request
+    dashboard: Dashboard, handler: json_api.JsonHandler, request: Request
 ) -> Response:
-    def answer() -> Response:
-        with site.open_peer() as peer:
+    def respond() -> Response:
+        with dashboard.open_peer() as peer:
             try:
-                found = handler(peer, request.query_params, **request.path_params)
+                result = handler(peer, request.query_params, **request.path_params)
                 status = 200
             except SomaError as error:
-                found = {"error": str(error)}
+                result = {"error": str(error)}
                 status = _get_status_code(error)
-            data = orjson.dumps(found, _serialize_model, orjson.OPT_PASSTHROUGH_DATACLASS)
+            data = orjson.dumps(result, _serialize_model, orjson.OPT_PASSTHROUGH_DATACLASS)
             return Response(data, status, media_type="application/json")
 
-    return await run_in_threadpool(answer)
+    return await run_in_threadpool(respond)
 
 
 def _serialize_model(record: JsonModel) -> object:
     return record.to_json()
 
 
-async def _handle_agent_card(site: Dashboard, request: Request) -> Response:
-    def make(peer: Peer, query: json_api.Query, name: str) -> object:
-        return a2a.build_agent_card(peer, name, f"{site.origin}/a2a/{name}")
+async def _handle_agent_card(dashboard: Dashboard, request: Request) -> Response:
+    def handler(peer: Peer, query: json_api.Query, name: str) -> object:
+        return a2a.build_agent_card(peer, name, f"{dashboard.origin}/a2a/{name}")
 
-    return await _handle_json(site, make, request)
+    return await _handle_json(dashboard, handler, request)
 
 
-async def _handle_a2a_call(site: Dashboard, request: Request) -> Response:
+async def _handle_a2a_call(dashboard: Dashboard, request: Request) -> Response:
     data = await _read_body(request)
     if data is None:
         return _BODY_TOO_LARGE
 
-    def make(peer: Peer, query: json_api.Query, name: str) -> object:
+    def handler(peer: Peer, query: json_api.Query, name: str) -> object:
         return a2a.handle_rpc_call(peer, name, data)
 
-    return await _handle_json(site, make, request)
+    return await _handle_json(dashboard, handler, request)
 
 
 async def _read_body(request: Request) -> bytes | None:
-    """What a request brings; None: it is too much."""
+    """Return a request's body, or None if it exceeds `MAX_BODY_BYTES`."""
     data = b""
-    async for part in request.stream():
-        data += part
+    async for chunk in request.stream():
+        data += chunk
         if len(data) > MAX_BODY_BYTES:
             return None
     return data
 
 
-async def _handle_form(site: Dashboard, handler: FormHandler, request: Request) -> Response:
+async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Request) -> Response:
     data = await _read_body(request)
     if data is None:
         return _BODY_TOO_LARGE
     form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
-    number = form.get("form", "")
+    form_id = form.get("form", "")
 
-    def do() -> Response:
-        with site.form_lock, site.open_peer() as peer:
+    def respond() -> Response:
+        with dashboard.form_lock, dashboard.open_peer() as peer:
             try:
-                done = site.get_form_result(number) or handler(peer, form, **request.path_params)
+                result = dashboard.get_form_result(form_id) or handler(
+                    peer, form, **request.path_params
+                )
             except SomaError as error:
                 return HTMLResponse(
                     pages.render_error_page(peer, error, form.get("text", "")),
                     _get_status_code(error),
                 )
-            site.store_form_result(number, done)
-        where, _, part = done.next_path.partition("#")
-        query = urlencode({"done": number})
-        return RedirectResponse(f"{where}?{query}{'#' * bool(part)}{part}", 303)
+            dashboard.store_form_result(form_id, result)
+        path, _, fragment = result.next_path.partition("#")
+        query = urlencode({"done": form_id})
+        return RedirectResponse(f"{path}?{query}{'#' * bool(fragment)}{fragment}", 303)
 
-    return await run_in_threadpool(do)
+    return await run_in_threadpool(respond)
 
 
 def _get_status_code(error: SomaError) -> int:
@@ -350,31 +360,35 @@ def _get_status_code(error: SomaError) -> int:
 
 
 def open_listening_socket(port: int) -> socket:
-    """Take a port of this machine; UsageError where somebody else has it."""
-    found = socket()
-    if os.name == "posix":  # on Windows this would let others take it as well
-        found.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
+    """Return a socket that listens on a loopback port.
+
+    Raises:
+        UsageError: The port is in use.
+    """
+    listener = socket()
+    if os.name == "posix":  # On Windows, this option would let other programs bind the same port.
+        listener.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
     try:
-        found.bind((ADDRESS, port))
+        listener.bind((ADDRESS, port))
     except OSError as error:
-        found.close()
+        listener.close()
         raise UsageError(
-            f"port {port} is taken ({error.strerror}); --port names another"
+            f"port {port} is unavailable ({error.strerror}); choose another with --port"
         ) from error
-    found.listen()
-    return found
+    listener.listen()
+    return listener
 
 
-def serve_dashboard(site: Dashboard, listener: socket) -> None:
-    """Answer until a signal ends it; open streams end with it."""
+def serve_dashboard(dashboard: Dashboard, listener: socket) -> None:
+    """Serve the dashboard on a listening socket until a signal stops it."""
     config = uvicorn.Config(
-        create_app(site),
+        create_app(dashboard),
         log_level="error",
         access_log=False,
         server_header=False,
         lifespan="off",
         timeout_graceful_shutdown=2,
     )
-    site.server = uvicorn.Server(config)
-    with suppress(KeyboardInterrupt):  # Ctrl-C is how it ends
-        site.server.run([listener])
+    dashboard.server = uvicorn.Server(config)
+    with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop.
+        dashboard.server.run([listener])

@@ -1,8 +1,8 @@
-"""What a steward signs from a page: by the very command that a terminal has for it.
+"""Sign as a steward from the dashboard, by running the same command as in a terminal.
 
-Rules: the key is unlocked in a process of its own, which ends at once; the passphrase goes there
-through a pipe, and is kept, logged and shown nowhere. Only the dashboard of the steward's own
-peer signs, and only if the key is in this home. Any other dashboard has no such buttons.
+The key is unlocked only in a short-lived subprocess. The passphrase reaches it through a pipe and
+is never stored, logged or shown. Only the dashboard of the steward's own peer can sign, and only if
+the key is in this home. Other dashboards do not show the buttons.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _COMMAND_TIMEOUT_S = 90
 
 @record
 class LocalSteward:
-    """Whose key is in this home; `is_locked`: a passphrase opens it."""
+    """A steward whose key is in this home; `is_locked` means that it needs a passphrase."""
 
     name: str
     is_locked: bool
@@ -50,43 +50,57 @@ def find_local_steward(peer: Peer) -> LocalSteward | None:
 def run_steward_command(
     peer: Peer, command: str, target: str, passphrase: str, reason: str = ""
 ) -> str:
-    """Run `peer COMMAND WHAT` as that steward; what it says.
+    """Run `peer COMMAND TARGET` as the local steward in a subprocess, and return its output.
 
-    Whatever it refuses is raised, in its words.
+    Args:
+        peer: The steward's own peer.
+        command: The command's name, such as "approve" or "halt".
+        target: The request id or peer name that it applies to.
+        passphrase: The passphrase of the steward's key, or "".
+        reason: The value of `--because`, or "".
+
+    Raises:
+        HumanNeededError: This home has no steward key for the peer.
+        TimedOutError: The command did not finish in time.
+        SomaError: The command failed. The message is the command's own.
     """
-    who = find_local_steward(peer)
-    if who is None:
+    steward = find_local_steward(peer)
+    if steward is None:
         raise HumanNeededError(
             f"the dashboard of {peer.name} cannot sign as a steward; run `peer {command} {target}`"
             " on the machine that has the steward's key"
         )
-    mine = {name: value for name, value in os.environ.items() if not name.startswith("PEER_")}
-    words = [
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("PEER_")
+    }
+    options = [
         "--home",
         get_home_root(peer.folder),
         "--network",
         peer.identity.share,
         "--as",
-        who.name,
+        steward.name,
     ]
-    words += [f"--because={reason}"] if reason else []
+    options += [f"--because={reason}"] if reason else []
     try:
-        done = subprocess.run(
-            [*PEER_COMMAND, command, *words, "--passphrase-fd", "0", "--", target],
+        result = subprocess.run(
+            [*PEER_COMMAND, command, *options, "--passphrase-fd", "0", "--", target],
             input=passphrase.encode(),
             capture_output=True,
-            env=mine,
+            env=environment,
             cwd=peer.folder,
             timeout=_COMMAND_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise TimedOutError("that took too long; `peer audit` shows what was signed") from error
-    if done.returncode:
-        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise SomaError(said.removeprefix("peer: ") or "that failed")
-    read_local_documents(peer.context)  # the next page shows it, before any tick
-    return done.stdout.decode(errors="replace").strip()
+        raise TimedOutError(
+            "the command timed out; run `peer audit` to see whether anything was signed"
+        ) from error
+    if result.returncode:
+        last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise SomaError(last_line.removeprefix("peer: ") or f"`peer {command}` failed")
+    read_local_documents(peer.context)  # Make the result visible without waiting for a tick.
+    return result.stdout.decode(errors="replace").strip()
 
 
 def _make_locator(peer: Peer) -> Locator:

@@ -1,4 +1,4 @@
-"""Pages and forms of tasks: what is to be done, what an agent does now, and what it costs."""
+"""The dashboard's task pages and forms: the task list, task details and spending."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks.methods import uses_agent
+from peer.tasks.paths import LOG
 from peer.views.models import Task
 from peer.web import charts, filters
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
@@ -24,13 +25,13 @@ MAX_LOG_BYTES = 40_000
 USAGE_DAYS = 30
 MAX_USAGE_ROWS = 20
 _SECTIONS = (
-    ("For you to judge", ("review",)),
+    ("Needs review", ("review",)),
     ("Failed", ("failed",)),
     ("Running", ("running",)),
     ("Waiting", ("open", "waiting", "scheduled")),
-    ("Over", ("done", "cancelled")),
+    ("Finished", ("done", "cancelled")),
 )
-# What a person can do about a task, by its state.
+# The actions available for a task in each state.
 _BUTTONS = {
     "review": ("accept", "return", "stop"),
     "failed": ("retry", "stop"),
@@ -42,86 +43,97 @@ _BUTTONS = {
     "done": (),
 }
 _ACTION_MESSAGES = {
-    "tell": "Its agent hears it soon.",
-    "return": "Its agent goes on.",
-    "stop": "It is over.",
-    "retry": "It begins again.",
-    "accept": "It is done.",
+    "tell": "The note will be delivered to the agent.",
+    "return": "The result was returned to the agent.",
+    "stop": "The task was stopped.",
+    "retry": "The task was restarted.",
+    "accept": "The result was accepted.",
 }
 
 
 def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
-    """Everything that is to be done, and what is over, the newest first."""
-    found = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
-    parts = [(title, [one for one in found if one.state in states]) for title, states in _SECTIONS]
+    """Build the page that lists tasks by state, newest first."""
+    tasks = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
+    sections = [
+        (title, [task for task in tasks if task.state in states]) for title, states in _SECTIONS
+    ]
     counts = peer.home.tasks.count_by_state()
     running = counts.get("running", 0)
-    waits = sum(map(counts.get, ("open", "waiting"), (0, 0)))
-    title = f"{running} run, {waits} wait." if running or waits else "Nothing is to be done."
-    if judged := counts.get("review"):
-        yours = f"{judged} for you to judge."
-        title = f"{title} {yours}" if running or waits else yours
-    return Page("tasks.html", "Tasks", title, {"parts": parts})
+    waiting = counts.get("open", 0) + counts.get("waiting", 0)
+    title = f"{running} running, {waiting} waiting." if running or waiting else "No pending tasks."
+    if in_review := counts.get("review"):
+        review_text = f"{in_review} to review."
+        title = f"{title} {review_text}" if running or waiting else review_text
+    return Page("tasks.html", "Tasks", title, {"sections": sections})
 
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
-    """One task: what its agent does now, what came of it, and who was at it before."""
-    found = peer.task(request.path["id"])
+    """Build the page of one task, with its live log, result and earlier attempts."""
+    task = peer.task(request.path["id"])
     values = {
-        "task": found,
-        "log": _read_log_tail(found),
-        "tries": _draw_attempts(peer, found),
-        "buttons": _BUTTONS[found.state],
+        "task": task,
+        "log": _read_log_tail(task),
+        "attempts_chart": _draw_attempts(peer, task),
+        "buttons": _BUTTONS[task.state],
     }
-    return Page("task.html", "Tasks", filters.format_title(found.text or found.method), values)
+    return Page("task.html", "Tasks", filters.format_title(task.text or task.method), values)
 
 
 def _read_log_tail(task: Task) -> str:
-    """The end of what its agent, or its program, said."""
+    """Return the last `MAX_LOG_BYTES` of a task's log."""
     try:
-        with open(os.path.join(task.more["folder"], queue.LOG), "rb") as file:
+        with open(os.path.join(task.more["folder"], LOG), "rb") as file:
             file.seek(max(os.fstat(file.fileno()).st_size - MAX_LOG_BYTES, 0))
             return file.read().decode(errors="replace")
-    except OSError:  # nobody has begun
+    except OSError:  # The task has not started.
         return ""
 
 
 def _draw_attempts(peer: Peer, task: Task) -> object:
-    """The attempts on one axis of minutes, where there is more than one."""
-    now = peer.context.clock.wall_ms()
-    rows = peer.home.tasks.list_sessions(peer.home.tasks.get(task.id))
-    if len(rows) < 2:
+    """Draw the timeline of a task's attempts, or return None if it had fewer than two."""
+    now_ms = peer.context.clock.wall_ms()
+    sessions = peer.home.tasks.list_sessions(peer.home.tasks.get(task.id))
+    if len(sessions) < 2:
         return None
-    first = rows[0].started_ms
-    tries = [
-        (
-            ": ".join(filter(None, (f"{one.engine} {one.model}".strip(), one.reason[:60]))),
-            (one.started_ms - first) / 60_000,
-            ((one.ended_ms or now) - first) / 60_000,
-            "running" if one.ended_ms is None else "failed" if one.reason else "done",
-        )
-        for one in rows
-    ]
-    return charts.draw_attempt_timeline(tries, max(one[2] for one in tries))
+    start_ms = sessions[0].started_ms
+    bars = []
+    for session in sessions:
+        agent = f"{session.engine} {session.model}".strip()
+        label = ": ".join(filter(None, (agent, session.reason[:60])))
+        state = "failed" if session.reason else "done"
+        if session.ended_ms is None:
+            state = "running"
+        start_minute = (session.started_ms - start_ms) / 60_000
+        end_minute = ((session.ended_ms or now_ms) - start_ms) / 60_000
+        bars.append((label, start_minute, end_minute, state))
+    return charts.draw_attempt_timeline(bars, max(end for _, _, end, _ in bars))
 
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
-    """What agents used up in a month: by day, by model, by label."""
-    now = peer.context.clock.wall_ms()
-    spent = peer.home.tasks.sum_cost_by_day(now - USAGE_DAYS * DAY_MS)
-    days = [(at, spent.get(filters.format_day(at), 0) / 1e6) for at in _list_day_timestamps(now)]
-    micros = Counter[str]()
+    """Build the page of agent spending in the last 30 days, by day, model and label."""
+    now_ms = peer.context.clock.wall_ms()
+    cost_by_day = peer.home.tasks.sum_cost_by_day(now_ms - USAGE_DAYS * DAY_MS)
+    days = [
+        (day_ms, cost_by_day.get(filters.format_day(day_ms), 0) / 1e6)
+        for day_ms in _list_day_timestamps(now_ms)
+    ]
+    micro_usd = Counter[str]()
     tokens = Counter[str]()
-    for bill in peer.home.tasks.list_usage(now - USAGE_DAYS * DAY_MS):
-        for name in (f"{bill.engine} {bill.model}".strip(), *(f"#{one}" for one in bill.labels)):
-            micros[name] += bill.micro_usd
-            tokens[name] += bill.tokens
-    rows = [(name, tokens[name], used / 1e6) for name, used in micros.most_common(MAX_USAGE_ROWS)]
-    drawn = [(filters.format_day(at, short=True), dollars) for at, dollars in days]
+    for usage in peer.home.tasks.list_usage(now_ms - USAGE_DAYS * DAY_MS):
+        for name in (
+            f"{usage.engine} {usage.model}".strip(),
+            *(f"#{label}" for label in usage.labels),
+        ):
+            micro_usd[name] += usage.micro_usd
+            tokens[name] += usage.tokens
+    rows = [
+        (name, tokens[name], cost / 1e6) for name, cost in micro_usd.most_common(MAX_USAGE_ROWS)
+    ]
+    columns = [(filters.format_day(day_ms, short=True), dollars) for day_ms, dollars in days]
     values: Row = {
         "rows": rows,
-        "top": max([one[2] for one in rows], default=0) or 1,
-        "days": charts.draw_daily_costs(drawn),
+        "max_cost": max([dollars for _, _, dollars in rows], default=0) or 1,
+        "days": charts.draw_daily_costs(columns),
         "tokens": sum(tokens.values()),
     }
     total = sum(dollars for _, dollars in days)
@@ -130,19 +142,16 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
 
 
 def _list_day_timestamps(now_ms: int) -> range:
-    """A time of each of the last days, today's last."""
+    """Return one timestamp in each of the last `USAGE_DAYS` days, ending with today."""
     return range(now_ms - (USAGE_DAYS - 1) * DAY_MS, now_ms + 1, DAY_MS)
 
 
-# ---------------------------------------------------------------------------------- what forms do
-
-
 def submit_task(peer: Peer, form: Form) -> FormResult:
-    """`peer do`; the number of the form is the key, so that nothing is done twice."""
+    """Handle the form that submits a task, like `peer do`, using the form id as idempotency key."""
     text = require_form_text(form)
     repo = form.get("repo", "")
-    running = peer.context
-    if form.get("check") and running.settings.work.shell != "yes":
+    context = peer.context
+    if form.get("check") and context.settings.work.shell != "yes":
         raise HumanNeededError(
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
             " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
@@ -154,17 +163,26 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         every=form.get("every", ""),
         review="review" in form,
     )
-    is_for_agents = queue.uses_agent(running, infer_method(text))
-    who = select_engine.predict_engine(running, options) if is_for_agents else "This machine"
-    made = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)
-    return FormResult(f"/tasks/{made.id}", f"{who} does it.", "peer do TEXT")
+    needs_agent = uses_agent(context, infer_method(text))
+    runner = select_engine.predict_engine(context, options) if needs_agent else "This machine"
+    task = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)
+    return FormResult(f"/tasks/{task.id}", f"{runner} will run the task.", "peer do TEXT")
 
 
-def control_task(peer: Peer, form: Form, id: str, what: str) -> FormResult:
-    """`peer task tell`, `stop`, `retry`, `accept` and `return`."""
-    if what not in _ACTION_MESSAGES:
-        raise NotFoundError(f"nobody can {what[:20]} a task")
-    match what:
+def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
+    """Handle the form that applies a `peer task` subcommand to a task.
+
+    Args:
+        peer: The local peer.
+        form: The submitted fields. `text` is the note, or the reason for returning a result.
+        id: The task's id.
+        action: "tell", "stop", "retry", "accept" or "return".
+    """
+    if action not in _ACTION_MESSAGES:
+        raise NotFoundError(
+            f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
+        )
+    match action:
         case "tell":
             peer.tell_task(id, require_form_text(form))
         case "return":
@@ -175,5 +193,7 @@ def control_task(peer: Peer, form: Form, id: str, what: str) -> FormResult:
             peer.retry_task(id)
         case _:
             peer.accept_task(id)
-    text = " TEXT" if what in ("tell", "return") else ""
-    return FormResult(f"/tasks/{id}", _ACTION_MESSAGES[what], f"peer task {what} {id[:8]}{text}")
+    text = " TEXT" if action in ("tell", "return") else ""
+    return FormResult(
+        f"/tasks/{id}", _ACTION_MESSAGES[action], f"peer task {action} {id[:8]}{text}"
+    )

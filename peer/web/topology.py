@@ -1,4 +1,4 @@
-"""How clusters hang together, as far as this home knows: it has a peer in each that it links."""
+"""The dashboard's map of the clusters in which this home has peers, and their links."""
 
 from __future__ import annotations
 
@@ -11,29 +11,32 @@ from peer.web import charts
 
 
 def build_topology(peer: Peer) -> Row:
-    """The `links` of this home and a `map` of its clusters; nothing where there is only one."""
+    """Return the template variables `links` and `map`, which are empty for a single cluster."""
     home = get_home_root(peer.folder)
-    here = peer.identity.cluster
-    members = {one[1].cluster: one for one in list_identities(home, "peers", errors=[])}
+    local_cluster = peer.identity.cluster
+    members = {entry[1].cluster: entry for entry in list_identities(home, "peers", errors=[])}
     if len(members) < 2:
         return {"links": [], "map": None}
-    found = list_link_statuses(home)
-    groups = []
-    for cluster in sorted(members, key=lambda one: (one != here, one)):
-        with Peer(*members[cluster]) as there:
+    links = list_link_statuses(home)
+    clusters = []
+    for cluster in sorted(members, key=lambda name: (name != local_cluster, name)):
+        with Peer(*members[cluster]) as member:
             states = "".join(
-                charts.STATE_SYMBOLS.get(one.state, "-") for one in there.peers() if not one.left
+                charts.STATE_SYMBOLS.get(neighbour.state, "-")
+                for neighbour in member.peers()
+                if not neighbour.left
             )
-            if not get_authorization(there.context).is_mailbox:  # which is nobody's neighbour
+            # Count the member itself, unless it is a mailbox.
+            if not get_authorization(member.context).is_mailbox:
                 states = f"|{states}"
-        groups.append((cluster, states, *_describe_link(found, here, cluster)))
-    return {"links": found, "map": charts.draw_cluster_map(peer.name, groups)}
+        clusters.append((cluster, states, *_describe_link(links, local_cluster, cluster)))
+    return {"links": links, "map": charts.draw_cluster_map(peer.name, clusters)}
 
 
 def _describe_link(
     link_ends: list[LinkStatus], local_cluster: str, remote_cluster: str
 ) -> tuple[str, bool]:
-    """What crosses between two clusters, in words, and whether anything can."""
+    """Return a label for the link between two clusters, and whether it forwards items."""
     if local_cluster == remote_cluster:
         return "you are here", True
     between = [
@@ -41,4 +44,4 @@ def _describe_link(
     ]
     if any(end.carries for end in between):
         return "linked", True
-    return ("the link waits" if between else "not linked"), False
+    return ("link pending" if between else "not linked"), False

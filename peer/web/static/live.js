@@ -1,18 +1,18 @@
-// Keeps a page fresh: when the server says that something changed, it is fetched again, and the parts
-// that differ take the place of those here. Without this the page is whole, only not live.
-let stream, busy, again;
+// Live updates: when the server reports a change, fetch the page again and replace the parts that
+// differ. Without this script the page still works, but does not update itself.
+let stream, isRefreshing, isRefreshQueued;
 
-// Each form has a number of its own every time; that alone is no difference.
-const bare = (part) => part.outerHTML.replace(/name="form" value="\w+"/g, "");
+// Every rendering gives each form a new id, which must not count as a change.
+const withoutFormIds = (part) => part.outerHTML.replace(/name="form" value="\w+"/g, "");
 
-// What somebody types in, or has opened, is left alone.
+// Never replace a part that the user is typing in or has expanded.
 const isInUse = (part) =>
   part.contains(document.activeElement) || part.querySelector("details[open]") ||
   [...part.querySelectorAll("input, textarea")].some((field) => field.value !== field.defaultValue);
 
 async function refresh() {
-  if (busy) { again = true; return; }
-  busy = true;
+  if (isRefreshing) { isRefreshQueued = true; return; }
+  isRefreshing = true;
   try {
     const reply = await fetch(location.href);
     if (reply.ok) {
@@ -20,15 +20,15 @@ async function refresh() {
       document.title = page.title;
       for (const part of page.querySelectorAll("[data-live]")) {
         const old = document.getElementById(part.id);
-        if (old && !isInUse(old) && bare(old) !== bare(part)) old.replaceWith(part);
+        if (old && !isInUse(old) && withoutFormIds(old) !== withoutFormIds(part)) old.replaceWith(part);
       }
     }
-  } catch { /* the server has ended; the stream tries again by itself */ }
-  busy = false;
-  if (again) { again = false; refresh(); }
+  } catch { /* The server has stopped. The event stream reconnects automatically. */ }
+  isRefreshing = false;
+  if (isRefreshQueued) { isRefreshQueued = false; refresh(); }
 }
 
-// A browser has six connections for one address, so a hidden page gives its one back.
+// A browser allows only six connections per host, so a hidden page closes its stream.
 function listen() {
   if (document.hidden) { stream?.close(); stream = null; return; }
   if (stream) return;
