@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel
 from peer.knowledge import models
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs
@@ -129,10 +130,8 @@ class Digest(JsonModel):
             yield ""
             yield topic_digest.topic or "(no topic)"
             for title, section in topic_digest.parts:
-                yield f"  {title}"
-                yield from (f"    {entry.line}" for entry in section.entries)
-                if section.more:
-                    yield f"    and {section.more} more"
+                entries = [Entry(entry.line, bullet="") for entry in section.entries]
+                yield from Section(f"  {title}", entries, section.more).format_lines("    ")
             if topic_digest.contributors:
                 yield "  by " + ", ".join(
                     f"{author.name} ({author.items})" for author in topic_digest.contributors

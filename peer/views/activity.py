@@ -1,8 +1,8 @@
-"""What happened since a person last looked, in a few sentences.
+"""Summarize recent activity in a few sentences, for a user who has been away.
 
-Rules: sentences are ours, from templates; what somebody else wrote stands apart from them. What has
-one cause is one sentence, however often it happened. Where there is too much, that stays which a
-person would miss most. Only the newest of what was published and done is looked at.
+Sentences come from templates, and text from other peers is kept in a separate field. Events with
+the same cause become one entry. If there are too many entries, the most important ones are kept.
+Only the most recent published items and tasks are scanned.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
 from peer.core.context import Context
+from peer.core.sections import Entry
 from peer.core.text import JsonModel, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
@@ -22,25 +23,30 @@ from soma_protocol.records import record
 from soma_protocol.tasks import THINK
 
 T = TypeVar("T")
-NoticeHistory = list[tuple[StoredNotice, int | None]]  # each with the time at which it was over
-Key = tuple[str, str]
+NoticeHistory = list[tuple[StoredNotice, int | None]]  # Each with its resolution time.
+GroupKey = tuple[str, str]
 
-ROUTINE_METHODS = ("report", THINK)  # that they were done is no news
+ROUTINE_METHODS = ("report", THINK)  # Their success is not worth reporting.
 MAX_ENTRIES = 7
-MAX_SCANNED = 300  # of what was published, and of tasks
-_MAX_SCANNED_ITEMS = 3_000  # among which that is looked for: most may be messages
+MAX_SCANNED = 300  # Applies to published items and to tasks.
+_MAX_SCANNED_ITEMS = 3_000  # Rows searched for published items; most may be messages.
 _MAX_QUOTE_CHARS = 160
 _MAX_NAMES = 4
-_OUTAGE_GROUP_MS = 15 * 60_000  # who falls silent within this time, probably does so for one reason
+_OUTAGE_GROUP_MS = 15 * 60_000  # Peers that stop within this window probably share a cause.
 
 SubjectKind = Literal["", "task", "message", "claim", "peer"]
 
 
 @record
 class ActivityEntry(JsonModel):
-    """Something that happened `at` a time: `text` is ours, `said` what somebody else wrote.
+    """One event in a summary of recent activity.
 
-    `about` is a task, a message, a claim, a peer, or nothing of that, and `id` is its id or name.
+    Attributes:
+        at: The time of the event.
+        text: A sentence generated from a template.
+        said: An untrusted quotation from another peer or an agent, or "".
+        about: The kind of the subject: "task", "message", "claim", "peer" or "".
+        id: The subject's id or name.
     """
 
     at: str
@@ -49,134 +55,172 @@ class ActivityEntry(JsonModel):
     about: SubjectKind = ""
     id: str = ""
 
+    def to_entry(self) -> Entry:
+        """Convert the event to an entry of a text summary, with its quotation marked."""
+        return Entry(self.text, f"| {self.said}" if self.said else "")
 
-RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # how much it would be missed, when, what
+
+RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # (importance, time in ms, entry)
 
 
 def summarize_activity(
     peer: Context, since_ms: int, *, omit_current: bool = False
 ) -> list[ActivityEntry]:
-    """At most `sentences_max` of them, oldest first; `beside` lists of tasks and open concerns."""
-    concerns = [one for one in peer.home.notices.list_since(since_ms) if one[1] or not omit_current]
-    told = [
-        *_summarize_dead_peers(concerns),
-        *_summarize_health_issues(peer, concerns),
+    """Return the most important recent events, at most `MAX_ENTRIES`, oldest first.
+
+    Args:
+        peer: The local peer.
+        since_ms: The Unix time at which the summary starts.
+        omit_current: Leave out tasks and open notices, for callers that list them separately.
+    """
+    notices = [row for row in peer.home.notices.list_since(since_ms) if row[1] or not omit_current]
+    ranked = [
+        *_summarize_dead_peers(notices),
+        *_summarize_health_issues(peer, notices),
         *_summarize_halts(peer, since_ms),
     ]
-    told += [
+    ranked += [
         *(() if omit_current else _summarize_tasks(peer, since_ms)),
         *_summarize_publications(peer, since_ms),
     ]
-    told.sort(key=lambda one: (-one[0], -one[1]))
-    return [what for _, _, what in sorted(told[:MAX_ENTRIES], key=lambda one: one[1])]
+    ranked.sort(key=lambda row: (-row[0], -row[1]))
+    return [entry for _, _, entry in sorted(ranked[:MAX_ENTRIES], key=lambda row: row[1])]
 
 
 def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
-    """Who fell silent: those together who did so at one time."""
-    found = [
-        (one.since_ms, over, one.key.partition(":")[2])
-        for one, over in notices
-        if one.key.startswith("dead:")
+    """Yield one entry for each group of peers that stopped responding at about the same time."""
+    outages = [
+        (notice.since_ms, resolved_ms, notice.key.partition(":")[2])
+        for notice, resolved_ms in notices
+        if notice.key.startswith("dead:")
     ]
-    while found:
-        first = found[0][0]
-        group = [one for one in found if one[0] - first <= _OUTAGE_GROUP_MS]
-        found = found[len(group) :]
+    while outages:
+        start_ms = outages[0][0]
+        group = [outage for outage in outages if outage[0] - start_ms <= _OUTAGE_GROUP_MS]
+        outages = outages[len(group) :]
         names = [name for _, _, name in group]
-        back = [over for _, over, _ in group if over]
-        text = f"{_join_names(names)} fell silent"
-        if len(back) == len(group):
-            text = f"{_join_names(names)} {'were' if len(group) > 1 else 'was'} silent for a while"
-        elif back:
-            text += f"; {len(back)} of them are back"
-        only = names[0] if len(names) == 1 else ""
+        recovered = [resolved_ms for _, resolved_ms, _ in group if resolved_ms]
+        text = f"{_join_names(names)} stopped responding"
+        if len(recovered) == len(group):
+            text = (
+                f"{_join_names(names)} {'were' if len(group) > 1 else 'was'} temporarily "
+                "unresponsive"
+            )
+        elif recovered:
+            text += f"; {len(recovered)} of them recovered"
+        single_name = names[0] if len(names) == 1 else ""
         yield (
-            4 if len(back) == len(group) else 9,
-            first,
-            _make_entry(first, text, about="peer", id=only),
+            4 if len(recovered) == len(group) else 9,
+            start_ms,
+            _make_entry(start_ms, text, about="peer", id=single_name),
         )
 
 
 def _summarize_health_issues(peer: Context, notices: NoticeHistory) -> RankedEntries:
-    """Troubles of this peer, and what others told everybody of theirs."""
-    for one, over in notices:
-        if one.key.startswith("dead:"):
+    """Yield entries for the local peer's notices and for other peers' alerts."""
+    for notice, resolved_ms in notices:
+        if notice.key.startswith("dead:"):
             continue
-        weight = 3 if over else 7
-        if one.author is None:
-            text = one_line(one.text, _MAX_QUOTE_CHARS)
+        importance = 3 if resolved_ms else 7
+        if notice.author is None:
+            text = one_line(notice.text, _MAX_QUOTE_CHARS)
             yield (
-                weight,
-                one.since_ms,
-                _make_entry(one.since_ms, f"{text}{' (over)' if over else ''}"),
+                importance,
+                notice.since_ms,
+                _make_entry(notice.since_ms, f"{text}{' (resolved)' if resolved_ms else ''}"),
             )
             continue
-        who = peer.short_name(one.author)
-        id_ = one.key.rpartition(":")[2]
-        text = f"{who} was in trouble, and is no more" if over else f"{who} is in trouble"
-        said = one.text.removeprefix(f"{one.author}: ")
-        yield weight, one.since_ms, _make_entry(one.since_ms, text, said, "message", id_)
+        author = peer.short_name(notice.author)
+        alert_id = notice.key.rpartition(":")[2]
+        text = (
+            f"{author} reported a problem, now resolved"
+            if resolved_ms
+            else f"{author} reported a problem"
+        )
+        quote = notice.text.removeprefix(f"{notice.author}: ")
+        yield (
+            importance,
+            notice.since_ms,
+            _make_entry(notice.since_ms, text, quote, "message", alert_id),
+        )
 
 
 def _summarize_halts(peer: Context, since_ms: int) -> RankedEntries:
     for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
-            whom = "everybody" if halt.scope == "*" else peer.short_name(halt.scope)
-            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {whom}", halt.because)
+            target = "all peers" if halt.scope == "*" else peer.short_name(halt.scope)
+            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.because)
 
 
 def _summarize_tasks(peer: Context, since_ms: int) -> RankedEntries:
-    """What was done, and what failed, by its reason."""
-    ended = [
-        one
-        for one in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
-        if one.since_ms >= since_ms and (one.state == "failed" or one.method not in ROUTINE_METHODS)
+    """Yield one entry for the completed tasks and one for each failure reason."""
+    finished = [
+        task
+        for task in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
+        if task.since_ms >= since_ms
+        and (task.state == "failed" or task.method not in ROUTINE_METHODS)
     ]
-    for (state, _), tasks in _group_by(ended, _get_outcome_key):
-        last = tasks[0]
+    for (state, _), tasks in _group_by(finished, _get_outcome_key):
+        latest = tasks[0]
         if state == "done":
-            text = "done" if len(tasks) == 1 else f"{len(tasks)} tasks were done, the last one"
-            said = last.text or last.method
+            text = (
+                "a task finished"
+                if len(tasks) == 1
+                else f"{len(tasks)} tasks finished, most recently"
+            )
+            quote = latest.text or latest.method
         else:
             text = (
-                "a task failed" if len(tasks) == 1 else f"{len(tasks)} tasks failed for one reason"
+                "a task failed"
+                if len(tasks) == 1
+                else f"{len(tasks)} tasks failed for the same reason"
             )
-            said = last.reason
+            quote = latest.reason
         yield (
             5 if state == "done" else 8,
-            last.since_ms,
-            _make_entry(last.since_ms, text, said, "task", last.id),
+            latest.since_ms,
+            _make_entry(latest.since_ms, text, quote, "task", latest.id),
         )
 
 
-def _get_outcome_key(task: Task) -> Key:
+def _get_outcome_key(task: Task) -> GroupKey:
     return task.state, task.reason if task.state == "failed" else ""
 
 
 def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
-    """What others learned and asked: one sentence for each of them."""
-    box = Mailbox(peer.home, peer.identity)
+    """Yield one entry per peer for its published insights, and one for its questions."""
+    mailbox = Mailbox(peer.home, peer.identity)
     stored = peer.home.messages
     rows = [
-        one
-        for one in stored.list_recently_published(MAX_SCANNED, _MAX_SCANNED_ITEMS)
-        if one.stored_at >= since_ms and not one.is_local and one.kind in ("insight", "question")
+        message
+        for message in stored.list_recently_published(MAX_SCANNED, _MAX_SCANNED_ITEMS)
+        if message.stored_at >= since_ms
+        and not message.is_local
+        and message.kind in ("insight", "question")
     ]
-    at = {one.id: one.stored_at for one in rows}
+    received_ms = {message.id: message.stored_at for message in rows}
 
-    def key(one: Message) -> tuple[str, str]:
-        return one.kind, one.sender
+    def key(message: Message) -> tuple[str, str]:
+        return message.kind, message.sender
 
-    for (kind, sender), several in _group_by(box.to_messages(rows), key):
-        last = several[0]
-        many = len(several)
+    for (kind, sender), messages in _group_by(mailbox.to_messages(rows), key):
+        latest = messages[0]
+        count = len(messages)
         if kind == "question":
-            text = f"{sender} asked everybody" + (f" {many} questions, the last one" * (many > 1))
+            text = f"{sender} asked a question"
+            if count > 1:
+                text = f"{sender} asked {count} questions, most recently"
             about: SubjectKind = "message"
         else:
-            text = f"{sender} learned" + (f" {many} things, the last one" if many > 1 else "")
+            text = f"{sender} shared an insight"
+            if count > 1:
+                text = f"{sender} shared {count} insights, most recently"
             about = "claim"
-        yield 2, at[last.id], _make_entry(at[last.id], text, last.text, about, last.id)
+        yield (
+            2,
+            received_ms[latest.id],
+            _make_entry(received_ms[latest.id], text, latest.text, about, latest.id),
+        )
 
 
 def _make_entry(
@@ -188,15 +232,17 @@ def _make_entry(
 
 
 def _join_names(names: list[str]) -> str:
-    """`core, scout and 12 more`."""
+    """Join names for a sentence, shortening a long list to "core, scout and 12 more"."""
     if len(names) > _MAX_NAMES:
         return f"{', '.join(names[: _MAX_NAMES - 1])} and {len(names) - _MAX_NAMES + 1} more"
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-def _group_by(values: Iterable[T], key: Callable[[T], Key]) -> Iterable[tuple[Key, list[T]]]:
-    """Those together that have one key, in the order of the first of each."""
-    groups: dict[Key, list[T]] = defaultdict(list)
-    for one in values:
-        groups[key(one)].append(one)
+def _group_by(
+    values: Iterable[T], key: Callable[[T], GroupKey]
+) -> Iterable[tuple[GroupKey, list[T]]]:
+    """Group values by key, in order of first occurrence."""
+    groups: dict[GroupKey, list[T]] = defaultdict(list)
+    for value in values:
+        groups[key(value)].append(value)
     return groups.items()

@@ -1,9 +1,9 @@
-"""For an agent that lost its context: who it is, what it was doing, what is open, what changed.
+"""Build the briefing that lets an agent resume work after losing its context.
 
-Rules: the most urgent first, within a budget of tokens; what does not fit is counted, and the
-command is named that shows it. What others wrote is marked as data, with its author. What changed
-counts from the last time that somebody asked, which the home remembers. The shared folder is not
-touched.
+Sections are ordered by urgency and fitted into a token budget. Omitted entries are counted, with a
+command that shows them. Text from other peers is marked as untrusted and attributed. Changes are
+reported relative to the previous briefing, whose cursor the home stores. The shared folder is not
+accessed.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from peer.core.context import Context
+from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
@@ -33,43 +35,51 @@ from soma_protocol.records import record
 
 MIN_BUDGET_TOKENS = 400
 MAX_BUDGET_TOKENS = 100_000
-FIRST_PASS_ENTRIES = 3  # entries of each part, before one has more
-MAX_NEW_ITEMS = 5_000  # items of what is new, the newest of each author
+FIRST_PASS_ENTRIES = 3  # Every section gets this many before any gets more.
+MAX_NEW_ITEMS = 5_000  # Taken from the newest items of each author.
 _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
-BYTES_PER_TOKEN = 3  # of UTF-8; fewer than tokens of any language really have
-_SEPARATOR_BYTES = 2  # bytes between two entries, at most: a comma and a space
+BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
+_SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _CURSOR_KEY = "restart_node"
 _PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
 SectionSpec = tuple[str, str, str]
-# Every sort of thing, the most urgent first: its name, its title, the command that shows it all
-# (NAME is my own).
+# Each section's JSON name, title and full-listing command, most urgent first. NAME stands for the
+# local peer's name.
 SECTIONS: tuple[SectionSpec, ...] = (
     ("me", "You are", "peer status"),
     ("needs", "Needs attention", "peer attention"),
     ("unread", "Unread", "peer inbox"),
     ("asked", "Questions to you that you have not answered", "peer inbox --all"),
-    ("undone", "You rely on it, and it has changed", "peer knowledge digest"),
+    ("undone", "Claims that you rely on and that have been challenged", "peer knowledge digest"),
     ("doing", "You are working on", "peer feed NAME"),
     ("votes", "Open for your vote", "peer vote list"),
-    ("judge", "Soon in other clusters; endorse or dispute what you can judge", "peer link list"),
-    ("approvals", "Waits for a steward's approval", "peer approvals"),
-    ("open", "Your questions that nobody has answered", "peer feed NAME"),
-    ("outbox", "Sent, and not received yet", "peer outbox"),
-    ("members", "Members who came or went", "peer peers"),
+    (
+        "judge",
+        "Claims about to be forwarded to other clusters; endorse or dispute those you can verify",
+        "peer link list",
+    ),
+    ("approvals", "Waiting for a steward's approval", "peer approvals"),
+    ("open", "Your unanswered questions", "peer feed NAME"),
+    ("outbox", "Sent but not yet received", "peer outbox"),
+    ("members", "Membership changes", "peer peers"),
     ("sent", "Your last messages", "peer outbox"),
-    ("learned", "What you published last", "peer feed NAME"),
-    ("new", "What others published since", "peer knowledge digest"),
+    ("learned", "Your latest insights", "peer feed NAME"),
+    ("new", "New insights from other peers", "peer knowledge digest"),
 )
 
 
 @record
 class BriefingEntry(JsonModel):
-    """One line: our words (`line`), and what somebody said (`sender`, `said`), if it is about that.
+    """One entry of an agent's briefing.
 
-    `id` is that of an item, or "".
+    Attributes:
+        line: A description generated from a template.
+        id: The id of the item that the entry is about, or "".
+        sender: The author of the quotation, or "".
+        said: An untrusted quotation, or "".
     """
 
     line: str
@@ -77,14 +87,20 @@ class BriefingEntry(JsonModel):
     sender: str = ""
     said: str = ""
 
-    def as_text(self) -> str:
-        """Return the entry, with the quoted text on a line of its own."""
-        return f"- {self.line}\n{quote_untrusted(self.said)}" if self.said else f"- {self.line}"
+    def to_entry(self) -> Entry:
+        """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
+        return Entry(self.line, quote_untrusted(self.said) if self.said else "")
 
 
 @record
 class BriefingSection(JsonModel):
-    """What there is of one sort; `left` are left out, and `command` shows them."""
+    """One section of an agent's briefing.
+
+    Attributes:
+        name: A stable identifier for JSON consumers.
+        left: The number of entries omitted to fit the budget.
+        command: The command that lists all entries.
+    """
 
     name: str
     title: str
@@ -93,15 +109,12 @@ class BriefingSection(JsonModel):
     command: str
 
     def lines(self) -> Iterator[str]:
-        """The part, with a word on what is left out."""
-        yield f"{self.title}:"
-        for entry in self.entries:
-            yield from entry.as_text().splitlines()
-        if self.left:
-            yield f"- and {self.left} more: `{self.command}`"
+        """Yield the section as text, ending with the count of omitted entries."""
+        entries = [entry.to_entry() for entry in self.entries]
+        yield from Section(f"{self.title}:", entries, self.left, self.command).format_lines()
 
     def to_json(self) -> Row:
-        """What the command line prints of it with `--json`; a title is for people, and costs."""
+        """Return the section's JSON fields, without the title in order to save tokens."""
         row = JsonModel.to_json(self)
         del row["title"]
         return row
@@ -109,10 +122,12 @@ class BriefingSection(JsonModel):
 
 @record
 class Briefing(JsonModel):
-    """Who I am, what I was doing, what is open, what changed; the most urgent first.
+    """A summary of a peer's identity, open work and recent changes, for a restarted agent.
 
-    `cursor` says up to where: given as `since` the next time, what came after it is what is new.
-    `since` is the cursor that this goes by, None the first time. `tokens` is what the text takes.
+    Attributes:
+        cursor: The position that this briefing covers. Pass it as `since` to get later changes.
+        since: The cursor that this briefing started from, or None for the first briefing.
+        parts: The sections, most urgent first.
     """
 
     name: str
@@ -122,37 +137,37 @@ class Briefing(JsonModel):
     parts: tuple[BriefingSection, ...]
 
     def lines(self) -> Iterator[str]:
-        """The text, line by line."""
+        """Yield the briefing as lines of text, ending with its cursor."""
         yield UNTRUSTED_NOTICE
-        for part in self.parts:
-            yield from part.lines()
+        for section in self.parts:
+            yield from section.lines()
         yield f"cursor {self.cursor}"
 
     def as_text(self) -> str:
-        """For an agent to read."""
+        """Return the briefing as text for an agent's prompt."""
         return "\n".join(self.lines())
 
     @property
     def tokens(self) -> int:
-        """How many tokens the text takes, at most."""
+        """An upper estimate of the number of tokens in the briefing's text."""
         return estimate_tokens(self.as_text())
 
     def to_json(self) -> Row:
-        """What the command line prints of it with `--json`."""
+        """Return the briefing's JSON fields, including its token estimate."""
         return JsonModel.to_json(self) | {"tokens": self.tokens}
 
 
 def measure_text_bytes(briefing: Briefing) -> int:
-    """How many bytes the text takes."""
+    """Return the size of a briefing's text in UTF-8 bytes, including the final newline."""
     return len(briefing.as_text().encode()) + 1
 
 
 def estimate_tokens(text: str) -> int:
-    """How many tokens a text takes, at most."""
+    """Return an upper estimate of the number of model tokens in a text."""
     return -(-len(text.encode()) // BYTES_PER_TOKEN)
 
 
-SizeFunction = Callable[[Briefing], int]  # bytes of an answer
+SizeFunction = Callable[[Briefing], int]  # Measures a briefing in bytes.
 
 
 def build_briefing(
@@ -161,40 +176,52 @@ def build_briefing(
     since: str | None = None,
     size: SizeFunction = measure_text_bytes,
 ) -> Briefing:
-    """What an agent needs to go on, in at most `budget` tokens; the home remembers that it asked.
+    """Build an agent's briefing, and store its cursor as the start of the next one.
 
-    `since` is the `cursor` of an earlier answer; by default what changed is what changed since the
-    last one. `size` tells the bytes that an answer takes in the form in which it is given.
-    UsageError for a budget too small to say anything, or what is no cursor.
+    Args:
+        peer: The local peer.
+        budget: The maximum size in tokens.
+        since: The `cursor` of an earlier briefing. Defaults to that of the last one.
+        size: Measures a briefing in bytes, in the format in which the caller will output it.
+
+    Raises:
+        UsageError: The budget is out of range or too small, or the cursor is invalid.
     """
     if not MIN_BUDGET_TOKENS <= budget <= MAX_BUDGET_TOKENS:
         raise UsageError(
-            f"a budget is {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {budget}"
+            f"the budget must be {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {budget}"
         )
-    begin = peer.home.state.get_text(_CURSOR_KEY) if since is None else since
+    start_cursor = peer.home.state.get_text(_CURSOR_KEY) if since is None else since
     if since is not None and not is_cursor(since):
-        raise UsageError(f"{since[:40]!r} is no cursor; it is the last line of an earlier answer")
-    # What comes while this looks is new the next time.
-    newest = peer.home.knowledge.get_newest_row_id()
-    end = encode_cursor(peer.home, newest)
-    gatherer = _EntryCollector(
-        peer, 0 if begin is None else decode_cursor(peer.home, begin), newest
+        raise UsageError(
+            f"invalid cursor {since[:40]!r}; copy it from the last line of an earlier briefing"
+        )
+    # Items that arrive during this call belong to the next briefing.
+    newest_row_id = peer.home.knowledge.get_newest_row_id()
+    end_cursor = encode_cursor(peer.home, newest_row_id)
+    collector = _EntryCollector(
+        peer, 0 if start_cursor is None else decode_cursor(peer.home, start_cursor), newest_row_id
     )
-    found = {name: list(entries) for name, entries in gatherer.collect_sections()}
-    count = {name: len(entries) for name, entries in found.items()}
-    count["new"] = gatherer.count_new_insights()
-    nothing = [
-        BriefingSection(name, title, (), count[name], command.replace("NAME", peer.name))
+    entries_by_section = {
+        name: list(entries) for name, entries in collector.collect_sections().items()
+    }
+    counts = {name: len(entries) for name, entries in entries_by_section.items()}
+    counts["new"] = collector.count_new_insights()
+    empty_sections = [
+        BriefingSection(name, title, (), counts[name], command.replace("NAME", peer.name))
         for name, title, command in SECTIONS
-        if found[name]
+        if entries_by_section[name]
     ]
-    frame = Briefing(peer.name, peer.address, end, begin, tuple(nothing))
-    filled = _fill_sections(frame, found, budget * BYTES_PER_TOKEN, size)
+    skeleton = Briefing(peer.name, peer.address, end_cursor, start_cursor, tuple(empty_sections))
+    briefing = _fill_sections(skeleton, entries_by_section, budget * BYTES_PER_TOKEN, size)
     with peer.home.transaction(durable=False):
         peer.home.state.put_all(
-            {_CURSOR_KEY: end, _PEER_STATES_KEY: canonical.encode(gatherer.get_peer_states())}
+            {
+                _CURSOR_KEY: end_cursor,
+                _PEER_STATES_KEY: canonical.encode(collector.get_peer_states()),
+            }
         )
-    return filled
+    return briefing
 
 
 def _fill_sections(
@@ -203,235 +230,257 @@ def _fill_sections(
     max_bytes: int,
     size: SizeFunction,
 ) -> Briefing:
-    """As much of everything as there is room for: first some of each part, then the rest.
+    """Fill the budget with a few entries of every section first, and then with the rest.
 
-    A title, and the word on what is left out, are always said.
+    The titles and the counts of omitted entries are always included.
     """
-    room = max_bytes - size(skeleton)
-    if room < 0:
+    remaining_bytes = max_bytes - size(skeleton)
+    if remaining_bytes < 0:
         needed = -(-size(skeleton) // BYTES_PER_TOKEN)
-        raise UsageError(f"the budget is too small; give at least {needed} tokens")
-    taken = {part.name: 0 for part in skeleton.parts}
-    empty = size(replace(skeleton, parts=()))
+        raise UsageError(f"the budget is too small; use at least {needed} tokens")
+    taken = {section.name: 0 for section in skeleton.parts}
 
-    def cost(part: BriefingSection, entry: BriefingEntry) -> int:
-        alone, one = (
-            size(replace(skeleton, parts=(replace(part, entries=those, left=0),))) - empty
-            for those in ((), (entry,))
-        )
-        return one - alone + _SEPARATOR_BYTES
+    def measure(section: BriefingSection, *shown: BriefingEntry) -> int:
+        return size(replace(skeleton, parts=(replace(section, entries=shown, left=0),)))
 
-    for most in (FIRST_PASS_ENTRIES, MAX_NEW_ITEMS):
-        for part in skeleton.parts:
-            for entry in entries[part.name][taken[part.name] : most]:
-                if (bytes_ := cost(part, entry)) > room:
+    for limit in (FIRST_PASS_ENTRIES, MAX_NEW_ITEMS):
+        for section in skeleton.parts:
+            for entry in entries[section.name][taken[section.name] : limit]:
+                if (
+                    entry_bytes := measure(section, entry) - measure(section) + _SEPARATOR_BYTES
+                ) > remaining_bytes:
                     break
-                room -= bytes_
-                taken[part.name] += 1
-    parts = [
+                remaining_bytes -= entry_bytes
+                taken[section.name] += 1
+    sections = [
         replace(
-            part,
-            entries=tuple(entries[part.name][: taken[part.name]]),
-            left=part.left - taken[part.name],
+            section,
+            entries=tuple(entries[section.name][: taken[section.name]]),
+            left=section.left - taken[section.name],
         )
-        for part in skeleton.parts
+        for section in skeleton.parts
     ]
-    return replace(skeleton, parts=tuple(parts))
+    return replace(skeleton, parts=tuple(sections))
 
 
 class _EntryCollector:
-    """Everything that could be said, before anybody asks how much room there is."""
+    """Collector of all candidate briefing entries, before the budget is applied."""
 
-    def __init__(self, peer: Context, after: int, upto: int) -> None:
+    def __init__(self, peer: Context, after_row_id: int, last_row_id: int) -> None:
         self._peer = peer
         self._home = peer.home
-        self._range = after, upto
+        self._range = after_row_id, last_row_id
         self._mailbox = Mailbox(peer.home, peer.identity)
         self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
-    def collect_sections(self) -> Iterator[tuple[str, Iterator[BriefingEntry]]]:
-        """Every sort of thing, by its name in `SORTS`."""
-        for name, _, _ in SECTIONS:
-            yield name, getattr(self, f"_{name}")()
+    def collect_sections(self) -> dict[str, Iterator[BriefingEntry]]:
+        """Return the entries of every section, by its name in `SECTIONS`."""
+        return {
+            "me": self._describe_identity(),
+            "needs": self._list_notices(),
+            "unread": self._list_unread(),
+            "asked": self._list_incoming_questions(),
+            "undone": self._list_challenged_claims(),
+            "doing": self._list_announcements(),
+            "votes": self._list_open_votes(),
+            "judge": self._list_claims_to_review(),
+            "approvals": self._list_pending_approvals(),
+            "open": self._list_own_questions(),
+            "outbox": self._list_unacknowledged(),
+            "members": self._list_member_changes(),
+            "sent": self._list_recently_sent(),
+            "learned": self._list_own_insights(),
+            "new": self._list_new_insights(),
+        }
 
     def get_peer_states(self) -> dict[str, str]:
-        """The other members, and how they seem."""
+        """Return the liveness state of every other member, by name."""
         rows = self._home.neighbours.all()
         names = get_authorization(self._peer).other_members
         return {name: rows[name].state if name in rows else "unknown" for name in names}
 
-    def _me(self) -> Iterator[BriefingEntry]:
+    def _describe_identity(self) -> Iterator[BriefingEntry]:
         peer = self._peer
-        holds = get_authorization(self._peer)
+        auth = get_authorization(self._peer)
         cluster = peer.identity.cluster
         yield BriefingEntry(
             f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
         )
         if (paused := self._home.state.get_text("paused")) is not None:
-            yield BriefingEntry("paused, you can send nothing", said=_to_single_line(paused))
+            yield BriefingEntry(
+                "you are paused and cannot send anything", said=_to_single_line(paused)
+            )
         for halt in list_signed_halts(peer):
             yield BriefingEntry(
-                f"halted by a steward, you process and send nothing; {halt['signed']}"
+                "a steward has halted you, so you cannot process or send anything; "
+                f"{halt['signed']}"
             )
-        if holds.member is None:
-            yield BriefingEntry("not admitted yet")
+        if auth.member is None:
+            yield BriefingEntry("you are not admitted yet")
         for goal in list_signed_goals(peer):
             yield BriefingEntry(
                 f"goal {goal['id']}, {goal['signed']}", "", "steward", _to_single_line(goal["text"])
             )
 
-    def _needs(self) -> Iterator[BriefingEntry]:
-        """Own troubles, and those of others, for a human first."""
+    def _list_notices(self) -> Iterator[BriefingEntry]:
+        """Yield the local and remote notices, starting with those that need a human."""
         for row in (
             *decisions.list_incoming_request_notices(self._peer),
             *status.list_notices(self._peer),
         ):
-            by = "needs a person" if row["level"] == "human" else row["level"]
+            level = "needs a human" if row["level"] == "human" else row["level"]
             yield BriefingEntry(
-                f"{by}, since {row['since'][:16]}", "", row["from"], _to_single_line(row["text"])
+                f"{level}, since {row['since'][:16]}", "", row["from"], _to_single_line(row["text"])
             )
 
-    def _unread(self) -> Iterator[BriefingEntry]:
+    def _list_unread(self) -> Iterator[BriefingEntry]:
         unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))
         for message in sorted(unread, key=lambda message: message.priority):
             yield self._make_message_entry(message)
 
     def _make_message_entry(self, message: Message) -> BriefingEntry:
-        who = f"{message.sender} to {message.to}"
-        said = _to_single_line(message.text) or (
+        route = f"{message.sender} to {message.to}"
+        quote = _to_single_line(message.text) or (
             "(encrypted)" if message.encrypted else "(no text)"
         )
         return BriefingEntry(
-            f"{message.id[:8]} {message.kind}, {who}", message.id, message.sender, said
+            f"{message.id[:8]} {message.kind}, {route}", message.id, message.sender, quote
         )
 
-    def _asked(self) -> Iterator[BriefingEntry]:
-        me = self._peer.address
-        asked = self._home.knowledge.list_questions_for(me, _MAX_OWN_ITEMS)
-        yield from self._list_unanswered(asked, lambda author: author == me)
+    def _list_incoming_questions(self) -> Iterator[BriefingEntry]:
+        own_address = self._peer.address
+        questions = self._home.knowledge.list_questions_for(own_address, _MAX_OWN_ITEMS)
+        yield from self._list_unanswered(questions, lambda author: author == own_address)
 
-    def _open(self) -> Iterator[BriefingEntry]:
-        me = self._peer.address
-        mine = self._home.knowledge.list_by_author(me, (Question.kind,), _MAX_OWN_ITEMS)
-        yield from self._list_unanswered(mine, lambda author: author != me)
+    def _list_own_questions(self) -> Iterator[BriefingEntry]:
+        own_address = self._peer.address
+        questions = self._home.knowledge.list_by_author(
+            own_address, (Question.kind,), _MAX_OWN_ITEMS
+        )
+        yield from self._list_unanswered(questions, lambda author: author != own_address)
 
     def _list_unanswered(
         self, nodes: Sequence[KnowledgeNode], accepts_answer_from: Callable[[str], bool]
     ) -> Iterator[BriefingEntry]:
-        said = self._home.knowledge.get_incoming_links([node.id for node in nodes])
+        links_by_id = self._home.knowledge.get_incoming_links([node.id for node in nodes])
         for node in nodes:
-            links = said.get(node.id, ())
-            gone = any(one.link == "retracts" for one in links)
-            if not gone and not any(
-                one.link == "answers" and accepts_answer_from(one.author) for one in links
+            links = links_by_id.get(node.id, ())
+            is_retracted = any(edge.link == "retracts" for edge in links)
+            if not is_retracted and not any(
+                edge.link == "answers" and accepts_answer_from(edge.author) for edge in links
             ):
-                yield self._make_node_entry(node, f"question of {self._short_name(node.author)}")
+                yield self._make_node_entry(node, f"question from {self._short_name(node.author)}")
 
-    def _undone(self) -> Iterator[BriefingEntry]:
-        """What I said, or built on, and somebody else has spoken against since."""
-        me = self._peer.address
-        known = self._home.knowledge
-        mine = known.list_by_author(
-            me, (Insight.kind, Answer.kind, Endorsement.kind), _MAX_OWN_ITEMS
+    def _list_challenged_claims(self) -> Iterator[BriefingEntry]:
+        """Yield the claims that this peer made or relied on and that were since challenged."""
+        own_address = self._peer.address
+        store = self._home.knowledge
+        own_nodes = store.list_by_author(
+            own_address, (Insight.kind, Answer.kind, Endorsement.kind), _MAX_OWN_ITEMS
         )
-        built = known.list_outgoing_edges([node.row_id for node in mine])
-        relied = {one.target for one in built if one.link in ("derived-from", "supports")}
-        relied |= {node.id for node in mine if node.kind == Insight.kind}
-        against = known.list_opposing_edges(sorted(relied), *self._range)
-        sources = known.get_by_row_ids([one.source for one in against])
-        targets = known.get_many({one.target for one in against})
-        for one in against:
-            node = targets.get(one.target)
-            by = sources[one.source]
-            if node is None or by.author == me:
+        own_edges = store.list_outgoing_edges([node.row_id for node in own_nodes])
+        relied_on = {edge.target for edge in own_edges if edge.link in ("derived-from", "supports")}
+        relied_on |= {node.id for node in own_nodes if node.kind == Insight.kind}
+        challenges = store.list_opposing_edges(sorted(relied_on), *self._range)
+        sources = store.get_by_row_ids([edge.source for edge in challenges])
+        targets = store.get_many({edge.target for edge in challenges})
+        for edge in challenges:
+            node = targets.get(edge.target)
+            challenger = sources[edge.source]
+            if node is None or challenger.author == own_address:
                 continue
-            if one.link == "retracts" and by.author != node.author:
-                continue  # nobody takes back what another one said
+            if edge.link == "retracts" and challenger.author != node.author:
+                continue  # Only the author can retract a claim.
             yield self._make_node_entry(
-                node, f"{_CHALLENGE_VERBS[one.link]} by {self._short_name(by.author)}"
+                node, f"{_CHALLENGE_VERBS[edge.link]} by {self._short_name(challenger.author)}"
             )
 
-    def _doing(self) -> Iterator[BriefingEntry]:
+    def _list_announcements(self) -> Iterator[BriefingEntry]:
         for node in self._beliefs.list_active_announcements():
             yield self._make_node_entry(node, "announced")
 
-    def _votes(self) -> Iterator[BriefingEntry]:
-        for one in proposals.list_proposals(self._peer):
-            if one.state == "open" and self._peer.name in one.missing:
-                line = f"{one.id[:8]} proposed by {one.sender}"
+    def _list_open_votes(self) -> Iterator[BriefingEntry]:
+        for proposal in proposals.list_proposals(self._peer):
+            if proposal.state == "open" and self._peer.name in proposal.missing:
+                line = f"{proposal.id[:8]} proposed by {proposal.sender}"
                 yield BriefingEntry(
-                    line, one.id, one.sender, _to_single_line(f"{one.key} = {one.value}")
+                    line,
+                    proposal.id,
+                    proposal.sender,
+                    _to_single_line(f"{proposal.key} = {proposal.value}"),
                 )
 
-    def _judge(self) -> Iterator[BriefingEntry]:
+    def _list_claims_to_review(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).linked_clusters:
-            from peer.gossip.review import (
-                select_claims_to_review,  # few members belong to two clusters
-            )
-
             for node in select_claims_to_review(self._peer):
-                yield self._make_node_entry(node, f"{node.kind} of {self._short_name(node.author)}")
+                yield self._make_node_entry(
+                    node, f"{node.kind} from {self._short_name(node.author)}"
+                )
 
-    def _approvals(self) -> Iterator[BriefingEntry]:
+    def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).is_mailbox:
-            return  # what others ask of it stands among what needs somebody
+            return  # A mailbox's incoming requests are listed with the notices.
         for row in decisions.list_approval_requests(self._peer):
             if row["state"] == "open":
                 line = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
                 yield BriefingEntry(line, row["id"], self._peer.name, _to_single_line(row["text"]))
 
-    def _outbox(self) -> Iterator[BriefingEntry]:
-        for one in self._mailbox.list_unacknowledged():
-            if one.state != "held":
-                line = f"{one.id[:8]} {one.kind} to {one.to}, {one.state}"
-                yield BriefingEntry(line, one.id, one.sender, _to_single_line(one.text))
+    def _list_unacknowledged(self) -> Iterator[BriefingEntry]:
+        for message in self._mailbox.list_unacknowledged():
+            if message.state != "held":
+                line = f"{message.id[:8]} {message.kind} to {message.to}, {message.state}"
+                yield BriefingEntry(line, message.id, message.sender, _to_single_line(message.text))
 
-    def _members(self) -> Iterator[BriefingEntry]:
+    def _list_member_changes(self) -> Iterator[BriefingEntry]:
         stored = self._home.state.get_bytes(_PEER_STATES_KEY)
         if stored is None:
             return
-        before = canonical.decode(stored)
-        now = self.get_peer_states()
-        for name in sorted({*before, *now}):
-            was = before.get(name)
-            is_ = now.get(name)
-            if was is None:
-                yield BriefingEntry(f"{name} came, {is_}")
-            elif is_ is None:
-                yield BriefingEntry(f"{name} is no member any more")
-            elif (was == "dead") != (is_ == "dead"):
+        previous = canonical.decode(stored)
+        current = self.get_peer_states()
+        for name in sorted({*previous, *current}):
+            old_state = previous.get(name)
+            new_state = current.get(name)
+            if old_state is None:
+                yield BriefingEntry(f"{name} joined, {new_state}")
+            elif new_state is None:
+                yield BriefingEntry(f"{name} is no longer a member")
+            elif (old_state == "dead") != (new_state == "dead"):
                 yield BriefingEntry(
-                    f"{name} seems dead" if is_ == "dead" else f"{name} is back, {is_}"
+                    f"{name} is considered dead"
+                    if new_state == "dead"
+                    else f"{name} is back, {new_state}"
                 )
 
-    def _sent(self) -> Iterator[BriefingEntry]:
+    def _list_recently_sent(self) -> Iterator[BriefingEntry]:
         for message in self._mailbox.to_messages(self._home.messages.list_sent(_RECENT_ITEMS)):
             yield self._make_message_entry(message)
 
-    def _learned(self) -> Iterator[BriefingEntry]:
-        mine = self._home.knowledge.list_by_author(
+    def _list_own_insights(self) -> Iterator[BriefingEntry]:
+        insights = self._home.knowledge.list_by_author(
             self._peer.address, (Insight.kind,), _RECENT_ITEMS
         )
-        yield from self._make_claim_entries(mine)
+        yield from self._make_claim_entries(insights)
 
-    def _new(self) -> Iterator[BriefingEntry]:
-        me = self._peer.address
-        fresh = self._home.knowledge.list_range(*self._range, MAX_NEW_ITEMS)
-        nodes = [one for one in fresh if one.kind == Insight.kind and one.author != me]
+    def _list_new_insights(self) -> Iterator[BriefingEntry]:
+        own_address = self._peer.address
+        new_nodes = self._home.knowledge.list_range(*self._range, MAX_NEW_ITEMS)
+        nodes = [
+            node for node in new_nodes if node.kind == Insight.kind and node.author != own_address
+        ]
         beliefs = self._beliefs.compute_beliefs(nodes)
         yield from self._make_claim_entries(
-            sorted(nodes, key=lambda one: (*beliefs[one.id].rank, -one.row_id))
+            sorted(nodes, key=lambda node: (*beliefs[node.id].rank, -node.row_id))
         )
 
     def count_new_insights(self) -> int:
-        """How many insights of others are new; of very many not all were looked at."""
+        """Count the new insights from other peers, including those beyond the scan limit."""
         return self._home.knowledge.count(*self._range, Insight.kind, self._peer.address)
 
     def _make_claim_entries(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:
         beliefs = self._beliefs.compute_beliefs(nodes)
         for node in nodes:
-            sure = models.format_certainty(beliefs[node.id])
-            yield self._make_node_entry(node, f"{self._short_name(node.author)}, {sure}")
+            certainty = models.format_certainty(beliefs[node.id])
+            yield self._make_node_entry(node, f"{self._short_name(node.author)}, {certainty}")
 
     def _make_node_entry(self, node: KnowledgeNode, label: str) -> BriefingEntry:
         author = self._short_name(node.author)

@@ -1,4 +1,4 @@
-"""A peer, its neighbours, goals, and what somebody should know: as programs see them."""
+"""Result types of the Python API. Their field names are also the keys of the `--json` output."""
 
 from __future__ import annotations
 
@@ -13,11 +13,16 @@ if TYPE_CHECKING:
 
 @record
 class Neighbour(JsonModel):
-    """Another member, and how it seemed at the last tick.
+    """Another member of the cluster and its liveness as of the last tick.
 
-    `state` is alive, late, suspect, dead, halted, revoked or unknown; `phi` grows with silence;
-    `last_seen_s` is None where it was never heard. `reputation` is from 0 to 1, 0.5 of a stranger,
-    and None in what a tick reports. `mentoring`: it is my mentor, my mentee, asked, or None.
+    Attributes:
+        state: One of alive, late, suspect, dead, halted, revoked or unknown.
+        phi: The failure detector's suspicion level, which grows with the age of the last heartbeat.
+        last_seen_s: The age of the last heartbeat, or None if none was ever seen.
+        lifecycle: The activity state that the member's heartbeat reports.
+        left: Whether the member has left the network.
+        reputation: From 0 to 1, and 0.5 without evidence. It is None in tick reports.
+        mentoring: Whether it is the local peer's mentor or mentee or was asked to be; else None.
     """
 
     name: str
@@ -32,10 +37,16 @@ class Neighbour(JsonModel):
 
 @record
 class Notice(JsonModel):
-    """What somebody should know; at level `human` only a person can mend it, by doing `mend`.
+    """A problem or event that the user should know about.
 
-    `sender` noticed it, this peer itself or another one, which told it `times` times by the item
-    `id`.
+    Attributes:
+        key: A stable identifier of the notice's subject.
+        level: "info", "warn", or "human" if only the user can resolve it.
+        mend: The suggested remedy.
+        since: The time at which the notice was opened.
+        sender: The peer that detected the problem, which may be the local one.
+        id: The id of the item in which a remote peer reported it.
+        times: The number of times that peer has reported it.
     """
 
     key: str
@@ -50,9 +61,11 @@ class Notice(JsonModel):
 
 @record
 class Goal(JsonModel):
-    """Something the stewards want of everybody within `scope`; messages name it by its `id`.
+    """A goal that the stewards have set for all peers within a scope.
 
-    `signed` says who signed it, under which root, and how to prove that.
+    Attributes:
+        id: The name by which announcements refer to the goal.
+        signed: A description of who signed it, under which root, and how to verify that.
     """
 
     id: str
@@ -63,12 +76,23 @@ class Goal(JsonModel):
 
 @record
 class Approval(JsonModel):
-    """Something that needs a steward's approval: `sender` asks to `effect` an item to `to`.
+    """A peer's request for a steward's permission to perform an action.
 
-    `state` is open, approved, denied or, where nobody answered, lapsed (at the asker's) or expired
-    (in the mailbox); forbidden by a charter meanwhile, withdrawn by its author, or invalid where
-    the `request` asks nothing valid. `text` was written by the asker: it is data. `item` is all of
-    what would go out. `signed` says which steward answered, and how to prove that.
+    Attributes:
+        request: The id of the request message.
+        sender: The requesting peer.
+        to: The recipient of the item that needs approval.
+        state: "open", "approved" or "denied". If unanswered, "lapsed" for the requester and
+            "expired" for the mailbox. Also "forbidden" by a newer charter, "withdrawn" by its
+            author, or "invalid".
+        because: The reason given for the decision.
+        rule: The policy rule that requires approval.
+        effect: The action that the sender wants to perform on the item.
+        at: The time of the request.
+        until: Its expiry time.
+        signed: A description of which steward decided, and how to verify that.
+        text: The item's text. It is untrusted, because the requester wrote it.
+        item: The complete item that would be sent.
     """
 
     id: str
@@ -92,16 +116,24 @@ class Approval(JsonModel):
 
 @record
 class Task(JsonModel):
-    """Something that is to be done in the background, as it is now.
+    """A snapshot of a background task.
 
-    `state` is scheduled, waiting, open, running, review (it waits for a person), done, failed or
-    cancelled, since `since`, and `why` says more. `waits_for`: tasks before it; `held`: a steward's
-    yes; `begins`: a time. `agent` was at it last; `cost` is in dollars, of all agents that were at
-    it. `who` does it, is to, or did: an agent, a peer, a squad, you, or nobody yet. `keeper`: the
-    peer that wants it done; `heard`: when the peer that does it last said so. `more` is what only
-    `Peer.task` tells: how it is to be done, `attempts`, `notes`, what was `made`, and the `folder`
-    with its files and log. `lifecycle` is that of its agent on this machine until it is over: warm,
-    busy, idle, paused, dead, stuck or compacted.
+    Attributes:
+        state: One of scheduled, waiting, open, running, review, done, failed or cancelled.
+        why: The reason for the current state.
+        agent: The agent that last ran the task.
+        who: The past, current or planned runner: an agent, a peer, a squad, "you" or "nobody".
+        keeper: The coordinator, if the task was received from another peer.
+        heard: The time at which a remote assignee last renewed its lease.
+        lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
+            stuck or compacted.
+        since: The time at which the task entered its current state.
+        begins: The time before which it will not start.
+        waits_for: The ids of its unfinished dependencies.
+        held: Whether it is waiting for a steward's approval.
+        cost: The cost of all attempts, in US dollars.
+        more: Details that only `Peer.task` fills in: the options, `attempts`, `notes`, the result
+            metadata (`made`) and the `folder` with its files and log.
     """
 
     id: str
@@ -127,7 +159,7 @@ class Task(JsonModel):
     more: Row
 
     def to_json(self) -> Row:
-        """What the command line prints of it with `--json`."""
+        """Return the task's JSON fields, with the details from `more` at the top level."""
         row = JsonModel.to_json(self)
         del row["more"]
         return row | self.more
@@ -135,15 +167,27 @@ class Task(JsonModel):
 
 @record
 class Status(JsonModel):
-    """How a peer is, as its home knows it.
+    """A summary of a peer's state, as `peer status` shows it.
 
-    `paused` says why it signs nothing; `halts` are orders of stewards that stop it.
-    `last_tick_result` is ok, halted, paused, failed or unfinished. `away_since`: since when the
-    shared folder cannot be used. `outbox` counts messages that no receipt covers, `waiting` the
-    same by their state. `held` items wait for a steward's approval; in a steward's mailbox
-    `questions` are the requests that wait for an answer. `votes`: open proposals that wait for one
-    of this peer. `tasks`: how many are in each state now; `tasks_lately`: how many were done and
-    failed in the last day, and what agents used up in it, in tokens and dollars.
+    Attributes:
+        paused: The reason why the peer signs nothing, or None.
+        halts: The stewards' halt orders that apply to it.
+        hidden_orders: The number of halt or resume orders that are known to exist but are withheld.
+        agreed: The values that the members have agreed on by vote.
+        last_tick_result: One of ok, halted, paused, failed or unfinished.
+        last_tick_fault: The error of the last tick, if it failed.
+        away_since: The start of the current shared-folder outage, or None.
+        away_fault: The error that caused the outage.
+        outbox: The number of unacknowledged messages.
+        waiting: The same messages, counted by delivery state.
+        peers: The number of neighbours in each liveness state.
+        held: The number of items waiting for a steward's approval.
+        questions: For a steward's mailbox, the number of undecided approval requests.
+        votes: The number of open proposals waiting for this peer's vote.
+        notices: Informational lines about unconfirmed halts and escalation digests.
+        tasks: The number of tasks in each state.
+        tasks_lately: The task outcomes, tokens and dollars of the last day.
+        concerns: The open notices.
     """
 
     peer: str

@@ -1,39 +1,47 @@
-"""The night as a short story: one sentence for all of it, what needs a person, what was done.
+"""The overnight report: a one-line summary, the items that need the user, and the work done.
 
-Rules: a steward hears of the tasks of every peer in that home. What an agent or another peer wrote
-stands behind a margin. What is left out is counted, beside the command that shows it.
+A steward's report includes the tasks of every peer in the same home. Text from agents and other
+peers is marked as a quotation. Omitted entries are counted, with a command that shows them.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 
 from peer.core.context import Context, open_peer
-from peer.core.text import JsonModel, Row, format_minute, format_timestamp, one_line
+from peer.core.sections import Entry, Section, format_entries
+from peer.core.text import JsonModel, Row, format_count, format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.stewards.decisions import list_outgoing_request_notices
 from peer.storage.paths import get_home_root, list_identities
 from peer.tasks import permissions
 from peer.tasks.budgets import format_dollars
-from peer.views import tasks as views_tasks
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.status import list_attention_items
+from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
-MAX_SECTION_ENTRIES = 8  # of each part
+MAX_SECTION_ENTRIES = 8
 _MAX_QUOTE_CHARS = 220
+_MAX_REMEDY_CHARS = 1_000
+_INDENTS = ("  ", "    ")  # For entries and for their detail lines.
 
 
 @record
 class WorkReport(JsonModel):
-    """What a person wants to know who was away since `since`; `cost` in dollars.
+    """A report of the work done and the open problems since a given time.
 
-    `needs` says what to type. `done` and `open` are tasks, the oldest first, with `id`, `peer`,
-    `text`, the beginning of their `result` or of why they wait, and `brain`: that wanted it.
+    Attributes:
+        needs: The open notices, each with a suggested command.
+        done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
+            `result`, and `brain`, which is true if the peer's planning agent proposed it.
+        open: The other tasks in the same format, with the reason for their state as `result`.
+        happened: Other recent events.
+        cost: The agents' cost in US dollars.
     """
 
     peer: str
@@ -47,111 +55,123 @@ class WorkReport(JsonModel):
     cost: float
 
     def lines(self) -> Iterator[str]:
-        """In plain words."""
-        urgent = [one for one in self.needs if one["level"] == "human"]
-        done = _format_count(len(self.done), "no task was", "task was", "tasks were")
-        cost = f"{format_dollars(round(self.cost * 1_000_000))} and " if self.cost else ""
-        how = ", for" if self.done else "; agents used up"
-        used = f"{how} {cost}{self.tokens:,} tokens" if self.tokens or cost else ""
-        yield f"Since {format_minute(self.since)} UTC {done} done{used}."
-        yield f"{_format_count(len(urgent), 'Nothing needs', 'thing needs', 'things need')} you."
-        yield from _format_notices(urgent, "!")
-        news = [
-            *_format_notices([one for one in self.needs if one not in urgent], "-"),
-            *self._format_activity(),
-        ]
-        parts = {
-            "Done": [*self._format_tasks(self.done)],
-            "Not done yet": [*self._format_tasks(self.open)],
-        }
-        for title, lines in (parts | {"Meanwhile": news}).items():
-            yield from ("", title, *lines) if lines else ()
-        for last in (self.done or self.open)[-1:]:
-            yield ""
-            yield f"All about one: `peer task show {last['id'][:8]}{self._format_as_option(last)}`"
+        """Yield the report as lines of text."""
+        yield self._format_summary()
+        urgent = [notice for notice in self.needs if notice["level"] == "human"]
+        title = "Nothing needs your attention."
+        if urgent:
+            title = f"{format_count(len(urgent), 'item needs', 'items need')} your attention."
+        yield from _make_notice_section(title, urgent, "! ").format_lines(*_INDENTS)
 
-    def _format_tasks(self, rows: tuple[Row, ...]) -> Iterator[str]:
-        if earlier := rows[:-MAX_SECTION_ENTRIES]:
-            yield f"  - {len(earlier)} earlier: `peer tasks --all --as {earlier[-1]['peer']}`"
-        for one in rows[-MAX_SECTION_ENTRIES:]:
-            who = [one["peer"]] * (one["peer"] != self.peer) + ["its own idea"] * one["brain"]
-            yield f"  - {one['text']} ({', '.join([*who, one['id'][:8]])})"
-            if one["result"]:
-                yield f"    | {one['result']}"
+        for title, tasks in (("Done", self.done), ("Not done yet", self.open)):
+            if tasks:
+                yield ""
+                yield from self._make_task_section(title, tasks).format_lines(*_INDENTS)
 
-    def _format_as_option(self, task: Row) -> str:
-        return "" if task["peer"] == self.peer else f" --as {task['peer']}"
-
-    def _format_activity(self) -> Iterator[str]:
-        for one in self.happened:
-            yield f"  - {one.text}"
-            if one.said:
-                yield f"    | {one.said}"
+        warnings = [notice for notice in self.needs if notice["level"] != "human"]
+        events = [event.to_entry() for event in self.happened]
         if self.unread:
-            some = _format_count(self.unread, "", "message is", "messages are")
-            yield f"  - {some} unread: `peer inbox`"
+            events.append(Entry(f"{format_count(self.unread, 'unread message')}: `peer inbox`"))
+        if warnings or events:
+            yield ""
+            yield from _make_notice_section("Other activity", warnings, "- ").format_lines(
+                *_INDENTS
+            )
+            yield from format_entries(events, *_INDENTS)
+
+        if tasks := self.done or self.open:
+            latest = tasks[-1]
+            as_option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"
+            yield ""
+            yield f"Task details: `peer task show {latest['id'][:8]}{as_option}`"
+
+    def _format_summary(self) -> str:
+        done = format_count(len(self.done), "task") if self.done else "no tasks"
+        summary = f"Since {format_minute(self.since)} UTC: {done} done"
+        if self.tokens or self.cost:
+            cost = f"{format_dollars(round(self.cost * 1_000_000))} and " if self.cost else ""
+            summary += f"; agents used {cost}{self.tokens:,} tokens"
+        return f"{summary}."
+
+    def _make_task_section(self, title: str, tasks: Sequence[Row]) -> Section:
+        """Build a section with the latest tasks, counting the earlier ones as omitted."""
+        entries = []
+        for task in tasks[-MAX_SECTION_ENTRIES:]:
+            labels = [task["peer"]] if task["peer"] != self.peer else []
+            if task["brain"]:
+                labels.append("self-initiated")
+            labels.append(task["id"][:8])
+            quote = f"| {task['result']}" if task["result"] else ""
+            entries.append(Entry(f"{task['text']} ({', '.join(labels)})", quote))
+        earlier = tasks[:-MAX_SECTION_ENTRIES]
+        command = f"peer tasks --all --as {earlier[-1]['peer']}" if earlier else ""
+        return Section(title, entries, len(earlier), command)
 
 
-def _format_count(number: int, zero: str, singular: str, plural: str) -> str:
-    return f"{number} {singular if number == 1 else plural}" if number else zero
-
-
-def _format_notices(rows: list[Row], bullet: str) -> Iterator[str]:
-    for one in rows[:MAX_SECTION_ENTRIES]:
-        yield f"  {bullet} {one_line(one['text'], _MAX_QUOTE_CHARS)}"
-        yield f"    → {one_line(one['mend'], 1_000)}"
-    if more := rows[MAX_SECTION_ENTRIES:]:
-        yield f"  {bullet} and {len(more)} more: `peer attention`"
+def _make_notice_section(title: str, notices: Sequence[Row], bullet: str) -> Section:
+    entries = [
+        Entry(
+            one_line(notice["text"], _MAX_QUOTE_CHARS),
+            f"→ {one_line(notice['mend'], _MAX_REMEDY_CHARS)}",
+            bullet,
+        )
+        for notice in notices[:MAX_SECTION_ENTRIES]
+    ]
+    return Section(title, entries, len(notices) - len(entries), "peer attention")
 
 
 def list_pending_actions(peer: Context) -> list[Row]:
-    """What needs a person, and with it what this peer has asked of stewards."""
+    """Return the notices that need the user, including this peer's open approval requests."""
     return [*list_outgoing_request_notices(peer), *list_attention_items(peer)]
 
 
 def build_report(peer: Context, hours: float) -> WorkReport:
-    """What happened in the last `hours`, what it cost, and what needs a person."""
-    since = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    rows = list_pending_actions(peer)
-    tasks = [*_list_task_rows(peer, since)]
-    spent = [peer.home.tasks.sum_usage(since)]
-    for other in _open_local_peers(peer):  # of their concerns and requests they tell by themselves
-        tasks += _list_task_rows(
-            other, since, include_received=False
-        )  # who wanted those has them, and their bill
-        spent.append(other.home.tasks.sum_usage(since, include_received=False))
-        for one in views_tasks.list_attention_items(other):
-            mend = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", one["mend"])
-            rows.append(one | {"mend": mend})
-    tasks.sort(key=lambda one: one["since"])  # in ms: as it is shown, it has seconds only
-    tasks = [one | {"since": format_timestamp(one["since"])} for one in tasks]
-    tokens, micros = map(sum, zip(*spent, strict=True))
+    """Build the report of the last `hours`: tasks, events, cost and open notices."""
+    since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
+    notices = list_pending_actions(peer)
+    tasks = [*_list_task_rows(peer, since_ms)]
+    usage = [peer.home.tasks.sum_usage(since_ms)]
+    # Other peers escalate their own notices and requests, so only their tasks are added.
+    for other in _open_local_peers(peer):
+        # A received task and its cost are already listed under its coordinator.
+        tasks += _list_task_rows(other, since_ms, include_received=False)
+        usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
+        for row in list_task_notices(other):
+            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", row["mend"])
+            notices.append(row | {"mend": remedy})
+    # Sort before formatting, which drops the milliseconds.
+    tasks.sort(key=lambda row: row["since"])
+    tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
+    tokens, micro_usd = map(sum, zip(*usage, strict=True))
     return WorkReport(
         peer=peer.name,
-        since=format_timestamp(since),
-        needs=tuple(rows),
-        done=tuple(one for one in tasks if one["state"] == "done"),
-        open=tuple(one for one in tasks if one["state"] != "done"),
-        happened=tuple(summarize_activity(peer, since, omit_current=True)),
+        since=format_timestamp(since_ms),
+        needs=tuple(notices),
+        done=tuple(row for row in tasks if row["state"] == "done"),
+        open=tuple(row for row in tasks if row["state"] != "done"),
+        happened=tuple(summarize_activity(peer, since_ms, omit_current=True)),
         unread=peer.home.messages.count_inbox(),
         tokens=tokens,
-        cost=micros / 1_000_000,
+        cost=micro_usd / 1_000_000,
     )
 
 
 def _open_local_peers(peer: Context) -> Iterator[Context]:
-    """For a steward's mailbox, the peers of its cluster that live in the same home."""
-    holds = get_authorization(peer)
-    mine = peer.identity
-    if peer.folder is None or not holds.is_mailbox:
+    """For a steward's mailbox, yield the other peers of its cluster in the same home."""
+    auth = get_authorization(peer)
+    own_identity = peer.identity
+    if peer.folder is None or not auth.is_mailbox:
         return
-    for folder, one in list_identities(get_home_root(peer.folder), "peers", errors=[]):
-        is_here = (one.network, one.cluster) == (mine.network, mine.cluster)
-        if is_here and one.name not in (peer.name, *holds.mailboxes):
+    for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
+        is_same_cluster = (identity.network, identity.cluster) == (
+            own_identity.network,
+            own_identity.cluster,
+        )
+        if is_same_cluster and identity.name not in (peer.name, *auth.mailboxes):
             try:
-                other = open_peer(folder, one, clock=peer.clock)
+                other = open_peer(folder, identity, clock=peer.clock)
             except SomaError:
-                continue  # it does not tick either, and that is told
+                continue  # Such a peer cannot tick, so it is reported as unresponsive.
             with closing(other.home):
                 yield other
 
@@ -159,18 +179,18 @@ def _open_local_peers(peer: Context) -> Iterator[Context]:
 def _list_task_rows(
     peer: Context, since_ms: int, *, include_received: bool = True
 ) -> Iterator[Row]:
-    for one in reversed(peer.home.tasks.list_recent(since_ms)):
+    for task in reversed(peer.home.tasks.list_recent(since_ms)):
         if (
-            one.method not in ROUTINE_METHODS
-            and not one.awaiting_approval
-            and (include_received or not one.options.keeper)
+            task.method not in ROUTINE_METHODS
+            and not task.awaiting_approval
+            and (include_received or not task.options.keeper)
         ):
             yield {
-                "id": one.id,
+                "id": task.id,
                 "peer": peer.name,
-                "state": one.state,
-                "since": one.since_ms,
-                "text": one_line(one.text or one.method, 100),
-                "brain": permissions.is_brain_task(peer, one),
-                "result": one_line(one.result or one.reason, _MAX_QUOTE_CHARS),
+                "state": task.state,
+                "since": task.since_ms,
+                "text": one_line(task.text or task.method, 100),
+                "brain": permissions.is_brain_task(peer, task),
+                "result": one_line(task.result or task.reason, _MAX_QUOTE_CHARS),
             }

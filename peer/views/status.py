@@ -1,4 +1,7 @@
-"""What a person wants to see at once: one peer on one screen, the network as stewards signed it."""
+"""Summaries for `peer status`, `peer attention` and `peer network`.
+
+They are built from the home, apart from brief checks of the shared folder.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,7 @@ from peer.stewards.applicants import Applicant, list_applicants
 from peer.stewards.catalog import build_catalog
 from peer.stewards.charters import list_charters
 from peer.stewards.confirmations import collect_confirmations, describe_confirmations
+from peer.stewards.cosigning import list_pending_documents
 from peer.stewards.decisions import list_incoming_request_notices
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
@@ -56,23 +60,23 @@ from soma_protocol.names import to_short_name
 from soma_registry import steward_documents
 from soma_registry.interface import Share
 
-SIGNATURES_NOTICE_KEY = "signatures"  # the key of what `signatures` tells
+SIGNATURES_NOTICE_KEY = "signatures"
 
 
 def build_status(peer: Context) -> Status:
-    """Everything about a peer as its home knows it, and whether the shared folder is there now."""
+    """Build a peer's status from its home, and check that the shared folder is available."""
     read_local_documents(peer)
     home = peer.home
     state = peer.home.state
-    holds = get_authorization(peer)
-    ended = get_last_tick_ms(peer)
-    now = peer.clock.wall_ms()
+    auth = get_authorization(peer)
+    last_tick_ms = get_last_tick_ms(peer)
+    now_ms = peer.clock.wall_ms()
     report = state.get_bytes("report")
-    coming = get_next_tick_ms(peer)
-    asked = list_incoming_request_notices(peer)
-    away = _check_outage(peer)
-    waiting = statistics.count_unacknowledged_messages(home.db)
-    neighbours = _list_neighbour_rows(peer, away)
+    next_tick_ms = get_next_tick_ms(peer)
+    requests = list_incoming_request_notices(peer)
+    outage = _check_outage(peer)
+    outbox_counts = statistics.count_unacknowledged_messages(home.db)
+    neighbours = _list_neighbour_rows(peer, outage)
     return Status(
         peer=peer.name,
         address=peer.address,
@@ -80,33 +84,33 @@ def build_status(peer: Context) -> Status:
         root=format_root_fingerprint(peer.identity.network),
         share=peer.identity.share,
         fingerprint=peer.fingerprint,
-        admitted=holds.member is not None,
+        admitted=auth.member is not None,
         left=bool(state.get_int("left")),
         moved=state.get_text("moved") is not None,
         paused=state.get_text("paused")
         or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
         halts=tuple(list_signed_halts(peer)),
         goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
-        hidden_orders=holds.withheld_orders,
-        agreed=tuple(one.to_json() for one in tally.get_agreed_values(peer).values()),
+        hidden_orders=auth.withheld_orders,
+        agreed=tuple(agreement.to_json() for agreement in tally.get_agreed_values(peer).values()),
         epoch=state.epoch,
         ticks=state.get_int("tick"),
-        last_tick=format_timestamp(ended) if ended else None,
-        last_tick_s=max(now - ended, 0) // 1000 if ended else None,
-        last_tick_ms=state.get_int("last_tick_ms") if ended else None,
-        **_get_last_tick_outcome(peer, ended),
-        **away,
+        last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
+        last_tick_s=max(now_ms - last_tick_ms, 0) // 1000 if last_tick_ms else None,
+        last_tick_ms=state.get_int("last_tick_ms") if last_tick_ms else None,
+        **_get_last_tick_outcome(peer, last_tick_ms),
+        **outage,
         last_report=canonical.decode(report) if report else None,
-        next_tick=format_timestamp(coming) if coming else None,
-        next_tick_s=(coming - now) // 1000 if coming else None,
+        next_tick=format_timestamp(next_tick_ms) if next_tick_ms else None,
+        next_tick_s=(next_tick_ms - now_ms) // 1000 if next_tick_ms else None,
         unread=home.messages.count_inbox(),
-        outbox=sum(waiting.values()),
-        waiting=waiting,
+        outbox=sum(outbox_counts.values()),
+        waiting=outbox_counts,
         quarantined=home.quarantine.count(),
         peers=Counter(row["state"] for row in neighbours),
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
         held=len(home.approvals.list_open()),
-        questions=len(asked),
+        questions=len(requests),
         votes=_count_pending_votes(peer),
         notices=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         mentoring=get_mentoring_status(peer),
@@ -117,78 +121,89 @@ def build_status(peer: Context) -> Status:
 
 
 def _describe_unconfirmed_halts(peer: Context) -> list[str]:
-    """For a steward's mailbox: what is halted although not everybody has heard it."""
-    holds = get_authorization(peer)
-    if not holds.is_mailbox or not holds.all_halts or holds.roster is None:
+    """For a steward's mailbox, describe each halt that some peers have not confirmed."""
+    auth = get_authorization(peer)
+    if not auth.is_mailbox or not auth.all_halts or auth.roster is None:
         return []
-    scopes = {digest: halt.scope for digest, halt in holds.all_halts.items()}
-    called = {of: "the halt" if one == "*" else f"the halt of {one}" for of, one in scopes.items()}
+    scopes = {digest: halt.scope for digest, halt in auth.all_halts.items()}
+    labels = {
+        digest: "the halt" if scope == "*" else f"the halt of {scope}"
+        for digest, scope in scopes.items()
+    }
     try:
-        heard = collect_confirmations(peer.share, peer.identity.cluster, holds.roster, scopes)
+        confirmations = collect_confirmations(
+            peer.share, peer.identity.cluster, auth.roster, scopes
+        )
     except ShareError:
-        return [f"{halt} cannot be confirmed now" for halt in called.values()]
+        return [f"{halt} cannot be confirmed now" for halt in labels.values()]
     return [
-        f"{called[of]} is {describe_confirmations(one)}" for of, one in heard.items() if one.missing
+        f"{labels[digest]} is {describe_confirmations(result)}"
+        for digest, result in confirmations.items()
+        if result.missing
     ]
 
 
 def _count_pending_votes(peer: Context) -> int:
-    """Open proposals that wait for this peer's vote; a steward may deny any of them."""
-    open_ = [one for one in list_proposals(peer) if one.state == "open"]
+    """Count the open proposals that await this peer's vote, or all of them for a steward."""
+    open_proposals = [proposal for proposal in list_proposals(peer) if proposal.state == "open"]
     return len(
-        [one for one in open_ if get_authorization(peer).is_mailbox or peer.name in one.missing]
+        [
+            proposal
+            for proposal in open_proposals
+            if get_authorization(peer).is_mailbox or peer.name in proposal.missing
+        ]
     )
 
 
 def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
-    """How the last tick ended: ok, halted, paused, failed, unfinished (it runs, or was killed)."""
+    """Return the last tick's result and error. "unfinished" means running or killed."""
     state = peer.home.state
-    fault = None
+    error = None
     result = state.get_text("last_tick_result") if ended_ms else None
-    began = state.get_int("tick_began")
+    started_ms = state.get_int("tick_began")
     if ended_ms is not None and ended_ms > state.get_int("last_tick_at"):
-        result = "ok"  # a program that looks after its log by itself has run it
+        result = "ok"  # The tick was run by a program that does not record results.
     elif result is not None:
-        fault = state.get_text("last_tick_fault") or None
-    if began > (ended_ms or 0):
+        error = state.get_text("last_tick_fault") or None
+    if started_ms > (ended_ms or 0):
         result = "unfinished"
-        fault = f"it began at {format_timestamp(began)} and has not ended"
-    return {"last_tick_result": result, "last_tick_fault": fault}
+        error = f"the tick started at {format_timestamp(started_ms)} and has not finished"
+    return {"last_tick_result": result, "last_tick_fault": error}
 
 
 def list_neighbours(peer: Context) -> list[Neighbour]:
-    """The other members, and how they seemed at the last tick."""
+    """Return the other members and their liveness as of the last tick."""
     return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, _check_outage(peer))]
 
 
 def _list_neighbour_rows(peer: Context, outage: Row) -> list[Row]:
     rows = liveness.build_liveness_table(peer, get_authorization(peer))
-    if outage["away_since"]:  # whoever cannot look cannot say that somebody lives
+    if outage["away_since"]:  # Without the shared folder, no peer is known to be alive.
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows
 
 
 def _check_outage(peer: Context) -> Row:
-    """Since when the shared folder cannot be used, and why, by the home or a short look."""
+    """Return the start and cause of a shared-folder outage, from the home or a quick check."""
     outage = outages.get_outage(peer.home.state)
-    since, fault = (outage.since_ms, outage.error) if outage else (None, None)
+    since_ms, message = (outage.since_ms, outage.error) if outage else (None, None)
     if outage is None:
         try:
             verify_marker(peer, fail_fast=True)
         except ShareError as error:
-            since = peer.clock.wall_ms()
-            fault = str(error)
-    return {"away_since": format_timestamp(since) if since else None, "away_fault": fault}
+            since_ms = peer.clock.wall_ms()
+            message = str(error)
+    return {"away_since": format_timestamp(since_ms) if since_ms else None, "away_fault": message}
 
 
 def list_attention_items(peer: Context) -> list[Row]:
-    """What waits for a person: who wants to be let in, a signature, a yes, and all concerns."""
+    """Return everything that needs the user: admissions, signatures, approvals, tasks, notices."""
     read_local_documents(peer)
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     to_sign = [
         row
-        for one in _find_local_stewards(peer)
-        for row in list_signature_notices(*one, peer.share, now)
+        for steward in _find_local_stewards(peer)
+        for row in list_signature_notices(*steward, peer.share, now_ms)
     ]
     return [
         *_list_admission_notices(peer),
@@ -200,7 +215,14 @@ def list_attention_items(peer: Context) -> list[Row]:
 
 
 def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms: int) -> list[Row]:
-    """That documents wait for signatures: urgent where one is that of the steward in `folder`."""
+    """Return a notice if any steward documents are waiting for co-signatures.
+
+    Args:
+        folder: The steward's directory in the home.
+        steward: The local steward. The notice is urgent if its signature is missing.
+        share: The shared folder.
+        now_ms: The current Unix time.
+    """
     row = {
         "key": SIGNATURES_NOTICE_KEY,
         "level": "warn",
@@ -212,39 +234,48 @@ def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms:
             lambda: any(steward_documents.iter_partial_document_paths(share)), POLL_TIMEOUT_S
         ):
             return []
-        from peer.stewards.cosigning import list_pending_documents  # most networks have one steward
 
         archive = FolderArchive(folder)
-        kept = list(archive.read_all())
-        first = load_first_root(archive, steward.network)
-        found = call_with_timeout(
-            lambda: list_pending_documents(build_catalog(kept, share, first, now_ms), now_ms)
+        archived = list(archive.read_all())
+        first_root = load_first_root(archive, steward.network)
+        pending = call_with_timeout(
+            lambda: list_pending_documents(
+                build_catalog(archived, share, first_root, now_ms), now_ms
+            )
         )
     except (ShareError, HomeError):
-        text = "whether documents wait for signatures is not known"
-        return [row | {"text": text, "mend": "`peer charter waiting` shows them, or why not"}]
-    # By name as well: the home takes up a new key only at the steward's next command.
-    mine = [
-        one
-        for one in found
-        if steward.name in one.missing.names or one.needs_signature_from(steward.key)
+        text = "could not check whether documents are waiting for signatures"
+        return [row | {"text": text, "mend": "run `peer charter waiting` for details"}]
+    # Match by name too, because the home adopts a new key only at the steward's next command.
+    own_pending = [
+        document
+        for document in pending
+        if steward.name in document.missing.names or document.needs_signature_from(steward.key)
     ]
-    names = [steward.name] if mine else sorted({n for one in found for n in one.missing.names})
+    names = (
+        [steward.name]
+        if own_pending
+        else sorted({name for document in pending for name in document.missing.names})
+    )
     if not names:
         return []
-    count = len(mine or found)
-    many = "1 document waits" if count == 1 else f"{count} documents wait"
+    count = len(own_pending or pending)
+    subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
     row |= {
-        "level": "human" if mine else "warn",
-        "text": f"{many} for the signature of {', '.join(names)}",
-        "mend": "`peer charter sign`" if mine else "tell them; `peer charter waiting` shows it",
-        "since": format_timestamp(min(one.document.body.at for one in mine or found)),
+        "level": "human" if own_pending else "warn",
+        "text": f"{subject} for the signature of {', '.join(names)}",
+        "mend": "`peer charter sign`"
+        if own_pending
+        else "ask them to sign; `peer charter waiting` lists the documents",
+        "since": format_timestamp(
+            min(document.document.body.at for document in own_pending or pending)
+        ),
     }
     return [row]
 
 
 def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
-    """The steward of this home whose mailbox this is, with its folder; none for other peers."""
+    """Return the directory and identity of the local steward that owns this mailbox, if any."""
     if peer.folder is None or not get_authorization(peer).is_mailbox:
         return []
     return [
@@ -257,55 +288,62 @@ def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
 
 
 def _list_admission_notices(peer: Context) -> list[Row]:
-    """To a steward's mailbox, who waits to be admitted; to such a peer, that it does."""
-    holds = get_authorization(peer)
-    told = peer.home.state.get_many("left", "moved", "paused") or key_state.describe_revoked_key(
-        peer
-    )
-    if holds.member is None and not told:
-        mend = f"a steward runs `{key_state.format_admit_command(peer)}`"
+    """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own notice."""
+    auth = get_authorization(peer)
+    has_other_notice = peer.home.state.get_many(
+        "left", "moved", "paused"
+    ) or key_state.describe_revoked_key(peer)
+    if auth.member is None and not has_other_notice:
+        remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"
         return [
-            _make_admission_notice(peer, peer.name, f"{peer.name} is not admitted yet", mend, 0)
+            _make_admission_notice(peer, peer.name, f"{peer.name} is not admitted yet", remedy, 0)
         ]
-    if not holds.is_mailbox or holds.roster is None:
+    if not auth.is_mailbox or auth.roster is None:
         return []
-    look = partial(_find_pending_admissions, peer, holds.roster, _find_local_stewards(peer))
+    scan = partial(_find_pending_admissions, peer, auth.roster, _find_local_stewards(peer))
     try:
-        found, invited = call_with_timeout(look, POLL_TIMEOUT_S)
+        applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S)
     except ShareError:
-        return []  # that it is away is said elsewhere
+        return []  # The outage is reported separately.
     rows = [
-        _make_admission_notice(peer, one.name, one.text, one.remedy, one.since_ms, one.level)
-        for one in invited
+        _make_admission_notice(
+            peer, reminder.name, reminder.text, reminder.remedy, reminder.since_ms, reminder.level
+        )
+        for reminder in invited
     ]
-    # Who still has its old key tells of the new one itself; a machine that was lost cannot.
-    said = [one["mend"] for one in _list_escalation_notices(peer) if one["key"].endswith(":rekey")]
-    coded = {one.name for one in invited}
-    return [
-        _make_applicant_notice(peer, one)
-        for one in found
-        if not (one.member and (one.name in coded or any(one.command in text for text in said)))
-    ] + rows
+    # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
+    rekey_remedies = [
+        row["mend"] for row in _list_escalation_notices(peer) if row["key"].endswith(":rekey")
+    ]
+    invited_names = {reminder.name for reminder in invited}
+    applicant_rows = []
+    for applicant in applicants:
+        is_reported = applicant.name in invited_names or any(
+            applicant.command in text for text in rekey_remedies
+        )
+        if not (applicant.member and is_reported):
+            applicant_rows.append(_make_applicant_notice(peer, applicant))
+    return applicant_rows + rows
 
 
 def _make_applicant_notice(peer: Context, applicant: Applicant) -> Row:
-    text = f"somebody asks to be {applicant.name}, with the new key {applicant.fingerprint}"
-    mend = f"if its owner says the same: `{applicant.command}`"
+    text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
+    remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
     if not applicant.member:
-        text = f"{applicant.name} waits to be admitted, with the key {applicant.fingerprint}"
-        mend += "; for a link, the line with --link that its owner was shown"
-    return _make_admission_notice(peer, applicant.name, text, mend, applicant.at)
+        text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
+        remedy += "; for a link, use the command with --link that its owner was shown"
+    return _make_admission_notice(peer, applicant.name, text, remedy, applicant.at)
 
 
 def _find_pending_admissions(
     peer: Context, roster: Roster, stewards: list[tuple[str, Identity]]
 ) -> tuple[list[Applicant], list[InvitationReminder]]:
-    """Who asks to be admitted, and whom the steward of this home invited and has to sign for."""
-    now = peer.clock.wall_ms()
+    """Return the applicants, and the invitations that a local steward still has to sign for."""
+    now_ms = peer.clock.wall_ms()
     return list_applicants(peer.share, peer.identity, roster), [
-        one
+        reminder
         for folder, _ in stewards
-        for one in list_invitation_reminders(folder, peer.share, peer.identity, roster, now)
+        for reminder in list_invitation_reminders(folder, peer.share, peer.identity, roster, now_ms)
     ]
 
 
@@ -324,24 +362,24 @@ def _make_admission_notice(
 
 
 def list_notices(peer: Context) -> list[Row]:
-    """What waits for a human first, then what only should be known; my own first, oldest first.
+    """Return the open notices, including unresolved escalations to a steward's mailbox.
 
-    In a steward's mailbox also what peers told it, and have not called off since.
+    They are sorted with level "human" first, then local before remote, then oldest first.
     """
-    mine = [
+    local_rows = [
         {
-            "key": c.key,
-            "level": c.level,
-            "text": c.text,
-            "mend": c.fix,
-            "since": format_timestamp(c.since_ms),
-            "from": _get_reporter_name(peer, c.author),
+            "key": notice.key,
+            "level": notice.level,
+            "text": notice.text,
+            "mend": notice.fix,
+            "since": format_timestamp(notice.since_ms),
+            "from": _get_reporter_name(peer, notice.author),
         }
-        for c in peer.home.notices.list_open()
+        for notice in peer.home.notices.list_open()
     ]
-    found = [*mine, *_list_escalation_notices(peer)]
+    rows = [*local_rows, *_list_escalation_notices(peer)]
     return sorted(
-        found, key=lambda row: (row["level"] != "human", row["from"] != peer.name, row["since"])
+        rows, key=lambda row: (row["level"] != "human", row["from"] != peer.name, row["since"])
     )
 
 
@@ -350,12 +388,12 @@ def _get_reporter_name(peer: Context, author: str | None) -> str:
 
 
 def _list_escalation_notices(peer: Context) -> list[Row]:
-    """What peers told a steward's mailbox, in their words, each with the name of who says so."""
+    """Return the unresolved escalations to a steward's mailbox, attributed to their authors."""
     rows = []
-    for matter in peer.home.escalations.list_topics(Escalation.kind):
-        message = peer.home.messages.get(matter.item)
+    for topic in peer.home.escalations.list_topics(Escalation.kind):
+        message = peer.home.messages.get(topic.item)
         item = load_stored_item(message.data, understood=bool(message.understood))
-        if matter.resolved or not isinstance(item.body, Escalation):
+        if topic.resolved or not isinstance(item.body, Escalation):
             continue
         author = peer.short_name(item.head.author)
         body = item.body
@@ -374,56 +412,68 @@ def _list_escalation_notices(peer: Context) -> list[Row]:
 
 
 def describe_network_for_peer(peer: Context) -> Row:
-    """The network as the home of a peer knows it since its last tick."""
-    holds = get_authorization(peer)
+    """Describe the network's stewards, members, goals and halts as of a peer's last tick."""
+    auth = get_authorization(peer)
     charters = load_effective_charters(peer.home, peer.identity.network)
-    halts = [format_halt_row(halt) for halt in holds.all_halts.values()]
+    halts = [format_halt_row(halt) for halt in auth.all_halts.values()]
     revoked = [
         _revoked_row(authorization.parse_stored_body(Revocation, stored.data))
         for stored in peer.home.documents.list_by_type(REVOCATION)
     ]
-    found = _describe_network(peer.identity, holds.trust, holds.roster, charters, halts, revoked)
-    behind = None
-    roster = holds.roster
-    me = peer.identity
-    if roster and roster.share and roster.share in (me.followed, me.share):
-        earlier = (
-            authorization.parse_stored_body(Roster, one.data)
-            for one in peer.home.documents.list_by_type(ROSTER)
+    summary = _describe_network(peer.identity, auth.trust, auth.roster, charters, halts, revoked)
+    unmoved = None
+    roster = auth.roster
+    identity = peer.identity
+    if roster and roster.share and roster.share in (identity.followed, identity.share):
+        old_rosters = (
+            authorization.parse_stored_body(Roster, stored.data)
+            for stored in peer.home.documents.list_by_type(ROSTER)
         )
-        with suppress(ShareError):  # what a home knows can be told without it
-            behind = call_with_timeout(partial(list_unmoved_members, peer.share, roster, earlier))
-    return found | {"behind": behind}
+        with suppress(ShareError):  # The rest of the summary does not need the shared folder.
+            unmoved = call_with_timeout(
+                partial(list_unmoved_members, peer.share, roster, old_rosters)
+            )
+    return summary | {"behind": unmoved}
 
 
 def describe_network_for_steward(signing: SigningSession) -> Row:
-    """The network as the shared folder shows it now and the steward remembers it."""
-    known = signing.load_catalog()
+    """Describe the network from the shared folder and a steward's archive, with applicants."""
+    catalog = signing.load_catalog()
     current = load_current_roster(signing)
     assert isinstance(current.body, Roster)
-    members = authorization.apply_revocations(known.trust, current.body)
-    halts = known.effective.halts
+    members = authorization.apply_revocations(catalog.trust, current.body)
+    halts = catalog.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}
-    scopes |= {one.digest: "*" for one in known.documents.iter_by_type(REVOCATION)}
-    heard = collect_confirmations(signing.share, signing.identity.cluster, members, scopes)
-    rows = [format_halt_row(halt) | heard[digest].to_json() for digest, halt in halts.items()]
-    revoked = [
-        _revoked_row(one.body) | heard[one.digest].to_json()
-        for one in known.documents.iter_by_type(REVOCATION)
-        if isinstance(one.body, Revocation)
+    scopes |= {document.digest: "*" for document in catalog.documents.iter_by_type(REVOCATION)}
+    confirmations = collect_confirmations(signing.share, signing.identity.cluster, members, scopes)
+    halt_rows = [
+        format_halt_row(halt) | confirmations[digest].to_json() for digest, halt in halts.items()
     ]
-    found = _describe_network(
-        signing.identity, known.trust, members, list_charters(known), rows, revoked
+    revoked = [
+        _revoked_row(document.body) | confirmations[document.digest].to_json()
+        for document in catalog.documents.iter_by_type(REVOCATION)
+        if isinstance(document.body, Revocation)
+    ]
+    summary = _describe_network(
+        signing.identity, catalog.trust, members, list_charters(catalog), halt_rows, revoked
     )
-    waiting = list_applicants(signing.share, signing.identity, members)
-    held = sorted(known.documents.list_summaries(), key=lambda one: -one.number)
-    bodies = (known.documents[one.digest].body for one in held if one.type == ROSTER)
-    earlier = (one for one in bodies if isinstance(one, Roster))
-    return found | {
-        "behind": list_unmoved_members(signing.share, members, earlier) if members.share else None,
+    applicants = list_applicants(signing.share, signing.identity, members)
+    documents = sorted(catalog.documents.list_summaries(), key=lambda document: -document.number)
+    bodies = (
+        catalog.documents[document.digest].body for document in documents if document.type == ROSTER
+    )
+    old_rosters = (body for body in bodies if isinstance(body, Roster))
+    return summary | {
+        "behind": list_unmoved_members(signing.share, members, old_rosters)
+        if members.share
+        else None,
         "waiting": [
-            {"name": one.name, "fingerprint": one.fingerprint, "admit": one.command}
-            for one in waiting
+            {
+                "name": applicant.name,
+                "fingerprint": applicant.fingerprint,
+                "admit": applicant.command,
+            }
+            for applicant in applicants
         ],
     }
 
@@ -449,23 +499,25 @@ def _describe_network(
         "root_version": trust.root.version,
         "root_until": format_timestamp(trust.root.until) if trust.root.until else None,
         "rights": [_grant_row(trust, grant) for grant in trust.grants],
-        "charter": next((one.version for one in charters if one.scope == "*"), None),
+        "charter": next((charter.version for charter in charters if charter.scope == "*"), None),
         "goals": list_goals(charters),
         "roster": members.version if members else None,
-        "members": [_member_row(one) for one in listed if STEWARD_ROLE not in one.roles],
-        "mailboxes": [_member_row(one) for one in listed if STEWARD_ROLE in one.roles],
+        "members": [_member_row(member) for member in listed if STEWARD_ROLE not in member.roles],
+        "mailboxes": [_member_row(member) for member in listed if STEWARD_ROLE in member.roles],
         "halts": sorted(halts, key=lambda row: str(row["at"])),
         "revoked": sorted(revoked, key=lambda row: str(row["fingerprint"])),
     }
 
 
 def _grant_row(trust: Trust, grant: Grant) -> Row:
-    """Who may sign what; those who were revoked there are left out."""
-    sound = [key for key in grant.keys if not (grant.depth and trust.is_revoked(key, grant.scope))]
+    """Describe a signing permission, omitting stewards whose keys are revoked in its scope."""
+    valid_keys = [
+        key for key in grant.keys if not (grant.depth and trust.is_revoked(key, grant.scope))
+    ]
     return {
         "role": grant.role,
         "scope": grant.scope,
-        "stewards": sorted(trust.get_steward_name(key) for key in sound),
+        "stewards": sorted(trust.get_steward_name(key) for key in valid_keys),
         "threshold": grant.threshold,
         "delegated": grant.depth > 0,
         "members_max": grant.members_max if grant.depth else None,
@@ -474,7 +526,7 @@ def _grant_row(trust: Trust, grant: Grant) -> Row:
 
 
 def _member_row(member: Member) -> Row:
-    active = [format_key_fingerprint(known.key) for known in member.keys if known.state == "active"]
+    active = [format_key_fingerprint(entry.key) for entry in member.keys if entry.state == "active"]
     return {
         "name": member.name,
         "active": member.active,
@@ -482,14 +534,14 @@ def _member_row(member: Member) -> Row:
         "keys": len(member.keys),
         "reused": member.reused,
         "squads": [
-            one.removeprefix(SQUAD_ROLE_PREFIX)
-            for one in member.roles
-            if one.startswith(SQUAD_ROLE_PREFIX)
+            role.removeprefix(SQUAD_ROLE_PREFIX)
+            for role in member.roles
+            if role.startswith(SQUAD_ROLE_PREFIX)
         ],
     }
 
 
 def _revoked_row(body: Revocation) -> Row:
-    """A key that counts for nothing within a scope."""
-    shown = format_key_fingerprint(body.key)
-    return {"fingerprint": shown, "scope": body.scope, "because": body.because}
+    """Describe a key that is revoked within a scope."""
+    fingerprint = format_key_fingerprint(body.key)
+    return {"fingerprint": fingerprint, "scope": body.scope, "because": body.because}
