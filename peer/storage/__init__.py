@@ -1,7 +1,11 @@
-"""The home of one identity: everything it knows, on a local disk of its own machine.
+"""Local persistence: the SQLite database and files that make up a peer's *home*.
 
-One `Home` is one connection to one database. The stores share it, so that one transaction covers
-whatever belongs together.
+A home holds everything that one identity knows, on a local disk. A `Home` is one connection to its
+database. All stores share that connection, so a message and its effects can commit in one
+transaction. Unless a method says otherwise, the caller opens the transaction for every write.
+
+Durations that must survive a wrong clock use the home's *age*: the time for which it has existed,
+measured monotonically. Parameters named `age_ms` or `day` are on that scale.
 """
 
 from __future__ import annotations
@@ -9,8 +13,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from functools import cached_property
-from typing import TYPE_CHECKING
+from importlib import import_module
+from typing import TYPE_CHECKING, Generic, Self, TypeVar, overload
 
 from peer.storage.database import Database
 from peer.storage.paths import DATABASE_FILE
@@ -43,213 +47,100 @@ if TYPE_CHECKING:
     from peer.storage.votes import VoteStore
 
 
+StoreT = TypeVar("StoreT")
+
+
+class _LazyStore(Generic[StoreT]):
+    """A `Home` attribute that imports and creates its store on first access.
+
+    Most commands use only a few stores, and importing all of them would slow down start-up.
+    """
+
+    def __init__(self, module: str, class_name: str) -> None:
+        self._module = f"{__name__}.{module}"
+        self._class_name = class_name
+
+    def __set_name__(self, owner: type[Home], name: str) -> None:
+        self._name = name
+
+    @overload
+    def __get__(self, home: None, owner: type[Home]) -> Self: ...
+
+    @overload
+    def __get__(self, home: Home, owner: type[Home]) -> StoreT: ...
+
+    def __get__(self, home: Home | None, owner: type[Home]) -> Self | StoreT:
+        if home is None:
+            return self
+        store: StoreT = getattr(import_module(self._module), self._class_name)(home.db)
+        # The instance attribute shadows this descriptor, so later accesses cost nothing.
+        vars(home)[self._name] = store
+        return store
+
+
 class Home:
-    """The stores of one identity over one database; each is imported when first asked for."""
+    """All stores of one identity, sharing a single database connection."""
+
+    approvals: _LazyStore[ApprovalStore] = _LazyStore("approvals", "ApprovalStore")
+    attachments: _LazyStore[AttachmentStore] = _LazyStore("attachments", "AttachmentStore")
+    documents: _LazyStore[DocumentStore] = _LazyStore("documents", "DocumentStore")
+    erasures: _LazyStore[ErasureStore] = _LazyStore("erasures", "ErasureStore")
+    escalations: _LazyStore[EscalationStore] = _LazyStore("escalations", "EscalationStore")
+    expiry: _LazyStore[ExpiryStore] = _LazyStore("expiry", "ExpiryStore")
+    health_issues: _LazyStore[HealthIssueStore] = _LazyStore("health_issues", "HealthIssueStore")
+    knowledge: _LazyStore[KnowledgeStore] = _LazyStore("knowledge", "KnowledgeStore")
+    knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge_index", "KnowledgeIndex")
+    mail_index: _LazyStore[MailIndex] = _LazyStore("mail_index", "MailIndex")
+    mentoring: _LazyStore[MentoringStore] = _LazyStore("mentoring", "MentoringStore")
+    messages: _LazyStore[MessageStore] = _LazyStore("messages", "MessageStore")
+    misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore("misbehaviour", "MisbehaviourStore")
+    neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")
+    notices: _LazyStore[NoticeStore] = _LazyStore("notices", "NoticeStore")
+    quarantine: _LazyStore[QuarantineStore] = _LazyStore("quarantine", "QuarantineStore")
+    receipts: _LazyStore[ReceiptStore] = _LazyStore("receipts", "ReceiptStore")
+    received: _LazyStore[ReceivedStore] = _LazyStore("received", "ReceivedStore")
+    relays: _LazyStore[RelayStore] = _LazyStore("relays", "RelayStore")
+    retention: _LazyStore[RetentionStore] = _LazyStore("retention", "RetentionStore")
+    sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
+    state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
+    tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
+    vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
+    votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")
 
     def __init__(self, db: Database) -> None:
         self.db = db
 
-    @cached_property
-    def state(self) -> KeyValueStore:
-        """See `peer.storage.key_value`."""
-        from peer.storage.key_value import KeyValueStore
-
-        return KeyValueStore(self.db)
-
-    @cached_property
-    def documents(self) -> DocumentStore:
-        """See `peer.storage.documents`."""
-        from peer.storage.documents import DocumentStore
-
-        return DocumentStore(self.db)
-
-    @cached_property
-    def approvals(self) -> ApprovalStore:
-        """See `peer.storage.approvals`."""
-        from peer.storage.approvals import ApprovalStore
-
-        return ApprovalStore(self.db)
-
-    @cached_property
-    def escalations(self) -> EscalationStore:
-        """See `peer.storage.escalations`."""
-        from peer.storage.escalations import EscalationStore
-
-        return EscalationStore(self.db)
-
-    @cached_property
-    def attachments(self) -> AttachmentStore:
-        """See `peer.storage.attachments`."""
-        from peer.storage.attachments import AttachmentStore
-
-        return AttachmentStore(self.db)
-
-    @cached_property
-    def sent(self) -> SentStore:
-        """See `peer.storage.sent`."""
-        from peer.storage.sent import SentStore
-
-        return SentStore(self.db)
-
-    @cached_property
-    def retention(self) -> RetentionStore:
-        """See `peer.storage.retention`."""
-        from peer.storage.retention import RetentionStore
-
-        return RetentionStore(self.db)
-
-    @cached_property
-    def receipts(self) -> ReceiptStore:
-        """See `peer.storage.receipts`."""
-        from peer.storage.receipts import ReceiptStore
-
-        return ReceiptStore(self.db)
-
-    @cached_property
-    def expiry(self) -> ExpiryStore:
-        """See `peer.storage.expiry`."""
-        from peer.storage.expiry import ExpiryStore
-
-        return ExpiryStore(self.db)
-
-    @cached_property
-    def erasures(self) -> ErasureStore:
-        """See `peer.storage.erasures`."""
-        from peer.storage.erasures import ErasureStore
-
-        return ErasureStore(self.db)
-
-    @cached_property
-    def mail_index(self) -> MailIndex:
-        """See `peer.storage.mail_index`."""
-        from peer.storage.mail_index import MailIndex
-
-        return MailIndex(self.db)
-
-    @cached_property
-    def received(self) -> ReceivedStore:
-        """See `peer.storage.received`."""
-        from peer.storage.received import ReceivedStore
-
-        return ReceivedStore(self.db)
-
-    @cached_property
-    def messages(self) -> MessageStore:
-        """See `peer.storage.messages`."""
-        from peer.storage.messages import MessageStore
-
-        return MessageStore(self.db)
-
-    @cached_property
-    def neighbours(self) -> NeighbourStore:
-        """See `peer.storage.neighbours`."""
-        from peer.storage.neighbours import NeighbourStore
-
-        return NeighbourStore(self.db)
-
-    @cached_property
-    def quarantine(self) -> QuarantineStore:
-        """See `peer.storage.quarantine`."""
-        from peer.storage.quarantine import QuarantineStore
-
-        return QuarantineStore(self.db)
-
-    @cached_property
-    def notices(self) -> NoticeStore:
-        """See `peer.storage.notices`."""
-        from peer.storage.notices import NoticeStore
-
-        return NoticeStore(self.db)
-
-    @cached_property
-    def knowledge(self) -> KnowledgeStore:
-        """See `peer.storage.knowledge`."""
-        from peer.storage.knowledge import KnowledgeStore
-
-        return KnowledgeStore(self.db)
-
-    @cached_property
-    def knowledge_index(self) -> KnowledgeIndex:
-        """See `peer.storage.knowledge_index`."""
-        from peer.storage.knowledge_index import KnowledgeIndex
-
-        return KnowledgeIndex(self.db)
-
-    @cached_property
-    def vectors(self) -> VectorStore:
-        """See `peer.storage.vectors`."""
-        from peer.storage.vectors import VectorStore
-
-        return VectorStore(self.db)
-
-    @cached_property
-    def relays(self) -> RelayStore:
-        """See `peer.storage.relays`."""
-        from peer.storage.relays import RelayStore
-
-        return RelayStore(self.db)
-
-    @cached_property
-    def misbehaviour(self) -> MisbehaviourStore:
-        """See `peer.storage.misbehaviour`."""
-        from peer.storage.misbehaviour import MisbehaviourStore
-
-        return MisbehaviourStore(self.db)
-
-    @cached_property
-    def health_issues(self) -> HealthIssueStore:
-        """See `peer.storage.health_issues`."""
-        from peer.storage.health_issues import HealthIssueStore
-
-        return HealthIssueStore(self.db)
-
-    @cached_property
-    def tasks(self) -> TaskStore:
-        """See `peer.storage.tasks`."""
-        from peer.storage.tasks import TaskStore
-
-        return TaskStore(self.db)
-
-    @cached_property
-    def mentoring(self) -> MentoringStore:
-        """See `peer.storage.mentoring`."""
-        from peer.storage.mentoring import MentoringStore
-
-        return MentoringStore(self.db)
-
-    @cached_property
-    def votes(self) -> VoteStore:
-        """See `peer.storage.votes`."""
-        from peer.storage.votes import VoteStore
-
-        return VoteStore(self.db)
-
     def transaction(self, *, durable: bool = True) -> AbstractContextManager[None]:
-        """All or nothing; see `Database.transaction`."""
+        """Return a context manager for an atomic write; see `Database.transaction`."""
         return self.db.transaction(durable=durable)
 
     def unload(self) -> None:
-        """Let go of the stores and all that they hold in memory, as a process that ends does."""
+        """Discard all stores and their in-memory caches, as if the process had restarted."""
         for store in vars(self).keys() - {"db"}:
             delattr(self, store)
 
     def close(self) -> None:
-        """Let go of the database."""
+        """Close the database connection."""
         self.db.close()
 
 
 def open_home(path: str) -> Home:
-    """The home in an existing database file."""
+    """Open the home in an existing database file."""
     return Home(Database(path))
 
 
 def open_home_in(folder: str) -> Home:
-    """The home in an identity's directory."""
+    """Open the home in an identity's directory."""
     return open_home(os.path.join(folder, DATABASE_FILE))
 
 
 def create_home(path: str, random_bytes: Callable[[int], bytes]) -> Home:
-    """A new home (`:memory:` too) with an epoch of its own; see `Database`."""
+    """Create a home database and give it its first epoch.
+
+    Args:
+        path: The database file, or `:memory:`. An existing home is opened unchanged.
+        random_bytes: Returns the given number of random bytes, for the epoch id.
+    """
     home = Home(Database(path, create=True))
     with home.transaction():
         if home.state.get_text("epoch") is None:

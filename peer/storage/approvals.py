@@ -1,7 +1,7 @@
-"""What waits for a steward's yes, and what stewards are to be told of.
+"""Store approval requests for outgoing items, and the action counts for the stewards' digest.
 
-Rules: an item that waits for a yes has the state `asked`, which no page takes; it becomes `waiting`
-only together with the mark that a yes is there. Writers stand inside a transaction.
+An item that awaits approval has the state `asked` and is never put into a page. It becomes
+`waiting` only in the transaction that records the approval.
 """
 
 from __future__ import annotations
@@ -13,7 +13,22 @@ from peer.storage.database import Database
 
 
 class ApprovalRecord(NamedTuple):
-    """One item that needs, or needed, a yes. `because`: why a steward said no."""
+    """A request for a steward to approve an outgoing item.
+
+    Attributes:
+        item: The item's id.
+        hash: The hash that the steward's decision must name.
+        effect: The action to approve, such as sending or publishing.
+        audience: The item's recipient, or `all`.
+        kind: The item's kind.
+        rule: The policy rule that requires approval.
+        requested_ms: The wall-clock time of the request.
+        deadline_ms: The wall-clock deadline shown to stewards.
+        due_ms: The home's age at which the request lapses.
+        state: `open`, `approved`, `denied`, `lapsed`, `forbidden` or `withdrawn`.
+        reason: The reason for a denial.
+        ended_ms: The wall-clock time at which the request was closed.
+    """
 
     item: str
     hash: str
@@ -30,7 +45,7 @@ class ApprovalRecord(NamedTuple):
 
 
 class UnpagedItem(NamedTuple):
-    """An item of mine that was never in a page."""
+    """An outgoing item that has never been put into a page."""
 
     id: str
     audience: str
@@ -45,30 +60,34 @@ _SELECT_APPROVALS = (
 
 
 class ApprovalStore:
-    """The tables `ask`, `ask_told`, `deed`, and the states of own items that hang on them."""
+    """Approval requests, the stewards notified of them, and audit counts.
+
+    Uses the tables `ask`, `ask_told` and `deed`. Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def add(self, request: ApprovalRecord, cause: str | None) -> None:
-        """Remember what is asked for."""
+        """Store a new approval request. `cause` identifies its trigger, to prevent duplicates."""
         self._db.write(
             "INSERT INTO ask (item, hash, effect, audience, kind, rule, at, until, due_ms, cause)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            *(*request[:9], cause),
+            *request[:9],
+            cause,
         )
 
     def has_request_for(self, cause: str) -> bool:
-        """Whether this very cause asked before, whatever became of it."""
+        """Return whether approval was ever requested for this cause, whatever the outcome."""
         return self._db.read_one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
 
     def is_task_approved(self, task_id: str) -> bool:
-        """Whether a steward said yes to a task, at whichever attempt that was asked for."""
+        """Return whether a steward approved any attempt of a task."""
         sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
         return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
 
     def list_unfinished(self) -> list[ApprovalRecord]:
-        """What is open, or was approved and is in no page yet; oldest first."""
+        """Return the requests that are open, or approved but not yet sent, oldest first."""
         rows = self._db.read_cached(
             f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS"
             " (SELECT 1 FROM item WHERE id = ask.item AND state = 'waiting')) ORDER BY at, item"
@@ -76,7 +95,7 @@ class ApprovalStore:
         return [ApprovalRecord(*row) for row in rows]
 
     def list_open(self) -> list[ApprovalRecord]:
-        """What waits for a yes, oldest first."""
+        """Return the requests that await a steward's decision, oldest first."""
         return [
             ApprovalRecord(*row)
             for row in self._db.read_cached(
@@ -85,18 +104,18 @@ class ApprovalStore:
         ]
 
     def list_all(self) -> list[ApprovalRecord]:
-        """Whatever was asked for and is still known, oldest first."""
+        """Return all stored approval requests, oldest first."""
         return [
             ApprovalRecord(*row) for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY at, item")
         ]
 
     def is_approved(self, item_id: str) -> bool:
-        """Whether a steward said yes to an item."""
+        """Return whether a steward approved an item."""
         row = self._db.read_one("SELECT 1 FROM ask WHERE item = ? AND state = 'approved'", item_id)
         return row is not None
 
     def list_unpaged(self) -> list[UnpagedItem]:
-        """Items that wait for their first page; what waits for another one was signed before."""
+        """Return the outgoing items that await their first page, excluding requeued ones."""
         rows = self._db.read(
             "SELECT id, audience, data, due_ms FROM item WHERE state = 'waiting' AND mine = 1"
             " AND place IS NOT NULL ORDER BY n"
@@ -104,15 +123,15 @@ class ApprovalStore:
         return [UnpagedItem(*row) for row in rows]
 
     def hold_item(self, item_id: str) -> None:
-        """An item that waited for a page waits for a yes first; nothing answers from it."""
-        from peer.storage.knowledge import remove_node  # few ever need a yes
+        """Hold a queued item for approval, and remove it from the knowledge graph meanwhile."""
+        from peer.storage.knowledge import remove_node  # Deferred: rarely needed.
 
-        held = "UPDATE item SET state = 'asked' WHERE id = ? AND state = 'waiting'"
-        if self._db.write(held, item_id):
+        sql = "UPDATE item SET state = 'asked' WHERE id = ? AND state = 'waiting'"
+        if self._db.write(sql, item_id):
             remove_node(self._db, item_id)
 
     def approve(self, item_id: str, now_ms: int) -> bool:
-        """A steward said yes: the item may go into a page. False: it waits for that no more."""
+        """Record an approval and queue the item. Return False if the item was no longer held."""
         self._close_request(item_id, "approved", "", now_ms)
         changed = self._db.write(
             "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'asked'", item_id
@@ -120,7 +139,14 @@ class ApprovalStore:
         return changed > 0
 
     def drop_item(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
-        """An item that is in no page never will be."""
+        """Close an approval request, and drop its item unless it has already been sent.
+
+        Args:
+            item_id: The item to drop.
+            state: The final state of the request, such as `denied` or `lapsed`.
+            reason: The explanation shown to the author.
+            now_ms: The wall-clock time.
+        """
         from peer.storage.knowledge import remove_node
 
         self._close_request(item_id, state, reason, now_ms)
@@ -133,47 +159,65 @@ class ApprovalStore:
     def _close_request(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
         self._db.write(
             "UPDATE ask SET state = ?, because = ?, ended = ? WHERE item = ?",
-            *(state, reason, now_ms, item_id),
+            state,
+            reason,
+            now_ms,
+            item_id,
         )
 
     def withdraw(self, item_id: str, now_ms: int) -> None:
-        """Its author took it back."""
+        """Mark an open approval request as withdrawn by its author."""
         self._db.write(
             "UPDATE ask SET state = 'withdrawn', ended = ? WHERE item = ? AND state = 'open'",
-            *(now_ms, item_id),
+            now_ms,
+            item_id,
         )
 
     def list_notified(self) -> set[tuple[str, str]]:
-        """(item, mailbox) of everybody who has been asked."""
+        """Return the (item id, steward mailbox) pairs for which a request was sent."""
         return {
             (row[0], row[1]) for row in self._db.read_cached("SELECT item, mailbox FROM ask_told")
         }
 
     def mark_notified(self, item_id: str, mailbox: str) -> None:
-        """A mailbox has been asked."""
+        """Record that an item's approval request was sent to a steward's mailbox."""
         self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item_id, mailbox)
 
     def count_action(self, verdict: str, effect: str, kind: str) -> None:
-        """Something was done that stewards want to be told of, or refused."""
+        """Count a reportable or forbidden action for the stewards' next digest.
+
+        Args:
+            verdict: The policy's decision about the action.
+            effect: The action, such as sending or publishing.
+            kind: The kind of item involved.
+        """
         self._db.write(
             "INSERT INTO deed VALUES (?, ?, ?, 1) ON CONFLICT (verdict, effect, kind)"
             " DO UPDATE SET times = times + 1",
-            *(verdict, effect, kind),
+            verdict,
+            effect,
+            kind,
         )
 
     def list_action_counts(self) -> list[tuple[str, str, str, int]]:
-        """(verdict, effect, kind, how often) since the last digest."""
+        """Return (verdict, effect, kind, count) for the actions since the last digest."""
         rows = self._db.read_cached(
             "SELECT verdict, effect, kind, times FROM deed ORDER BY verdict, effect, kind"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
     def clear_action_counts(self) -> None:
-        """They are told."""
+        """Reset the action counts after a digest has been sent."""
         self._db.write("DELETE FROM deed")
 
     def count_written(self, *, published: bool, since_ms: int, exclude: Iterable[str]) -> int:
-        """How many items of mine were written after `since`, but for those of some kinds."""
+        """Count the items that the local peer wrote recently, for rate limits.
+
+        Args:
+            published: Whether to count feed items rather than direct messages.
+            since_ms: Only items written after this wall-clock time count.
+            exclude: The item kinds that do not count.
+        """
         row = self._db.read_one(
             f"SELECT count(*) {self._build_written_clause(published, exclude)}", since_ms
         )
@@ -182,10 +226,22 @@ class ApprovalStore:
     def get_written_time_ms(
         self, *, published: bool, since_ms: int, exclude: Iterable[str], ordinal: int
     ) -> int | None:
-        """When the n-th of them, from 1, oldest first, was written."""
+        """Return the time at which one of the items counted by `count_written` was written.
+
+        Args:
+            published: Whether to consider feed items rather than direct messages.
+            since_ms: Only items written after this wall-clock time count.
+            exclude: The item kinds that do not count.
+            ordinal: The item's position, starting at 1 for the oldest.
+
+        Returns:
+            The wall-clock time in milliseconds, or None if there are fewer items.
+        """
         row = self._db.read_one(
-            f"SELECT stored_at {self._build_written_clause(published, exclude)} ORDER BY stored_at LIMIT 1 OFFSET ?",
-            *(since_ms, ordinal - 1),
+            f"SELECT stored_at {self._build_written_clause(published, exclude)} ORDER BY "
+            "stored_at LIMIT 1 OFFSET ?",
+            since_ms,
+            ordinal - 1,
         )
         return None if row is None else int(row[0])
 

@@ -1,7 +1,7 @@
-"""Which files belong to which items, and which of them have to lie in the shared folder.
+"""Track which attachments belong to which items, and which must stay in the shared folder.
 
-Rules: a file of mine stays in the shared folder while a page that names it is open. Not here: the
-bytes (`blobs`), and what the shared folder holds.
+An outgoing attachment stays published while an unacknowledged page references it. The file contents
+are in `peer.storage.blobs`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,14 @@ if TYPE_CHECKING:
 
 
 class OfferedFile(NamedTuple):
-    """A file of mine and the page that names it. `anew`: a reader found it damaged."""
+    """An outgoing attachment that an unacknowledged page references.
+
+    Attributes:
+        page_id: The page's row id.
+        sha256: The file's hash.
+        size: The file's size in bytes.
+        needs_reupload: Whether a recipient reported the file as damaged.
+    """
 
     page_id: int
     sha256: str
@@ -32,27 +39,31 @@ _FROM_OPEN_ATTACHMENTS = (
 
 
 class AttachmentStore:
-    """The table `attachment`. Writers stand inside a transaction."""
+    """Attachment metadata, and the plaintext of the messages that the local peer encrypted.
+
+    Uses the tables `attachment` and `encrypted`. Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def add(self, items: Iterable[Item], *, is_local: bool) -> None:
-        """Note what items name that were just kept."""
+        """Record the attachments of newly stored items. `is_local` marks outgoing items."""
         rows = [
-            (item.id, one.sha256, one.size, is_local, is_local)
+            (item.id, attachment.sha256, attachment.size, is_local, is_local)
             for item in items
-            for one in item.head.attachments
+            for attachment in item.head.attachments
         ]
         self._db.write_many("INSERT OR IGNORE INTO attachment VALUES (?, ?, ?, ?, ?)", rows)
 
     def list_offered(self, window: int) -> list[OfferedFile]:
-        """Files of mine that open pages name; costs nothing where there are none.
+        """Return the outgoing attachments that must be in the shared folder now.
 
-        Of the messages to somebody only the first `window` pages count, which lie in the shared
-        folder.
+        Args:
+            window: The number of unacknowledged pages per recipient that are being offered.
+                Attachments of later pages are left out.
         """
-        before = (
+        earlier_pages = (
             "SELECT 1 FROM own_page AS other WHERE other.audience = own_page.audience"
             " AND other.covered_at IS NULL AND other.n < own_page.n LIMIT ?1"
         )
@@ -60,14 +71,17 @@ class AttachmentStore:
             "SELECT own_page.n, sha256, size, open = 2"
             f" {_FROM_OPEN_ATTACHMENTS} AND own_page.n IS NOT NULL AND own_page.covered_at IS NULL"
             " AND item.state <> 'erased'"
-            f" AND (own_page.audience = 'all' OR (SELECT count(*) FROM ({before})) < ?1)"
+            f" AND (own_page.audience = 'all' OR (SELECT count(*) FROM ({earlier_pages})) < ?1)"
             " ORDER BY own_page.n, sha256",
             window,
         )
-        return [OfferedFile(n, sha256, size, bool(anew)) for n, sha256, size, anew in rows]
+        return [
+            OfferedFile(page_id, sha256, size, bool(is_damaged))
+            for page_id, sha256, size, is_damaged in rows
+        ]
 
     def list_finished(self) -> list[tuple[str, str]]:
-        """(item, file) of mine that nobody waits for any more, since this was settled last."""
+        """Return the (item id, hash) of outgoing attachments that recipients no longer need."""
         rows = self._db.read(
             f"SELECT item.id, sha256 {_FROM_OPEN_ATTACHMENTS} AND item.state <> 'waiting'"
             " AND (own_page.n IS NULL OR own_page.covered_at IS NOT NULL OR item.state = 'erased')"
@@ -75,13 +89,19 @@ class AttachmentStore:
         return [(row[0], row[1]) for row in rows]
 
     def mark_finished(self, finished: Iterable[tuple[str, str]]) -> None:
-        """These need not lie in the shared folder any more."""
+        """Mark (item id, hash) pairs as no longer needed in the shared folder."""
         self._db.write_many(
             "UPDATE attachment SET open = 0 WHERE item = ? AND sha256 = ?", list(finished)
         )
 
     def mark_damaged(self, epoch: str, audience: str, seqs: Iterable[int]) -> None:
-        """A reader finds files of these pages damaged: all of theirs are to be written anew."""
+        """Schedule a new upload for all attachments of pages that a recipient reported damaged.
+
+        Args:
+            epoch: The local epoch of the pages.
+            audience: The pages' recipient, or `all`.
+            seqs: The pages' sequence numbers.
+        """
         self._db.write_many(
             "UPDATE attachment SET open = 2 WHERE open = 1 AND mine = 1 AND"
             " (SELECT (epoch, audience, seq) = (?, ?, ?) FROM item WHERE id = attachment.item)",
@@ -89,21 +109,22 @@ class AttachmentStore:
         )
 
     def mark_reuploaded(self, names: Iterable[str]) -> None:
-        """These files, which readers found damaged, were mended."""
+        """Record that the damaged attachments with these hashes were uploaded again."""
         self._db.write_many(
-            "UPDATE attachment SET open = 1 WHERE open = 2 AND sha256 = ?", [(n,) for n in names]
+            "UPDATE attachment SET open = 1 WHERE open = 2 AND sha256 = ?",
+            [(name,) for name in names],
         )
 
     def filter_local(self, names: Iterable[str]) -> set[str]:
-        """Those of these files that belong to something I wrote and still remember."""
-        found = set()
+        """Return those of the given hashes that belong to a stored outgoing item."""
+        local = set()
         for name in names:
             if self._db.read_one("SELECT 1 FROM attachment WHERE sha256 = ? AND mine = 1", name):
-                found.add(name)
-        return found
+                local.add(name)
+        return local
 
     def list_needed(self) -> set[str]:
-        """Files that this home has to keep."""
+        """Return the hashes of the attachment files that the home must keep."""
         rows = self._db.read(
             "SELECT sha256 FROM attachment JOIN item ON item.id = attachment.item"
             " LEFT JOIN own_page ON (own_page.epoch, own_page.audience, own_page.seq)"
@@ -115,16 +136,18 @@ class AttachmentStore:
         return {row[0] for row in rows}
 
     def release(self, item_ids: Iterable[str]) -> None:
-        """What I was given for others need not be kept for these any more."""
-        self._db.write_many("DELETE FROM attachment WHERE item = ?", [(one,) for one in item_ids])
+        """Drop the attachment records of forwarded items, so that their files can be deleted."""
+        self._db.write_many(
+            "DELETE FROM attachment WHERE item = ?", [(item_id,) for item_id in item_ids]
+        )
 
     def list_for_item(self, item_id: str) -> set[str]:
-        """The files that an item names."""
+        """Return the hashes of an item's attachments."""
         rows = self._db.read("SELECT sha256 FROM attachment WHERE item = ?", item_id)
         return {row[0] for row in rows}
 
     def sum_received_bytes(self) -> Mapping[str, int]:
-        """Bytes of the files of others, by the full address of whoever wrote to me."""
+        """Return the total size of the received attachments, by the sender's full address."""
         rows = self._db.read(
             "SELECT author, sum(size) FROM (SELECT DISTINCT author, sha256, size FROM attachment"
             " JOIN item ON item.id = attachment.item WHERE attachment.mine = 0) GROUP BY author"
@@ -132,7 +155,7 @@ class AttachmentStore:
         return {row[0]: row[1] for row in rows}
 
     def prune(self) -> None:
-        """What hangs on items that are gone."""
+        """Delete the attachment records and plaintexts of deleted or cancelled items."""
         self._db.write("DELETE FROM attachment WHERE item NOT IN (SELECT id FROM item)")
         self._db.write(
             "DELETE FROM attachment WHERE open = 0"
@@ -141,16 +164,22 @@ class AttachmentStore:
         self._db.write("DELETE FROM encrypted WHERE item NOT IN (SELECT id FROM item)")
 
     def save_plaintext(self, item_id: str, plaintext: bytes, thread: str | None) -> None:
-        """What I wrote, before it was encrypted, and the thread that it names inside."""
+        """Store the plaintext of an outgoing encrypted item, so that its author can read it.
+
+        Args:
+            item_id: The encrypted item.
+            plaintext: The item before encryption.
+            thread: The thread that the plaintext names, if any.
+        """
         self._db.write("INSERT OR IGNORE INTO encrypted VALUES (?, ?)", item_id, plaintext)
         self.set_thread(item_id, thread)
 
     def set_thread(self, item_id: str, thread: str | None) -> None:
-        """An encrypted item belongs to the thread that it names inside."""
+        """File an encrypted item under the thread that its plaintext names, if any."""
         if thread is not None:
             self._db.write("UPDATE item SET thread = ? WHERE id = ?", thread, item_id)
 
     def get_plaintext(self, item_id: str) -> bytes | None:
-        """The same, or None."""
+        """Return the plaintext of an item that the local peer encrypted, or None."""
         row = self._db.read_one("SELECT plain FROM encrypted WHERE item = ?", item_id)
         return None if row is None else bytes(row[0])

@@ -1,9 +1,10 @@
-"""The bytes of attachments in a home: one private file for each content, named by its SHA-256.
+"""Content-addressed storage for attachments: one private file per SHA-256.
 
-Rules: a file under a name of 64 digits has exactly these bytes, and is durable; what is only partly
-here is called `<sha256>.<author>.part`, and is gone on with: who offers something else under that
-hash spoils nobody else's. No content is ever held in memory as a whole.
-Not here: what a file belongs to (`attachments`).
+A file whose name is a 64-digit hash is durable and has exactly that content. A partial download is
+called `<sha256>.<author>.part` and can be resumed; the author's name in it keeps one peer from
+corrupting another's download of the same hash. No file is ever loaded into memory whole.
+
+`peer.storage.attachments` records which items reference the files.
 """
 
 from __future__ import annotations
@@ -31,51 +32,51 @@ _MAX_QUEUED_CHUNKS = 2
 
 
 class BlobInfo(NamedTuple):
-    """What a file is known by: SHA-256, in lower-case hex, and bytes."""
+    """The identity of a stored file: its SHA-256 in lower-case hex and its size in bytes."""
 
     sha256: str
     size: int
 
 
 class PartialBlob(Protocol):
-    """A file that is being fetched; `size` bytes of it are here."""
+    """A resumable download, of which `size` bytes have been stored so far."""
 
     size: int
 
     def append(self, data: bytes) -> None:
-        """The next bytes."""
+        """Append the next chunk of the download."""
 
     def finish(self) -> bool:
-        """All is here: keep it under its name, or, where it is another content, drop it (False)."""
+        """Keep the file if its hash matches, delete it if not, and return whether it was kept."""
 
     def close(self) -> None:
-        """Let go of it; what is here stays."""
+        """Release the file, keeping the bytes so far for a later resume."""
 
 
 class BlobStore(Protocol):
-    """Contents of one identity. HomeError where the disk of the home fails."""
+    """Content-addressed file storage for one identity. Disk failures raise `HomeError`."""
 
     def put(self, chunks: Iterable[bytes]) -> BlobInfo:
-        """Keep a content, durably; what the parts raise comes through."""
+        """Store a file durably and return its hash and size. Errors from `chunks` propagate."""
 
     def read_chunks(self, name: str) -> Iterator[bytes]:
-        """A content, from its beginning; HomeError where it is not here."""
+        """Yield the content of the file with this hash, or raise `HomeError` if it is missing."""
 
     def get_size(self, name: str) -> int | None:
-        """How many bytes a whole content has; None where it is not here."""
+        """Return the size in bytes of the complete file with this hash, or None."""
 
     def open_partial(self, name: str, author: str) -> PartialBlob:
-        """Go on fetching a content from a bare name."""
+        """Start or resume downloading the file with hash `name` from the peer named `author`."""
 
     def list_sizes(self) -> dict[str, int]:
-        """Bytes of everything here, by the name of its file, also of what is only partly here."""
+        """Return the sizes in bytes of all files, including partial ones, by file name."""
 
     def delete(self, name: str) -> None:
-        """Let go of a file; nothing to do where it is gone."""
+        """Delete a stored file if it exists."""
 
 
 class _BackgroundHasher:
-    """SHA-256 of large parts beside the work with the disk, on another core where there is one."""
+    """A SHA-256 that hashes large chunks in a thread, in parallel with disk I/O."""
 
     def __init__(self) -> None:
         self._sha256 = sha256()
@@ -108,71 +109,71 @@ class _BackgroundHasher:
 
 
 class FolderBlobStore:
-    """In a folder of the home, which is made when it is first needed."""
+    """A `BlobStore` in a directory of the home, which is created on first use."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
 
     def put(self, chunks: Iterable[bytes]) -> BlobInfo:
-        """See `Blobs.put`."""
+        """Store a file durably and return its hash and size."""
         make_private_folder(self._folder)
         temporary = self._get_path(f"{os.getpid()}-{get_ident()}{TEMP_SUFFIX}")
-        seen = _BackgroundHasher()
+        hasher = _BackgroundHasher()
         size = 0
         try:
             with open(_open_for_writing(temporary, os.O_TRUNC), "wb", buffering=0) as file:
-                for part in chunks:
-                    _write_all(file.fileno(), part)
-                    seen.update(part)
-                    size += len(part)
+                for chunk in chunks:
+                    _write_all(file.fileno(), chunk)
+                    hasher.update(chunk)
+                    size += len(chunk)
                 os.fsync(file.fileno())
-            os.replace(temporary, self._get_path(seen.hexdigest()))
+            os.replace(temporary, self._get_path(hasher.hexdigest()))
             sync_folder(self._folder)
         except OSError as error:
             raise self._wrap_error(error) from error
         finally:
-            seen.close()
-            with suppress(OSError):  # gone, or a later day's work; what went wrong is told above
+            hasher.close()
+            with suppress(OSError):  # It was renamed, or a later cleanup will remove it.
                 os.unlink(temporary)
-        return BlobInfo(seen.hexdigest(), size)
+        return BlobInfo(hasher.hexdigest(), size)
 
     def read_chunks(self, name: str) -> Iterator[bytes]:
-        """See `Blobs.parts`."""
+        """Yield the content of the file with this hash."""
         try:
             with open(self._get_path(name), "rb", buffering=0) as file:
-                while part := file.read(CHUNK_BYTES):
-                    yield part
+                while chunk := file.read(CHUNK_BYTES):
+                    yield chunk
         except OSError as error:
             raise self._wrap_error(error) from error
 
     def get_size(self, name: str) -> int | None:
-        """See `Blobs.size`."""
+        """Return the size in bytes of the file with this hash, or None if it is missing."""
         try:
             return os.stat(self._get_path(name)).st_size
         except OSError:
             return None
 
     def open_partial(self, name: str, author: str) -> PartialBlob:
-        """See `Blobs.begin`."""
+        """Start or resume downloading a file from one author."""
         make_private_folder(self._folder)
         return _PartialFile(self._folder, name, get_partial_name(name, author))
 
     def list_sizes(self) -> dict[str, int]:
-        """See `Blobs.sizes`."""
-        found = {}
+        """Return the sizes in bytes of all files, including partial ones, by file name."""
+        sizes = {}
         try:
             with os.scandir(self._folder) as listing:
                 for entry in listing:
                     with suppress(FileNotFoundError):
-                        found[entry.name] = entry.stat(follow_symlinks=False).st_size
+                        sizes[entry.name] = entry.stat(follow_symlinks=False).st_size
         except FileNotFoundError:
             return {}
         except OSError as error:
             raise self._wrap_error(error) from error
-        return found
+        return sizes
 
     def delete(self, name: str) -> None:
-        """See `Blobs.drop`."""
+        """Delete a stored file if it exists."""
         try:
             os.unlink(self._get_path(name))
         except FileNotFoundError:
@@ -188,6 +189,8 @@ class FolderBlobStore:
 
 
 class _PartialFile:
+    """A `PartialBlob` on disk, locked against other processes."""
+
     def __init__(self, folder: str, name: str, partial_name: str) -> None:
         self._folder = folder
         self._name = name
@@ -197,22 +200,24 @@ class _PartialFile:
         try:
             self._file = self._open_locked()
             with open(self._path, "rb", buffering=0) as file:
-                while part := file.read(CHUNK_BYTES):
-                    self._hasher.update(part)
-                    self.size += len(part)
+                while chunk := file.read(CHUNK_BYTES):
+                    self._hasher.update(chunk)
+                    self.size += len(chunk)
         except OSError as error:
             raise wrap_disk_error(folder, error) from error
 
     def _open_locked(self) -> io.FileIO:
-        """The file, which no other process goes on with meanwhile: both would append to it."""
+        """Open and lock the file, so that two processes never append to it."""
         while True:
             file = io.FileIO(_open_for_writing(self._path, os.O_APPEND), "ab")
             if not try_lock(file.fileno()):
                 file.close()
                 raise HomeError(
-                    f"another process fetches attachment {self._name[:8]}; try again in a moment"
+                    f"another process is downloading attachment {self._name[:8]}; try again in a "
+                    "moment"
                 )
-            with suppress(FileNotFoundError):  # the other one had just finished it
+            # Another process may just have finished and renamed it.
+            with suppress(FileNotFoundError):
                 if os.path.samestat(os.fstat(file.fileno()), os.stat(self._path)):
                     return file
             file.close()
@@ -226,18 +231,19 @@ class _PartialFile:
         self.size += len(data)
 
     def finish(self) -> bool:
-        good = self._hasher.hexdigest() == self._name
+        is_intact = self._hasher.hexdigest() == self._name
         try:
             with self._file:
-                if good:
+                if is_intact:
                     os.fsync(self._file.fileno())
-                if os.name == "posix":  # while it is mine alone
-                    self._commit_or_discard(good)
+                # Rename while holding the lock, which Windows does not allow.
+                if os.name == "posix":
+                    self._commit_or_discard(is_intact)
             if os.name != "posix":
-                self._commit_or_discard(good)
+                self._commit_or_discard(is_intact)
         except OSError as error:
             raise wrap_disk_error(self._folder, error) from error
-        return good
+        return is_intact
 
     def _commit_or_discard(self, is_intact: bool) -> None:
         if is_intact:
@@ -252,49 +258,51 @@ class _PartialFile:
 
 
 class MemoryBlobStore:
-    """In memory, for tests and the simulator."""
+    """An in-memory `BlobStore`, for tests and the simulator."""
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
 
     def copy(self) -> MemoryBlobStore:
-        """The same files in a home of their own."""
+        """Return an independent store with the same files."""
         other = MemoryBlobStore()
         other.files = self.files.copy()
         return other
 
     def put(self, chunks: Iterable[bytes]) -> BlobInfo:
-        """See `Blobs.put`."""
+        """Store a file and return its hash and size."""
         data = b"".join(chunks)
         name = sha256(data).hexdigest()
         self.files[name] = data
         return BlobInfo(name, len(data))
 
     def read_chunks(self, name: str) -> Iterator[bytes]:
-        """See `Blobs.parts`."""
+        """Yield the content of the file with this hash."""
         if name not in self.files:
-            raise HomeError(f"{name} is not in this home")
+            raise HomeError(f"attachment {name} is not in this home")
         yield self.files[name]
 
     def get_size(self, name: str) -> int | None:
-        """See `Blobs.size`."""
+        """Return the size in bytes of the file with this hash, or None if it is missing."""
         data = self.files.get(name)
         return None if data is None else len(data)
 
     def open_partial(self, name: str, author: str) -> PartialBlob:
-        """See `Blobs.begin`."""
+        """Start or resume downloading a file from one author."""
         return _PartialMemoryBlob(self.files, name, get_partial_name(name, author))
 
     def list_sizes(self) -> dict[str, int]:
-        """See `Blobs.sizes`."""
+        """Return the sizes in bytes of all files, including partial ones, by file name."""
         return {name: len(data) for name, data in self.files.items()}
 
     def delete(self, name: str) -> None:
-        """See `Blobs.drop`."""
+        """Delete a stored file if it exists."""
         self.files.pop(name, None)
 
 
 class _PartialMemoryBlob:
+    """A `PartialBlob` in a `MemoryBlobStore`."""
+
     def __init__(self, files: dict[str, bytes], name: str, partial_name: str) -> None:
         self._files = files
         self._name = name
@@ -307,23 +315,23 @@ class _PartialMemoryBlob:
 
     def finish(self) -> bool:
         data = self._files.pop(self._partial_name)
-        good = sha256(data).hexdigest() == self._name
-        if good:
+        is_intact = sha256(data).hexdigest() == self._name
+        if is_intact:
             self._files[self._name] = data
-        return good
+        return is_intact
 
     def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing, since no resource is held."""
 
 
 def get_partial_name(name: str, author: str) -> str:
-    """What a content is called that is only partly here, from this author (a bare name)."""
+    """Return the file name for a partial download of hash `name` from the peer `author`."""
     return f"{name}.{author}{PARTIAL_SUFFIX}"
 
 
 def wrap_disk_error(folder: str, error: OSError) -> HomeError:
-    """What a disk did, with the next step."""
-    return HomeError(f"{folder}: {error.strerror}; make room or check its owner")
+    """Convert an OS error in the attachment folder to a `HomeError` that suggests a fix."""
+    return HomeError(f"{folder}: {error.strerror}; free up disk space or check the folder's owner")
 
 
 def _open_for_writing(path: str, flag: int) -> int:
@@ -331,11 +339,11 @@ def _open_for_writing(path: str, flag: int) -> int:
 
 
 def _write_all(descriptor: int, data: bytes) -> None:
-    rest = memoryview(data)
-    while rest:
-        rest = rest[os.write(descriptor, rest) :]
+    remaining = memoryview(data)
+    while remaining:
+        remaining = remaining[os.write(descriptor, remaining) :]
     if len(data) >= CHUNK_BYTES and hasattr(os, "posix_fadvise"):
-        # Begin to write it to the disk now, while more is read and hashed: the sync at the end then
-        # has little left to do. It is a hint, and what it says of reading is of no matter here.
+        # Start writeback now, while more is read and hashed, so that the final fsync has little to
+        # do. The hint's effect on later reads does not matter here.
         end = os.lseek(descriptor, 0, os.SEEK_CUR)
         os.posix_fadvise(descriptor, end - len(data), len(data), os.POSIX_FADV_DONTNEED)

@@ -1,8 +1,8 @@
-"""The database of one identity: opening, migrating, and the one way to write.
+"""The SQLite connection of a home: opening, migrations, transactions and query caching.
 
-Rules: writes happen inside `transaction()`, which begins IMMEDIATE, so that two processes of one
-identity never interleave; a durable one has reached the disk when the block ends. Time for SQLite
-does not exist: callers pass it. Not here: what the tables mean (the stores beside this file).
+All writes happen inside `transaction()`. It begins IMMEDIATE, so two processes of one identity
+never interleave, and a durable transaction is on disk when its block ends. SQL never reads the
+clock; callers pass times in. The other modules of this package give the tables their meaning.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 BUSY_TIMEOUT_S = 30.0
 _MIGRATIONS = os.path.join(os.path.dirname(__file__), "migrations")
 
-# Faults of our own statements, not of the file.
+# These errors are bugs in our SQL, not problems with the file.
 _PROGRAMMING_ERRORS = (
     sqlite3.IntegrityError,
     sqlite3.ProgrammingError,
@@ -30,15 +30,15 @@ _PROGRAMMING_ERRORS = (
     sqlite3.DataError,
 )
 
-# Faults of a disk that a repair can do something about: others pass, or a person mends the disk.
-# READ, SHORT_READ, DATA and CORRUPTFS; Python has no name for what an old SQLite does not know.
+# The I/O errors that `peer repair` can help with: READ, SHORT_READ, DATA and CORRUPTFS. Others are
+# transient or need the disk fixed. Python has no names for them with an old SQLite.
 _UNREADABLE_CODES = tuple(sqlite3.SQLITE_IOERR | kind << 8 for kind in (1, 2, 32, 33))
 
-Row = tuple[Any, ...]  # column values, in the order of the SELECT
+Row = tuple[Any, ...]  # Column values, in the order of the SELECT.
 ChangeStamp = tuple[int, int, int]
 
-# Age is told by row numbers (`peer.storage.retention`), so none is given twice. SQLite would begin
-# anew where the newest rows are gone.
+# Retention derives age from row ids (`peer.storage.retention`), so an id must never be reused.
+# SQLite would reuse the ids of deleted newest rows.
 _NEXT_ROW_ID = (
     "(SELECT max(coalesce((SELECT max(n) FROM {1}), 0),"
     " coalesce((SELECT {0} FROM age ORDER BY day DESC LIMIT 1), 0)) + 1)"
@@ -47,50 +47,56 @@ NEXT_ITEM_ID_SQL = _NEXT_ROW_ID.format("item", "item")
 NEXT_PAGE_ID_SQL = _NEXT_ROW_ID.format("page", "own_page")
 
 _MEMORY = ":memory:"
-_SMALL_PAGES = "PRAGMA page_size = 1024"  # most tables of a home in memory hold next to none
-# KiB, taken as needed. With the usual 2,000 a thousand messages do not fit: they push out the
-# indices, and are written before the commit and again with it.
+_SMALL_PAGES = "PRAGMA page_size = 1024"  # Most tables of an in-memory home are nearly empty.
+# In KiB, allocated on demand. A thousand messages do not fit into the default of 2,000: they evict
+# the indexes and are written twice.
 _CACHE = "PRAGMA cache_size = -8000"
-MAX_CACHED_STATEMENTS = (
-    512  # a peer that stays uses several hundred, in a cycle: fewer would keep none
-)
-# A commit that makes the log longer takes twice as long as one that overwrites it: the disk must
-# be told the new length, too. So who commits often gives it its full length at once.
-_WAL_BYTES = 4 * 1024 * 1024  # at 1,000 pages SQLite begins it from the start again
-_COMMITS_BEFORE_PREALLOCATION = 32  # durable ones; a command ends before that
-_MAX_CACHED_QUERIES = 200  # answers; those of a tick are some twenty
+# A daemon cycles through several hundred statements, so a smaller cache would never hit.
+MAX_CACHED_STATEMENTS = 512
+# A commit that extends the write-ahead log takes twice as long as one that overwrites it, because
+# the file size must be synced too. A process that commits often therefore preallocates the log.
+_WAL_BYTES = 4 * 1024 * 1024  # SQLite restarts the log after 1,000 pages.
+_COMMITS_BEFORE_PREALLOCATION = 32  # Durable commits; a single command makes fewer.
+_MAX_CACHED_QUERIES = 200  # A tick uses about twenty.
 _find_table_names = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)").findall
 
 
 class Database:
-    """One connection; `path` may be `:memory:`.
+    """A connection to a home's SQLite database, with transactions and a query cache.
 
-    Where nothing can be written, as in the sandbox of an agent, a copy in memory is read, and takes
-    what is not durable.
-
-    `statements_max` of its statements stay compiled, 7 KB each: what 1,000 homes in one process
-    must not keep for every one.
+    If the database's directory is read-only, as in an agent's sandbox, an in-memory copy is used.
+    That copy accepts only non-durable transactions.
     """
 
     def __init__(
         self, path: str, *, create: bool = False, max_statements: int = MAX_CACHED_STATEMENTS
     ) -> None:
-        """Open it; DamagedHomeError where there is none (unless `create`), else HomeError."""
+        """Open the database and apply any pending migrations.
+
+        Args:
+            path: The database file, or `:memory:`.
+            create: Whether to create the file if it does not exist.
+            max_statements: The size of the prepared statement cache. Each takes about 7 KB, so a
+                process with 1,000 homes should lower it.
+
+        Raises:
+            DamagedHomeError: The file is missing, empty or corrupt.
+            HomeError: The file cannot be opened for another reason.
+        """
         self.path = path
-        self._version: int | None = None  # see `version`
+        self._version: int | None = None  # Cached by `get_data_version`.
         self._version_pinned = False
         self._commits = self._rollbacks = 0
-        self._writes: dict[str, int] = defaultdict(int)  # by table
+        self._writes: dict[str, int] = defaultdict(int)  # Write counts by table.
         self._query_cache: dict[tuple[object, ...], tuple[ChangeStamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
-            raise DamagedHomeError(f"{path} is gone; run `peer repair` to begin a new epoch")
+            raise DamagedHomeError(f"{path} is missing; run `peer repair` to start a new epoch")
         if path != _MEMORY and create:
-            make_private_file(path)  # its log and its index get the same mode
+            make_private_file(path)  # SQLite gives the WAL and its index the same mode.
         self._inode = None if path == _MEMORY else _get_inode(path)
         try:
-            self._read_only = path != _MEMORY and not os.access(
-                os.path.dirname(path) or ".", os.W_OK
-            )
+            folder = os.path.dirname(path) or "."
+            self._read_only = path != _MEMORY and not os.access(folder, os.W_OK)
             self._connection = sqlite3.connect(
                 _MEMORY if self._read_only else path,
                 timeout=BUSY_TIMEOUT_S,
@@ -101,7 +107,7 @@ class Database:
                 _copy_read_only(path, self._connection)
             if path == _MEMORY:
                 self._connection.execute(_SMALL_PAGES)
-            self._connection.execute("PRAGMA secure_delete = ON")  # what is erased is overwritten
+            self._connection.execute("PRAGMA secure_delete = ON")  # Overwrite erased content.
             self._connection.execute(_CACHE)
             self._connection.execute("PRAGMA journal_mode = WAL")
             self._connection.execute("PRAGMA synchronous = FULL")
@@ -112,14 +118,15 @@ class Database:
             self._migrate(version)
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
-        except OSError as error:  # of our scripts: SQLite has errors of its own
+        except OSError as error:
+            # From reading the migration scripts; SQLite raises its own errors.
             raise HomeError(
-                f"{error.filename or _MIGRATIONS} cannot be read ({error.strerror}); try again, or"
-                " install soma-network anew, nothing is lost"
+                f"cannot read {error.filename or _MIGRATIONS} ({error.strerror}); try again or "
+                "reinstall soma-network; no data is lost"
             ) from error
 
     def copy_to(self, path: str) -> None:
-        """Everything that is committed, as a database of its own in a new file."""
+        """Write a consistent copy of all committed data to a new database file."""
         make_private_file(path)
         try:
             self._connection.execute("VACUUM INTO ?", (path,))
@@ -127,14 +134,14 @@ class Database:
             raise self._translate_error(error) from error
 
     def read(self, sql: str, *values: object) -> list[Row]:
-        """All rows of a query."""
+        """Run a query and return all rows."""
         try:
             return self._connection.execute(sql, values).fetchall()
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
 
     def read_one(self, sql: str, *values: object) -> Row | None:
-        """The first row of a query, or None."""
+        """Run a query and return its first row, or None."""
         try:
             row: Row | None = self._connection.execute(sql, values).fetchone()
         except sqlite3.DatabaseError as error:
@@ -142,33 +149,35 @@ class Database:
         return row
 
     def require_full_text_search(self) -> None:
-        """SomaError where this SQLite cannot make an index of words."""
-        used = self.read_one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
-        if used is None or not used[0]:
-            raise SomaError("the SQLite of this Python has no full text search (FTS5)")
+        """Raise `SomaError` if SQLite was built without FTS5."""
+        row = self.read_one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
+        if row is None or not row[0]:
+            raise SomaError(
+                "full-text search is unavailable; use a Python whose SQLite includes FTS5"
+            )
 
     def read_cached(self, sql: str, *values: object) -> list[Row]:
-        """`read`, answered from memory while none of the tables changed. Not to be changed."""
-        question = (sql, values)
+        """Run a query, caching the result until its tables change. Do not modify the result."""
+        key = (sql, values)
         stamp = self.get_change_stamp(*_extract_tables(sql))
-        found = self._query_cache.get(question)
-        if found is None or found[0] != stamp:
+        entry = self._query_cache.get(key)
+        if entry is None or entry[0] != stamp:
             if len(self._query_cache) >= _MAX_CACHED_QUERIES:
                 self._query_cache.clear()
-            found = self._query_cache[question] = (stamp, self.read(sql, *values))
-        return found[1]
+            entry = self._query_cache[key] = (stamp, self.read(sql, *values))
+        return entry[1]
 
     def get_change_stamp(self, *tables: str) -> ChangeStamp:
-        """Something that changes whenever what is read from these tables may have changed."""
+        """Return a value that changes whenever any of these tables may have changed."""
         writes = 0
         for table in tables:
             writes += self._writes[table]
         return self.get_data_version(), self._rollbacks, writes
 
     def get_data_version(self) -> int:
-        """Another number whenever another process has written.
+        """Return a number that changes whenever another process commits.
 
-        Inside a transaction none can, so this is asked once in each; and once in a `glance`.
+        The number is read only once per transaction or `pin_data_version` block.
         """
         if self._version is not None:
             return self._version
@@ -181,10 +190,11 @@ class Database:
 
     @contextmanager
     def pin_data_version(self) -> Iterator[None]:
-        """What others write during the block is noticed after it, or in the next transaction.
+        """Check for other processes' commits only once during the block.
 
-        For many small questions in a row: whether somebody has written costs more than an answer.
-        One inside another looks anew, and ends both.
+        That check costs more than a cached query, so this speeds up a series of small reads.
+        Commits are noticed after the block or in the next transaction. A nested block checks again,
+        and its end also ends the outer one.
         """
         self._version_pinned = True
         self._version = None
@@ -195,27 +205,27 @@ class Database:
             self._version = None
 
     def get_next_row_id(self, expression: str) -> int:
-        """The next row number, of `next_item` or `next_page`: asked once for many rows."""
+        """Evaluate `NEXT_ITEM_ID_SQL` or `NEXT_PAGE_ID_SQL` to get the next unused row id."""
         row = self.read_one(f"SELECT {expression}")
         assert row is not None
         return int(row[0])
 
     def write(self, sql: str, *values: object) -> int:
-        """One change, inside a transaction; returns the number of rows it touched."""
-        touched = self._connection.execute(sql, values).rowcount
-        if touched:
+        """Run a modifying statement inside a transaction, and return the number of changed rows."""
+        row_count = self._connection.execute(sql, values).rowcount
+        if row_count:
             self._record_write(sql)
-        return touched
+        return row_count
 
     def write_many(self, sql: str, rows: Sequence[Row]) -> int:
-        """One change for each row, inside a transaction; returns how many rows they touched."""
+        """Run a statement once per row inside a transaction, and return how many rows changed."""
         if not rows:
             return 0
         self._record_write(sql)
         return max(self._connection.executemany(sql, rows).rowcount, 0)
 
     def insert(self, sql: str, *values: object) -> int:
-        """One INSERT inside a transaction; its rowid."""
+        """Run an INSERT inside a transaction, and return the new row id."""
         self._record_write(sql)
         return self._connection.execute(sql, values).lastrowid or 0
 
@@ -225,10 +235,15 @@ class Database:
 
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[None]:
-        """Everything in the block happens, or nothing; durable: also after a loss of power.
+        """Commit all writes in the block atomically, or roll them back if it raises.
 
-        A transaction that is not durable is atomic and ordered all the same, and becomes durable
-        with the next one that is: for what can be found out or done again.
+        Args:
+            durable: Whether the commit must survive a power loss. A non-durable commit is still
+                atomic and ordered, and becomes durable with the next durable one. Use it for data
+                that can be recomputed.
+
+        Raises:
+            HomeError: The database is locked, full, read-only or damaged.
         """
         execute = self._connection.execute
         if durable and self._read_only:
@@ -249,9 +264,10 @@ class Database:
                     self._preallocate_wal()
                 yield
                 execute("COMMIT")
-            except BaseException:  # also a death in the block: nothing of it may stay
+            except BaseException:  # Also roll back on interrupts and simulated crashes.
                 self._rollbacks += 1
-                if self._connection.in_transaction:  # some faults of the disk end it themselves
+                # Some disk errors end the transaction themselves.
+                if self._connection.in_transaction:
                     execute("ROLLBACK")
                 raise
         except sqlite3.DatabaseError as error:
@@ -269,13 +285,13 @@ class Database:
             self.read(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
 
     def _preallocate_wal(self) -> None:
-        """Fill the log with zeros, in which SQLite finds no frame; inside a transaction.
+        """Extend the write-ahead log with zeros, which SQLite ignores, inside a transaction.
 
-        Where the disk has no room for that, the log stays as it was, and grows as it is needed.
+        If the disk is too full, the log keeps its size and grows on demand.
         """
         with suppress(OSError), open(f"{self.path}-wal", "r+b", buffering=0) as file:
             if not self._inode or self._inode != _get_inode(self.path):
-                return  # a repair has put another database there, whose lock this does not hold
+                return  # A repair replaced the file, and we do not hold the new file's lock.
             size = file.seek(0, os.SEEK_END)
             zeros = bytes(max(_WAL_BYTES - size, 0))
             written = 0
@@ -286,9 +302,12 @@ class Database:
                     file.truncate(size)
 
     def purge_deleted(self, fts_tables: Iterable[str]) -> bool:
-        """Overwrite what was deleted: in these indices of words, and in the log. False: not now.
+        """Overwrite deleted text in full-text indexes and in the write-ahead log.
 
-        FTS5 keeps deleted words in older parts of an index until these are merged.
+        FTS5 keeps deleted words in old index segments until these are merged.
+
+        Returns:
+            False if a reader in another process prevented it, so that it must be retried.
         """
         try:
             for table in fts_tables:
@@ -300,21 +319,22 @@ class Database:
             row = self.read_one("PRAGMA wal_checkpoint(TRUNCATE)")
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
-        return row is not None and not row[0]  # 1: another process reads what is older
+        # The first column is 1 if the checkpoint was blocked.
+        return row is not None and not row[0]
 
     def atomic(self, *, durable: bool = False) -> AbstractContextManager[None]:
-        """All or nothing, as a part of the transaction in which this happens, or as one alone."""
+        """Return a savepoint if a transaction is open, and a new transaction otherwise."""
         if self._connection.in_transaction:
             return self.savepoint()
         return self.transaction(durable=durable)
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
-        """A part of a transaction that can fail alone."""
+        """Roll back only this block's writes if it raises. Requires an open transaction."""
         self._connection.execute("SAVEPOINT part")
         try:
             yield
-        except BaseException:  # as in `transaction`
+        except BaseException:  # Also roll back on interrupts and simulated crashes.
             self._rollbacks += 1
             self._connection.execute("ROLLBACK TO part")
             raise
@@ -322,50 +342,52 @@ class Database:
             self._connection.execute("RELEASE part")
 
     def check_integrity(self) -> None:
-        """HomeError unless the whole file is sound."""
+        """Run SQLite's quick check, and raise `HomeError` if the file is damaged."""
         (verdict,) = self.read("PRAGMA quick_check(1)")[0]
         if verdict != "ok":
             raise _classify_error(self.path, str(verdict))
 
     def merge_wal(self) -> None:
-        """Bring everything from the log into the one file; HomeError where that cannot be done."""
+        """Merge the write-ahead log into the main file, so that the file can be moved alone.
+
+        Raises:
+            HomeError: Another process is using the database.
+        """
         (mode,) = self.read("PRAGMA journal_mode = DELETE")[0]
         if mode != "delete":
             raise HomeError(f"{self.path} is still in use ({mode}); try again in a moment")
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the connection."""
         self._connection.close()
 
     def __del__(self) -> None:
-        """Whoever forgets a home lets go of its file, too."""
+        """Close the connection if its owner did not."""
         if hasattr(self, "_connection"):
-            # Another thread's search for garbage may have come here. It may not call this; but
-            # the connection ends with its last name, and lets go of the file by itself.
+            # The garbage collector may run this in another thread, where closing is not allowed.
+            # The connection then closes itself when it is freed.
             with suppress(sqlite3.ProgrammingError):
                 self._connection.close()
 
     def _translate_error(self, error: sqlite3.DatabaseError) -> Exception:
-        """What a disk or a foreign hand did to the file is HomeError; our own mistakes stay."""
-        return (
-            error
-            if isinstance(error, _PROGRAMMING_ERRORS)
-            else _classify_error(self.path, str(error), getattr(error, "sqlite_errorcode", 0))
-        )
+        """Convert a disk or file error to `HomeError`, and leave programming errors alone."""
+        if isinstance(error, _PROGRAMMING_ERRORS):
+            return error
+        return _classify_error(self.path, str(error), getattr(error, "sqlite_errorcode", 0))
 
     def _migrate(self, version: int) -> None:
-        """Take every step that this database has not taken yet, each as a whole."""
-        steps = _list_migrations()
-        if version > len(steps):
+        """Apply the pending migrations, each in its own transaction."""
+        scripts = _list_migrations()
+        if version > len(scripts):
             raise HomeError(
                 f"{self.path} was written by a newer version; upgrade soma-network on this machine"
             )
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
             return
-        for number, path in enumerate(steps[version:], start=version + 1):
+        for number, path in enumerate(scripts[version:], start=version + 1):
             with self.transaction():
-                # Another process may have done this step while we waited for our turn.
+                # Another process may have applied it while we waited for the lock.
                 if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:
                     _run_migration(self._connection, number, path)
 
@@ -377,15 +399,15 @@ def _get_inode(path: str) -> int | None:
 
 
 def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
-    """What is in a file whose folder takes no log; somebody else's may be there."""
-    address = path.replace("%", "%25").replace("?", "%3f").replace("#", "%23")
-    still = "" if os.path.exists(f"{path}-wal") else "&immutable=1"
-    with closing(sqlite3.connect(f"file:{address}?mode=ro{still}", uri=True)) as there:
-        there.backup(target)
+    """Copy a database from a read-only directory, including another process's write-ahead log."""
+    uri_path = path.replace("%", "%25").replace("?", "%3f").replace("#", "%23")
+    immutable = "" if os.path.exists(f"{path}-wal") else "&immutable=1"
+    with closing(sqlite3.connect(f"file:{uri_path}?mode=ro{immutable}", uri=True)) as source:
+        source.backup(target)
 
 
 def _list_migrations() -> list[str]:
-    """The scripts that make a database: the first all tables, each later one a change to them."""
+    """Return the paths of the migration scripts, in order."""
     return sorted(entry.path for entry in os.scandir(_MIGRATIONS) if entry.name.endswith(".sql"))
 
 
@@ -398,7 +420,7 @@ def _run_migration(connection: sqlite3.Connection, number: int, path: str) -> No
 
 @lru_cache(maxsize=1)
 def _get_empty_template() -> sqlite3.Connection:
-    """A home in memory that is still empty: copying it takes a tenth of the time of the scripts."""
+    """Return a migrated, empty in-memory database. Copying it beats migrating tenfold."""
     connection = sqlite3.connect(_MEMORY, isolation_level=None, check_same_thread=False)
     connection.execute(_SMALL_PAGES)
     for number, path in enumerate(_list_migrations(), start=1):
@@ -408,7 +430,7 @@ def _get_empty_template() -> sqlite3.Connection:
 
 @lru_cache(maxsize=512)
 def _extract_tables(sql: str) -> tuple[str, ...]:
-    """The tables that a statement names."""
+    """Return the names of the tables in a SQL statement."""
     return tuple(set(_find_table_names(sql)))
 
 
@@ -422,21 +444,27 @@ def _split_statements(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _classify_error(path: str, message: str, code: int = 0) -> HomeError:
-    """Only what has no other cause is damage: a repair puts the database aside."""
+    """Convert a SQLite error to a `HomeError` that suggests a fix.
+
+    Damage is the last resort, because `peer repair` replaces the database.
+    """
     if "locked" in message:
         return HomeError(f"{path} is locked by another process; try again in a moment")
     if "full" in message:
-        return HomeError(f"the disk of {path} is full; make room and try again, nothing is lost")
-    if "readonly" in message or "unable to open" in message or code & 0xFF == sqlite3.SQLITE_IOERR:
-        mend = diagnose_unwritable_disk(path)
-        if mend is not None:
-            return HomeError(f"{path} cannot be written; {mend}, nothing is lost")
-    if "readonly" in message or "unable to open" in message:
         return HomeError(
-            f"{path} cannot be written ({message}); run `peer doctor` to see who owns it"
+            f"the disk that holds {path} is full; free up space and try again; no data is lost"
         )
+    if "readonly" in message or "unable to open" in message or code & 0xFF == sqlite3.SQLITE_IOERR:
+        fix = diagnose_unwritable_disk(path)
+        if fix is not None:
+            return HomeError(f"cannot write {path}; {fix}; no data is lost")
+    if "readonly" in message or "unable to open" in message:
+        return HomeError(f"cannot write {path} ({message}); run `peer doctor` to check its owner")
     if code & 0xFF == sqlite3.SQLITE_IOERR and code not in _UNREADABLE_CODES:
-        return HomeError(f"the disk of {path} has a fault ({message}); mend it and try again")
+        return HomeError(
+            f"the disk that holds {path} reported an error ({message}); fix the disk and try again"
+        )
     return DamagedHomeError(
-        f"{path} is damaged ({message}); run `peer repair`, which keeps what can still be read"
+        f"{path} is damaged ({message}); run `peer repair` to recover the data that is still "
+        "readable"
     )

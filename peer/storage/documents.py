@@ -1,4 +1,8 @@
-"""Steward documents that verified once: what is in force lives here, not in the shared folder."""
+"""Store verified steward documents.
+
+The effective documents are taken from here, so deleting one from the shared folder does not revoke
+it.
+"""
 
 from __future__ import annotations
 
@@ -17,68 +21,79 @@ T = TypeVar("T")
 
 @record
 class StoredDocument:
-    """A document as it was verified: `data` are the bytes of its file, `keys` sign it."""
+    """A verified steward document, or the signed head of a withheld one.
+
+    Attributes:
+        digest: The document's hash.
+        type: The document's type, such as a roster or charter.
+        scope: The cluster or network to which it applies.
+        number: Its version within that type and scope, or 0 if the type has no versions.
+        data: The bytes of the signed file.
+        keys: The signers' keys, separated by spaces.
+    """
 
     digest: str
     type: str
     scope: str
     number: int
     data: bytes
-    keys: str = ""  # joined by blanks
+    keys: str = ""
 
 
 class DocumentStore:
-    """The tables `document` and `hidden`. Writers stand inside a transaction."""
+    """Verified steward documents, and those known to be withheld.
+
+    Uses the tables `document` and `hidden`. Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
         self._derived: dict[str, tuple[ChangeStamp, Any]] = {}
 
     def get_derived(self, name: str, compute: Callable[[], T]) -> T:
-        """What `work` makes of these tables, made again only where they changed."""
+        """Return the result of `compute`, cached under `name` until the stored documents change."""
         stamp = self._db.get_change_stamp("document", "hidden")
-        found = self._derived.get(name)
-        if found is None or found[0] != stamp:
-            found = self._derived[name] = (stamp, compute())
-        made: T = found[1]
-        return made
+        entry = self._derived.get(name)
+        if entry is None or entry[0] != stamp:
+            entry = self._derived[name] = (stamp, compute())
+        value: T = entry[1]
+        return value
 
     def invalidate_derived(self) -> None:
-        """What was derived rests on something else than these tables, and that changed."""
+        """Clear the `get_derived` cache after a change to an input outside the stored documents."""
         self._derived.clear()
 
     def save(self, document: StewardDocument, now_ms: int) -> list[str]:
-        """Keep a verified document for good; returns the digests that are hidden no more.
+        """Store a verified document permanently, or update the signatures of a stored one.
 
-        One that is known is kept with the signatures that it carries now.
+        Returns:
+            The digests of the withheld documents that it supplies or supersedes.
         """
         self._db.write(
             "INSERT INTO document (digest, type, scope, number, data, at, keys)"
             " VALUES (?, ?, ?, ?, ?, ?, ?)"
             " ON CONFLICT (digest) DO UPDATE SET data = excluded.data, keys = excluded.keys",
-            *(
-                document.digest,
-                document.type,
-                document.scope,
-                document.number,
-                document.data,
-                now_ms,
-            ),
+            document.digest,
+            document.type,
+            document.scope,
+            document.number,
+            document.data,
+            now_ms,
             " ".join(sorted(document.keys)),
         )
-        # Others may be in force now.
+        # The effective documents may change, so drop the values cached from them.
         self._db.write("DELETE FROM self WHERE name IN ('roster', 'free_until')")
-        found = (
+        superseded = (
             " FROM hidden WHERE digest = ?1"
             " OR (type = ?2 AND scope = ?3 AND number > 0 AND number <= ?4)"
         )
         values = (document.digest, document.type, document.scope, document.number)
-        digests = [row[0] for row in self._db.read(f"SELECT digest{found}", *values)]
-        self._db.write(f"DELETE{found}", *values)
+        digests = [row[0] for row in self._db.read(f"SELECT digest{superseded}", *values)]
+        self._db.write(f"DELETE{superseded}", *values)
         return digests
 
     def list_by_type(self, type_: str) -> list[StoredDocument]:
-        """Documents of a type, newest number first, then lowest digest."""
+        """Return the documents of a type, by descending version and then ascending digest."""
         rows = self._db.read(
             "SELECT digest, type, scope, number, data, keys FROM document WHERE type = ?"
             " ORDER BY number DESC, digest",
@@ -87,31 +102,31 @@ class DocumentStore:
         return [StoredDocument(*row) for row in rows]
 
     def list_metadata(self) -> list[StoredDocument]:
-        """Everything remembered, but for the bytes."""
+        """Return all stored documents with an empty `data` field."""
         rows = self._db.read("SELECT digest, type, scope, number, x'', keys FROM document")
         return [StoredDocument(*row) for row in rows]
 
     def list_signers_and_sizes(self, types: Iterable[str]) -> list[tuple[str, int]]:
-        """(keys, bytes) of every document of these types."""
+        """Return the signing keys and the size in bytes of every document of these types."""
         listed = ", ".join(f"'{type_}'" for type_ in types)
         rows = self._db.read(f"SELECT keys, length(data) FROM document WHERE type IN ({listed})")
         return [(row[0], row[1]) for row in rows]
 
     def get(self, digest: str) -> StoredDocument | None:
-        """One document by its digest."""
+        """Return the document with this digest, or None."""
         row = self._db.read_one(
             "SELECT digest, type, scope, number, data, keys FROM document WHERE digest = ?", digest
         )
         return None if row is None else StoredDocument(*row)
 
     def get_digests(self) -> set[str]:
-        """The digests of everything remembered. Not to be changed."""
+        """Return the digests of all stored documents. Do not modify the result."""
         return self.get_derived(
             "digests", lambda: {row[0] for row in self._db.read("SELECT digest FROM document")}
         )
 
     def list_conflicts(self) -> list[tuple[str, str, int, str]]:
-        """(type, scope, number, digest) of documents that share one number."""
+        """Return (type, scope, number, digest) for different documents with the same version."""
         rows = self._db.read_cached(
             "SELECT type, scope, number, digest FROM document AS one WHERE number > 0 AND EXISTS"
             " (SELECT 1 FROM document AS other WHERE other.type = one.type"
@@ -121,7 +136,13 @@ class DocumentStore:
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
     def record_withheld(self, head: DocumentHead, data: bytes, now_ms: int) -> None:
-        """A signed head names a document that is nowhere to be found."""
+        """Record that a signed head names a document that cannot be found.
+
+        Args:
+            head: The verified head.
+            data: The head's signed bytes.
+            now_ms: The wall-clock time.
+        """
         self._db.write(
             "INSERT OR IGNORE INTO hidden VALUES (?, ?, ?, ?, ?, ?)",
             head.hash,
@@ -133,12 +154,12 @@ class DocumentStore:
         )
 
     def clear_withheld(self, digests: Iterable[str]) -> None:
-        """These are not missed any more."""
+        """Stop treating the documents with these digests as withheld."""
         for digest in digests:
             self._db.write("DELETE FROM hidden WHERE digest = ?", digest)
 
     def list_withheld(self) -> list[StoredDocument]:
-        """Documents that somebody hides; `data` are the bytes of the signed head."""
+        """Return the announced documents that cannot be found. Their `data` is the signed head."""
         rows = self._db.read_cached(
             "SELECT digest, type, scope, number, data FROM hidden ORDER BY digest"
         )

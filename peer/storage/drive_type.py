@@ -1,6 +1,6 @@
-"""What a shared folder lies on: a drive of some kind, or NATS servers.
+"""Detect the file system type of a path, and check that a home is in a safe location.
 
-A home must be on a local disk, where SQLite can lock.
+A home must be on a local disk, where SQLite's locking works.
 """
 
 from __future__ import annotations
@@ -12,18 +12,27 @@ from soma_protocol.errors import UsageError
 
 _MOUNTS = "/proc/self/mounts"
 _NETWORK_TYPES = (
-    *("nats", "nfs", "cifs", "smb", "9p", "afs", "ceph", "gluster", "fuse.sshfs", "fuse.rclone"),
+    "nats",
+    "nfs",
+    "cifs",
+    "smb",
+    "9p",
+    "afs",
+    "ceph",
+    "gluster",
+    "fuse.sshfs",
+    "fuse.rclone",
 )
 
 
 def get_network_drive_type(path: str) -> str | None:
-    """The kind of network drive that holds a path, or None (local, or this system cannot tell)."""
+    """Return the network file system that holds a path, or None if it is local or unknown."""
     kind = get_filesystem_type(path)
     return kind if kind.startswith(_NETWORK_TYPES) else None
 
 
 def get_filesystem_type(path: str) -> str:
-    """The type of the file system that holds a path ("ext4", "cifs" …); "" where nobody tells."""
+    """Return the file system type of a path, such as "ext4" or "nats", or "" if it is unknown."""
     if is_nats_url(path):
         return "nats"
     try:
@@ -31,32 +40,39 @@ def get_filesystem_type(path: str) -> str:
             mounts = [line.split(" ") for line in file]
     except OSError:
         return ""
-    place = os.path.realpath(path)
-    best = ""
+    real_path = os.path.realpath(path)
+    best_mount = ""
     kind = ""
     for fields in mounts:
-        point = fields[1].replace("\\040", " ")
-        if _has_path_prefix(place, point) and len(point) >= len(best):
-            best = point
+        mount_point = fields[1].replace("\\040", " ")
+        if _has_path_prefix(real_path, mount_point) and len(mount_point) >= len(best_mount):
+            best_mount = mount_point
             kind = fields[2]
     return kind
 
 
 def check_home_location(home: str, share: str) -> str | None:
-    """A warning where the home lies on a network drive; UsageError inside the shared folder."""
+    """Return a warning if the home directory is on a network drive, and None otherwise.
+
+    Raises:
+        UsageError: The home is inside the shared folder.
+    """
     if is_inside(home, share):
         raise UsageError(
-            f"the home {home} lies in the shared folder, where everybody could read its keys;"
-            " choose a local directory with --home or PEER_HOME"
+            f"the home {home} is inside the shared folder, where everyone could read its keys; "
+            "choose a local directory with --home or PEER_HOME"
         )
     kind = get_network_drive_type(home)
     if kind is None:
         return None
-    return f"the home {home} lies on a network drive ({kind}), where a database can break; move it"
+    return (
+        f"the home {home} is on a network drive ({kind}), which can corrupt its database; move it "
+        "to a local disk"
+    )
 
 
 def is_inside(path: str, folder: str) -> bool:
-    """Whether a path is a folder or stands below it, also through links."""
+    """Return whether a path is the given folder or below it, after resolving symlinks."""
     return _has_path_prefix(os.path.realpath(path), os.path.realpath(folder))
 
 

@@ -1,7 +1,7 @@
-"""What mailboxes of stewards were told, and in such a mailbox what it was told, once a matter.
+"""Store the escalations sent to stewards and, in a steward's mailbox, those received.
 
-Writers stand inside a transaction. Not here: when something is told
-(`peer.governance.escalations`).
+A mailbox keeps one current item per author and topic. `peer.governance.escalations` decides when to
+escalate.
 """
 
 from __future__ import annotations
@@ -12,7 +12,15 @@ from peer.storage.database import Database
 
 
 class SentEscalation(NamedTuple):
-    """A concern of mine that a mailbox was told of; `last_ms`: what this home had lived then."""
+    """A local notice that was escalated to a steward's mailbox.
+
+    Attributes:
+        key: The notice's key.
+        mailbox: The mailbox that received it.
+        since_ms: The wall-clock time at which the notice was opened.
+        last_ms: The home's age when it was last sent.
+        times: How often it was sent.
+    """
 
     key: str
     mailbox: str
@@ -22,7 +30,15 @@ class SentEscalation(NamedTuple):
 
 
 class EscalationTopic(NamedTuple):
-    """The newest item of an author about one matter, and its row."""
+    """The latest item from one peer about one escalation or request, in a steward's mailbox.
+
+    Attributes:
+        author: The peer's full address.
+        name: The topic, unique per author.
+        item: The id of the latest item.
+        resolved: Whether that item reports the problem as resolved.
+        row_id: That item's row id.
+    """
 
     author: str
     name: str
@@ -32,56 +48,78 @@ class EscalationTopic(NamedTuple):
 
 
 class EscalationStore:
-    """The tables `reported` and `matter`."""
+    """Sent escalations and received escalation topics.
+
+    Uses the tables `reported` and `matter`. Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def list_sent(self) -> list[SentEscalation]:
-        """Whatever mailboxes were told and have not heard the end of."""
+        """Return the sent escalations that have not yet been reported as resolved."""
         rows = self._db.read_cached(
             "SELECT key, mailbox, since, last_ms, times FROM reported ORDER BY key, mailbox"
         )
         return [SentEscalation(*row) for row in rows]
 
     def record_sent(self, escalation: SentEscalation) -> None:
-        """A mailbox was told, perhaps again."""
+        """Record that an escalation was sent or repeated."""
         self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *escalation)
 
     def delete_sent(self, key: str, mailbox: str) -> None:
-        """A mailbox was told that it is over."""
+        """Delete a sent escalation after its mailbox was told that it is resolved."""
         self._db.write("DELETE FROM reported WHERE key = ? AND mailbox = ?", key, mailbox)
 
     def has_item(self, item_id: str, kind: str, audience: str) -> bool:
-        """Whether an item of this kind went to this audience."""
+        """Return whether a stored item has the given id, kind and audience.
+
+        Args:
+            item_id: The item's id.
+            kind: The expected kind.
+            audience: The expected recipient's address, or `all`.
+        """
         return bool(
             self._db.read_one(
                 "SELECT 1 FROM item WHERE id = ? AND kind = ? AND audience = ?",
-                *(item_id, kind, audience),
+                item_id,
+                kind,
+                audience,
             )
         )
 
     def get_author(self, item_id: str) -> str | None:
-        """Who wrote an item; None where it is not here."""
+        """Return the address of an item's author, or None if the item is not stored."""
         row = self._db.read_one("SELECT author FROM item WHERE id = ?", item_id)
         return None if row is None else str(row[0])
 
     def update_topic(
         self, author: str, name: str, item_id: str, *, resolved: bool, now_ms: int
     ) -> None:
-        """An item says what there is to know of a matter; what said so before counts as read."""
+        """Make an item the latest on an escalation topic, and mark its predecessor as read.
+
+        Args:
+            author: The full address of the item's author.
+            name: The topic.
+            item_id: The new item.
+            resolved: Whether the item reports the problem as resolved.
+            now_ms: The wall-clock time.
+        """
         self._db.write(
             "UPDATE item SET read_at = ? WHERE read_at IS NULL AND id <> ? AND id ="
             " (SELECT item FROM matter WHERE author = ? AND name = ?)",
-            *(now_ms, item_id, author, name),
+            now_ms,
+            item_id,
+            author,
+            name,
         )
         self._db.write(
             "INSERT OR REPLACE INTO matter VALUES (?, ?, ?, ?)", author, name, item_id, resolved
         )
 
     def list_topics(self, kind: str) -> list[EscalationTopic]:
-        """The newest items about the matters of a kind (`escalation`, `request`), oldest first."""
-        rows = self._db.read(  # CROSS: from the few matters, not from all items
+        """Return the current `escalation` or `request` topics, oldest first."""
+        rows = self._db.read(  # CROSS JOIN makes SQLite start from the few topics.
             "SELECT matter.author, name, matter.item, over, item.n FROM matter CROSS JOIN item"
             " ON item.id = matter.item WHERE item.kind = ? ORDER BY item.n",
             kind,

@@ -1,4 +1,4 @@
-"""Taking items into what this home knows; always inside the transaction that keeps the item."""
+"""Add stored items to the knowledge graph and to the mentoring relations."""
 
 from __future__ import annotations
 
@@ -13,22 +13,26 @@ from soma_protocol.messages import KNOWLEDGE_KINDS, Item, Mentoring
 def ingest_knowledge(
     peer: Context, item: Item, audience: str, extra_topics: tuple[str, ...] = ()
 ) -> None:
-    """An item of knowledge, mine or of others, is known from now on; others are passed over.
+    """Add a knowledge item to the graph, or apply a mentoring message; ignore other items.
 
-    Of mentoring it is kept what its messages make us to each other.
+    Must be called inside the transaction that stores the item.
 
-    `more`: topics beside those that it names.
+    Args:
+        peer: The local peer.
+        item: A sent or received item.
+        audience: Its recipient's address, or `all`.
+        extra_topics: Topics to file it under, in addition to its own.
     """
     if isinstance(item.body, Mentoring):
-        mine = item.head.author == peer.address
-        other = audience if mine else item.head.author
-        from peer.storage import mentoring  # few messages are of mentoring
+        is_local = item.head.author == peer.address
+        other = audience if is_local else item.head.author
+        from peer.storage import mentoring  # Deferred: rarely needed.
 
-        mentoring.apply_mentoring_message(peer.home, other, item, peer.age_ms, is_local=mine)
+        mentoring.apply_mentoring_message(peer.home, other, item, peer.age_ms, is_local=is_local)
         return
     if item.body is None or item.head.kind not in KNOWLEDGE_KINDS:
         return
     from soma_protocol.knowledge import extract_topics
 
-    about = dict.fromkeys((*extract_topics(item), *extra_topics))
-    peer.home.knowledge.add(item, audience, about, peer.home.state.age_days)
+    topics = dict.fromkeys((*extract_topics(item), *extra_topics))
+    peer.home.knowledge.add(item, audience, topics, peer.home.state.age_days)

@@ -1,6 +1,6 @@
-"""What an identity knows of itself: epoch, counters, the times of its last tick.
+"""A cached key-value table for the peer's own state: its epoch, counters and flags.
 
-Rules: counters only grow within an epoch, and are committed before their number is signed.
+Counters only increase within an epoch, and are committed before their number is signed.
 """
 
 from __future__ import annotations
@@ -12,97 +12,105 @@ from peer.storage.database import Database
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HomeError
 
-# + cluster: who shows its members; the days when mail came, and I looked. Every tick asks for it.
+# Followed by a cluster. The value is the bridge that publishes that cluster's roster and the day on
+# which it was last read. It is defined here because every tick checks it.
 MEMBERS_SOURCE_PREFIX = "members-by:"
-_MAX_CACHED_MISSES = 200  # from here on only what there is, is held, not what there is not
+_MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.
 
 
 class KeyValueStore:
-    """The table `self`: named values. Writers stand inside a transaction."""
+    """Named text, integer and byte values, in the table `self`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
         self._stamp = db.get_change_stamp("self")
-        self._values: dict[str, Any] = {}  # what was read or written; None: there is none
-        self._suffixes: dict[str, list[str]] = {}  # by prefix
+        self._values: dict[str, Any] = {}  # None caches an absent key.
+        self._suffixes: dict[str, list[str]] = {}  # Cached by prefix.
 
     @property
     def epoch(self) -> str:
-        """The epoch of this database."""
+        """The current epoch of this home."""
         epoch = self.get_text("epoch")
         if epoch is None:
-            raise HomeError("this home has lost its epoch; run `peer repair`")
+            raise HomeError("this home's database has no epoch; run `peer repair`")
         return epoch
 
     @property
     def earlier_epochs(self) -> tuple[str, ...]:
-        """Epochs of this identity that are over, oldest first."""
+        """The ended epochs of this identity, oldest first."""
         return tuple((self.get_text("earlier_epochs") or "").split())
 
     @property
     def age_days(self) -> int:
-        """How many days this home has lived; no wrong clock makes it older."""
+        """The home's age in whole days, which a wrong wall clock does not affect."""
         return self.get_int("lived_ms") // DAY_MS
 
     def begin_epoch(
         self, random_bytes: Callable[[int], bytes], earlier: tuple[str, ...] = ()
     ) -> str:
-        """Start an epoch; the current one and `earlier` are over from now on."""
-        over = [*earlier, *self.earlier_epochs]
+        """Start a new epoch, reset the heartbeat counter and return the epoch's id.
+
+        Args:
+            random_bytes: Returns the given number of random bytes.
+            earlier: Further epochs to declare ended, in addition to the current one.
+        """
+        ended = [*earlier, *self.earlier_epochs]
         if (current := self.get_text("epoch")) is not None:
-            over.append(current)
+            ended.append(current)
         epoch = canonical.encode_base32(random_bytes(16))
         self.put("epoch", epoch)
-        self.put("earlier_epochs", " ".join(dict.fromkeys(over)))
+        self.put("earlier_epochs", " ".join(dict.fromkeys(ended)))
         self.put("beat_seq", 0)
         return epoch
 
     def get_text(self, name: str) -> str | None:
-        """A value as text, or None."""
+        """Return the value of a key as text, or None if it is absent."""
         value = self._get_value(name)
         return None if value is None else str(value)
 
     def get_int(self, name: str) -> int:
-        """A value as a number; 0 where there is none."""
+        """Return the value of a key as an integer, or 0 if it is absent."""
         return int(self._get_value(name) or 0)
 
     def get_bytes(self, name: str) -> bytes | None:
-        """A value as bytes, or None."""
+        """Return the value of a key as bytes, or None if it is absent."""
         value = self._get_value(name)
         return None if value is None else bytes(value)
 
     def get_many(self, *names: str) -> dict[str, str]:
-        """Those of these values that there are, as text."""
+        """Return the values of those keys that exist, as text."""
         self._invalidate_if_stale()
-        found = {name: self._get_cached(name) for name in names}
-        return {name: str(value) for name, value in found.items() if value is not None}
+        values = {name: self._get_cached(name) for name in names}
+        return {name: str(value) for name, value in values.items() if value is not None}
 
     def list_suffixes(self, prefix: str) -> list[str]:
-        """What follows `prefix`, which ends in a colon, in the names that begin with it, ascending.
+        """Return the sorted remainders of all keys that start with a prefix ending in a colon.
 
-        Not to be changed.
+        Do not modify the result.
         """
         self._invalidate_if_stale()
         if prefix not in self._suffixes:
             rows = self._db.read(
                 "SELECT substr(name, ?) FROM self WHERE name >= ? AND name < ? ORDER BY 1",
-                *(len(prefix) + 1, prefix, prefix + "\x7f"),
+                len(prefix) + 1,
+                prefix,
+                prefix + "\x7f",
             )
             self._suffixes[prefix] = [row[0] for row in rows]
         return self._suffixes[prefix]
 
     def delete(self, name: str) -> None:
-        """Let go of a value."""
+        """Delete a key if it exists."""
         self._invalidate_if_stale()
         self._db.write("DELETE FROM self WHERE name = ?", name)
         self._update_cache({name: None})
 
     def put(self, name: str, value: str | int | bytes) -> None:
-        """Remember a value."""
+        """Set the value of a key."""
         self.put_all({name: value})
 
     def put_all(self, values: Mapping[str, str | int | bytes]) -> None:
-        """Remember values."""
+        """Set the values of several keys."""
         self._invalidate_if_stale()
         self._db.write_many(
             "INSERT INTO self VALUES (?, ?)"
@@ -131,7 +139,7 @@ class KeyValueStore:
         self._stamp = self._db.get_change_stamp("self")
 
     def _invalidate_if_stale(self) -> None:
-        """Forget what was read where others, or a rollback, changed it since."""
+        """Clear the cache if another writer or a rollback changed the table."""
         stamp = self._db.get_change_stamp("self")
         if stamp != self._stamp:
             self._values.clear()

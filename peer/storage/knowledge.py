@@ -1,9 +1,12 @@
-"""What is known: items as nodes of a graph, what they say of each other as its edges.
+"""The knowledge graph: items are nodes, and their references to each other are edges.
 
-Rules: a function of the set of items: neither their order nor how often one comes matters. What an
-item speaks of may be unknown, and come later. An item is here until it is erased, or until it and
-all that spoke of it are old. Writers stand inside a transaction. Not here: what may be believed
-(`soma_protocol.knowledge`), and finding by words (`peer.storage.knowledge_index`).
+The graph depends only on the set of items, not on their order or on duplicates. An edge may point
+to an item that has not arrived yet. A node stays until it is erased, or until it and every item
+that references it are old.
+
+Many queries return authors in round-robin order, so that a prolific author cannot crowd out the
+others. The rules for belief are in `soma_protocol.knowledge`, and full-text search is in
+`peer.storage.knowledge_index`.
 """
 
 from __future__ import annotations
@@ -33,17 +36,17 @@ T = TypeVar("T")
 
 MAX_NODES = 1_000_000
 _OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
-_BATCH = 500  # values in one question
+_BATCH = 500  # Bound values per query.
 
 
 _NODE_COLUMNS = (
     "node.n, node.id, node.kind, node.author, node.audience, node.at, node.seen, node.data"
 )
-# Its author did not take it back; what takes something back stands for good.
+# True unless the node's author retracted it. A retraction cannot itself be retracted.
 _NOT_RETRACTED = (
-    "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS back JOIN node AS one"
-    " ON one.n = back.source WHERE back.target = {0}.id AND back.link = 'retracts'"
-    " AND one.author = {0}.author))"
+    "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS back JOIN node AS retraction"
+    " ON retraction.n = back.source WHERE back.target = {0}.id AND back.link = 'retracts'"
+    " AND retraction.author = {0}.author))"
 )
 _HAS_OPINION = (
     " AND EXISTS (SELECT 1 FROM edge WHERE edge.target = node.id"
@@ -53,7 +56,18 @@ _HAS_OPINION = (
 
 @record(frozen=False)
 class KnowledgeNode:
-    """An item as it is known; `seen`: the day of this home's life on which it came."""
+    """An item in the knowledge graph.
+
+    Attributes:
+        row_id: The node's row id, which increases in order of arrival.
+        id: The item's id.
+        kind: The item's kind.
+        author: The author's full address.
+        audience: The recipient's address, or `all` if the item was published.
+        timestamp_ms: The time of writing, by the author's clock.
+        received_day: The home's age in days when the item arrived.
+        data: The encoded item.
+    """
 
     row_id: int
     id: str
@@ -67,24 +81,34 @@ class KnowledgeNode:
 
     @property
     def item(self) -> Item:
-        """The item itself; never of an opinion, of which an erasure leaves less than an item."""
+        """The decoded item. Do not use it on an opinion, which is a stub after an erasure."""
         self._item = self._item or load_stored_item(self.data, understood=True)
         return self._item
 
     @property
     def text(self) -> str:
-        """What it says, or why; nothing where its author erased that."""
+        """The item's text or stated reason, or "" if it was erased."""
         body = canonical.decode(self.data).get("body", {})
         return str(body.get("text") or body.get("because") or "")
 
     @property
     def is_public(self) -> bool:
-        """Whether everybody may know it."""
+        """Whether the item was published, rather than sent as a direct message."""
         return self.audience == ALL
 
 
 class OpinionRecord(NamedTuple):
-    """That `witness` said something (`link`) of what `author` had said; `seen` is the day."""
+    """One peer's endorsement or dispute of another peer's item.
+
+    Attributes:
+        author: The author of the judged item.
+        target: The id of the judged item.
+        kind: The kind of the judged item.
+        link: `supports` or `refutes`.
+        witness: The peer that gave the opinion.
+        opinion: The id of the item that states the opinion.
+        received_day: The home's age in days when the opinion arrived.
+    """
 
     author: str
     target: str
@@ -96,12 +120,12 @@ class OpinionRecord(NamedTuple):
 
     @property
     def is_positive(self) -> bool:
-        """Whether it vouched for it."""
+        """Whether the opinion is an endorsement."""
         return self.link == "supports"
 
 
 class KnowledgeEdge(NamedTuple):
-    """That a node says something (`link`) of an item."""
+    """A reference of type `link` from the node with row id `source` to the item id `target`."""
 
     source: int
     link: str
@@ -109,24 +133,39 @@ class KnowledgeEdge(NamedTuple):
 
 
 class KnowledgeStore:
-    """The tables `node`, `about`, `edge` and `support`."""
+    """The knowledge graph, in the tables `node`, `about`, `edge` and `support`.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def add(self, item: Item, audience: str, topics: Iterable[str], day: int) -> None:
-        """Take an item in, with what it says of topics and of other items; again is harmless.
+        """Add an item to the graph with its topics and edges. This is idempotent.
 
-        What came as a message and to all, in whatever order, everybody may know.
+        An item that arrives both as a direct message and in a feed is public, in either order.
+
+        Args:
+            item: The item.
+            audience: Its recipient's address, or `all`.
+            topics: The topics to file it under.
+            day: The home's age in days.
         """
-        n = self._db.insert(
+        row_id = self._db.insert(
             "INSERT INTO node (id, kind, author, audience, at, seen, data)"
             " VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE"
             f" SET audience = '{ALL}' WHERE excluded.audience = '{ALL}'",
-            *(item.id, item.head.kind, item.head.author, audience, item.head.at, day, item.data),
+            item.id,
+            item.head.kind,
+            item.head.author,
+            audience,
+            item.head.at,
+            day,
+            item.data,
         )
         row = self._db.read_one("SELECT n FROM node WHERE id = ?", item.id)
-        assert row is not None, n
+        assert row is not None, row_id
         self._db.write_many(
             "INSERT OR IGNORE INTO about VALUES (?, ?)", [(topic, row[0]) for topic in topics]
         )
@@ -137,24 +176,24 @@ class KnowledgeStore:
         _add_support(self._db, item)
 
     def get(self, item_id: str) -> KnowledgeNode | None:
-        """An item by its id."""
-        found = self._select_nodes("id = ?", item_id)
-        return found[0] if found else None
+        """Return the node for an item id, or None."""
+        nodes = self._select_nodes("id = ?", item_id)
+        return nodes[0] if nodes else None
 
     def get_many(self, ids: Collection[str]) -> dict[str, KnowledgeNode]:
-        """Those of these ids that are known."""
+        """Return the nodes for those item ids that are known, by id."""
         return {
             node.id: node
-            for part in _split_batches(sorted(ids))
-            for node in self._select_nodes(f"id IN ({_make_placeholders(part)})", *part)
+            for batch in _split_batches(sorted(ids))
+            for node in self._select_nodes(f"id IN ({_make_placeholders(batch)})", *batch)
         }
 
     def get_by_row_ids(self, row_ids: Sequence[int]) -> dict[int, KnowledgeNode]:
-        """Those of these numbers that are known."""
+        """Return the nodes for those row ids that exist, by row id."""
         return {
             node.row_id: node
-            for part in _split_batches(sorted(row_ids))
-            for node in self._select_nodes(f"n IN ({_make_placeholders(part)})", *part)
+            for batch in _split_batches(sorted(row_ids))
+            for node in self._select_nodes(f"n IN ({_make_placeholders(batch)})", *batch)
         }
 
     def list_by_topics(
@@ -164,60 +203,78 @@ class KnowledgeStore:
         author: str | None = None,
         kinds: Sequence[str] = (Insight.kind,),
     ) -> list[KnowledgeNode]:
-        """What is on one of these topics: what most vouch for, and the newest of each author.
+        """Return the most endorsed and the newest nodes on any of some topics, newest first.
 
-        A fifth of `nodes_max` are those that most others vouch for, in the rest authors take turns:
-        whoever says very much hides nothing of what others say, or stand for.
+        Args:
+            topics: The topics.
+            max_nodes: The limit. A fifth is reserved for the most endorsed nodes, and the rest is
+                filled from all authors in round-robin order.
+            author: If given, only this author's nodes are returned.
+            kinds: The item kinds to include.
         """
-        which = (
+        condition = (
             f"n IN (SELECT node FROM about WHERE topic IN ({_make_placeholders(topics)}))"
             f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
         values: list[object] = [*topics]
         if author is not None:
-            which += " AND author = ?"
+            condition += " AND author = ?"
             values.append(author)
-        supported = max_nodes // 5
+        supported_quota = max_nodes // 5
         return self._select_nodes(
-            f"n IN (SELECT n FROM (SELECT n FROM node WHERE {which} AND supporters > 0"
-            f" ORDER BY supporters DESC, n DESC LIMIT ?)) OR {_build_round_robin_clause(which)} ORDER BY n DESC",
-            *(*values, supported, *values, max_nodes - supported),
+            f"n IN (SELECT n FROM (SELECT n FROM node WHERE {condition} AND supporters > 0"
+            f" ORDER BY supporters DESC, n DESC LIMIT ?))"
+            f" OR {_build_round_robin_clause(condition)} ORDER BY n DESC",
+            *values,
+            supported_quota,
+            *values,
+            max_nodes - supported_quota,
         )
 
     def list_by_author(
         self, author: str | None, kinds: Sequence[str], max_nodes: int
     ) -> list[KnowledgeNode]:
-        """What somebody, or everybody in turns, said of these kinds, the newest first."""
-        which = f"kind IN ({', '.join(map(repr, kinds))})"
+        """Return an author's nodes of some kinds, newest first.
+
+        Args:
+            author: A full address, or None to select from all authors in round-robin order.
+            kinds: The item kinds to include.
+            max_nodes: The maximum number of nodes.
+        """
+        condition = f"kind IN ({', '.join(map(repr, kinds))})"
         if author is not None:
             return self._select_nodes(
-                f"author = ? AND {which} ORDER BY n DESC LIMIT ?", author, max_nodes
+                f"author = ? AND {condition} ORDER BY n DESC LIMIT ?", author, max_nodes
             )
-        return self._select_nodes(f"{_build_round_robin_clause(which)} ORDER BY n DESC", max_nodes)
+        return self._select_nodes(
+            f"{_build_round_robin_clause(condition)} ORDER BY n DESC", max_nodes
+        )
 
     def list_questions_for(self, address: str, max_nodes: int) -> list[KnowledgeNode]:
-        """Questions of others for somebody (full address), the newest first.
+        """Return other peers' questions that are directed at an address, newest first.
 
-        So many messages, and so many that name it in `first`; of each author the newest come
-        first, so that neither many questions to others nor many of one author hide any.
+        Up to `max_nodes` direct messages are returned, and as many questions that list the address
+        in `first`. Both are selected from all authors in round-robin order.
         """
-        # In quotes an address is the value of a member, never a part of what somebody wrote.
-        named = "audience <> ?1 AND instr(data, CAST('\"' || ?1 || '\"' AS BLOB)) > 0"
-        found: dict[int, KnowledgeNode] = {}
-        for which in ("audience = ?1", named):
+        # A quoted address can only be a JSON value, because quotes inside a text are escaped.
+        mentions_address = "audience <> ?1 AND instr(data, CAST('\"' || ?1 || '\"' AS BLOB)) > 0"
+        nodes: dict[int, KnowledgeNode] = {}
+        for condition in ("audience = ?1", mentions_address):
             newest = _build_round_robin_clause(
-                f"kind = 'question' AND author <> ?1 AND {which}", "?2"
+                f"kind = 'question' AND author <> ?1 AND {condition}", "?2"
             )
-            found |= {one.row_id: one for one in self._select_nodes(newest, address, max_nodes)}
-        newest_first = (found[n] for n in sorted(found, reverse=True))
+            nodes |= {node.row_id: node for node in self._select_nodes(newest, address, max_nodes)}
+        newest_first = (nodes[row_id] for row_id in sorted(nodes, reverse=True))
         return [
-            one for one in newest_first if one.audience == address or _is_addressed_to(one, address)
+            node
+            for node in newest_first
+            if node.audience == address or _is_addressed_to(node, address)
         ]
 
     def count_by_topic(self) -> list[tuple[str, int]]:
-        """Every topic with how many insights are on it, those of most authors first.
+        """Return each topic with its number of insights, the topics with most authors first.
 
-        So nobody makes its own topics the main ones by saying much.
+        Ranking by authors keeps one prolific peer from promoting its own topics.
         """
         rows = self._db.read(
             "SELECT topic, count(*) FROM about JOIN node ON node.n = about.node"
@@ -227,14 +284,14 @@ class KnowledgeStore:
         return [(row[0], row[1]) for row in rows]
 
     def has_subject(self, subject: str) -> bool:
-        """Whether anything is on a topic, or of a peer (full address) or a cluster (`@` first)."""
+        """Return whether any node has this topic, author address or `@cluster`."""
         where = "about WHERE topic = ?"
         if "@" in subject:
             where = "node WHERE ? IN (author, substr(author, instr(author, '@')))"
         return bool(self._db.read(f"SELECT 1 FROM {where} LIMIT 1", subject))
 
     def count_without_topic(self) -> int:
-        """How many insights are on no topic at all."""
+        """Count the insights that have no topic."""
         row = self._db.read_one(
             "SELECT count(*) FROM node WHERE kind = 'insight'"
             " AND NOT EXISTS (SELECT 1 FROM about WHERE about.node = node.n)"
@@ -242,20 +299,20 @@ class KnowledgeStore:
         return 0 if row is None else int(row[0])
 
     def find_by_prefix(self, prefix: str) -> list[KnowledgeNode]:
-        """Items whose ids begin so, three at most."""
+        """Return up to three nodes whose item id starts with a prefix."""
         return self._select_nodes("id BETWEEN ? AND ? ORDER BY id LIMIT 3", prefix, prefix + "\x7f")
 
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
-        """The topics of nodes, in alphabetical order."""
-        found: dict[int, list[str]] = defaultdict(list)
-        for part in _split_batches(row_ids):
-            for topic, n in self._db.read(
-                f"SELECT topic, node FROM about WHERE node IN ({_make_placeholders(part)})"
+        """Return the sorted topics of each node, by row id."""
+        topics: dict[int, list[str]] = defaultdict(list)
+        for batch in _split_batches(row_ids):
+            for topic, row_id in self._db.read(
+                f"SELECT topic, node FROM about WHERE node IN ({_make_placeholders(batch)})"
                 " ORDER BY node, topic",
-                *part,
+                *batch,
             ):
-                found[n].append(topic)
-        return found
+                topics[row_id].append(topic)
+        return topics
 
     def find_topic_closure(self, topic: str) -> set[str]:
         """Return the ids of the items with a topic, and of all that link to them at any depth."""
@@ -272,76 +329,84 @@ class KnowledgeStore:
     def get_incoming_links(
         self, ids: Collection[str], link_types: Sequence[EdgeKind] = EDGE_KINDS
     ) -> dict[str, list[IncomingEdge]]:
-        """What items say of these ids (`those` links), but for what their own authors took back.
+        """Return the unretracted edges that point to each of these items, by item id.
 
-        Whoever says the same of one of them several times is there once, with what it said last
-        by its own clock.
+        If one author repeats an opinion about an item, only the latest by its own clock counts.
         """
-        found: dict[str, list[IncomingEdge]] = defaultdict(list)
-        for part in _split_batches(sorted(ids)):
+        edges: dict[str, list[IncomingEdge]] = defaultdict(list)
+        for batch in _split_batches(sorted(ids)):
             for target, link, author, source, _ in self._db.read(
                 "SELECT edge.target, edge.link, node.author, node.id,"
                 " max(printf('%020d', node.at) || node.id) FROM edge"
-                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_make_placeholders(part)})"
+                " JOIN node ON node.n = edge.source"
+                f" WHERE edge.target IN ({_make_placeholders(batch)})"
                 f" AND edge.link IN ({', '.join(map(repr, link_types))})"
                 f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
                 " CASE WHEN edge.link IN ('supports', 'refutes', 'retracts', 'supersedes')"
                 " THEN node.author ELSE node.id END ORDER BY edge.target, edge.link, node.id",
-                *part,
+                *batch,
             ):
-                found[target].append(IncomingEdge(link, author, source))
-        return found
+                edges[target].append(IncomingEdge(link, author, source))
+        return edges
 
     def get_bridges(self, ids: Collection[str]) -> dict[str, list[str]]:
-        """Who brought these from another cluster, the first one first; others are left out."""
-        found: dict[str, list[str]] = defaultdict(list)
+        """Return the bridges that forwarded each item from another cluster, earliest first.
+
+        Items from the local cluster are left out.
+        """
+        bridges: dict[str, list[str]] = defaultdict(list)
         is_linked = self._db.read_cached("SELECT 1 FROM carried LIMIT 1")
-        for part in _split_batches(sorted(ids)) if is_linked else ():
-            for id_, by in self._db.read(
+        for batch in _split_batches(sorted(ids)) if is_linked else ():
+            for item_id, bridge in self._db.read(
                 "SELECT carried.id, by FROM carried JOIN item ON item.id = carried.relay"
-                f" WHERE carried.id IN ({_make_placeholders(part)}) GROUP BY carried.id, by"
+                f" WHERE carried.id IN ({_make_placeholders(batch)}) GROUP BY carried.id, by"
                 " ORDER BY carried.id, min(item.n)",
-                *part,
+                *batch,
             ):
-                found[id_].append(by)
-        return found
+                bridges[item_id].append(bridge)
+        return bridges
 
     def filter_signed_with_new_key(self, ids: Collection[str]) -> set[str]:
-        """Those of these from other clusters that another key signed than their author's first."""
+        """Return the ids of forwarded items not signed with their author's first known key."""
         return {
             row[0]
-            for part in _split_batches(sorted(ids))
+            for batch in _split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT carried.id FROM carried JOIN node ON node.id = carried.id"
-                f" WHERE carried.id IN ({_make_placeholders(part)}) AND carried.key <> (SELECT first.key"
+                f" WHERE carried.id IN ({_make_placeholders(batch)})"
+                " AND carried.key <> (SELECT first.key"
                 " FROM node AS one JOIN carried AS first ON first.id = one.id"
                 " WHERE one.author = node.author ORDER BY one.n LIMIT 1)",
-                *part,
+                *batch,
             )
         }
 
     def list_opinions_about(self, author: str) -> list[OpinionRecord]:
-        """What others say of what somebody said, but for what they took back."""
+        """Return other peers' unretracted endorsements and disputes of an author's items."""
         return self._select_opinions("target.author = ?", author)
 
     def list_opinions_by(self, witness: str) -> list[OpinionRecord]:
-        """What somebody says of what others said, but for what it took back; the oldest first."""
+        """Return a peer's unretracted endorsements and disputes of others' items, oldest first."""
         return self._select_opinions(
             "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')", witness
         )
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
-        """(target, author, for it) of what others had said of claims before somebody judged them.
+        """Return the opinions that other peers gave on a claim before `witness` judged it.
 
-        On an earlier day, so that the order in which items come makes no difference. But for what
-        they took back, and what an author says of its own.
+        Only opinions from an earlier day count, so the order of arrival does not matter. Retracted
+        opinions and those of the claim's own author are left out.
+
+        Returns:
+            Tuples of the claim's id, the other peer's address and whether that peer endorsed it.
         """
         rows = self._db.read(
             "SELECT target.id, other.author, word.link = 'supports' FROM node AS mine"
             " JOIN edge AS judged ON judged.source = mine.n"
             " JOIN edge AS word ON word.target = judged.target AND word.source <> mine.n"
             " JOIN node AS other ON other.n = word.source AND other.seen < mine.seen"
-            " CROSS JOIN node AS target ON target.id = judged.target"  # last: few get this far
+            # Joined last: few rows remain.
+            " CROSS JOIN node AS target ON target.id = judged.target"
             " WHERE mine.author = ?1 AND mine.kind IN ('dispute', 'endorsement')"
             " AND judged.link IN ('supports', 'refutes') AND word.link IN ('supports', 'refutes')"
             f" AND other.author NOT IN (?1, target.author) AND {_NOT_RETRACTED.format('other')}"
@@ -351,37 +416,39 @@ class KnowledgeStore:
         return [(row[0], row[1], bool(row[2])) for row in rows]
 
     def get_signing_keys(self, ids: Collection[str]) -> dict[str, str]:
-        """Under which keys these came, as far as that is known still."""
+        """Return the key that signed each received item, by id, where that is still known."""
         return {
             row[0]: row[1]
-            for part in _split_batches(sorted(ids))
+            for batch in _split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT item.id, stream.key FROM item JOIN stream ON stream.n = item.stream"
-                f" WHERE item.id IN ({_make_placeholders(part)})",
-                *part,
+                f" WHERE item.id IN ({_make_placeholders(batch)})",
+                *batch,
             )
         }
 
     def list_opinions_on_topic(self, topic: str, max_nodes: int) -> list[OpinionRecord]:
-        """What others say of insights on a topic, and of answers to questions on it.
+        """Return the opinions about the insights on a topic, and about answers to its questions.
 
-        Nothing good of what its author took back or replaced. Of insights that anybody judges, and
-        of questions, the newest of each author first: whoever says very much hides nobody.
+        Endorsements of retracted or superseded items are left out. Up to `max_nodes` judged
+        insights and as many questions are considered, from all authors in round-robin order.
         """
         return self._select_opinions(
-            f"(target.n IN ({_build_topic_query('insight', _HAS_OPINION)}) OR (target.kind = 'answer' AND"
+            f"(target.n IN ({_build_topic_query('insight', _HAS_OPINION)})"
+            " OR (target.kind = 'answer' AND"
             " target.n IN (SELECT edge.source FROM node AS question JOIN edge"
             " ON edge.target = question.id AND edge.link = 'answers'"
             f" WHERE question.n IN ({_build_topic_query('question')}))))"
             " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS gone"
-            " JOIN node AS taker ON taker.n = gone.source WHERE gone.target = target.id"
-            " AND gone.link IN ('retracts', 'supersedes') AND taker.author = target.author"
-            f" AND {_NOT_RETRACTED.format('taker')}))",
-            *(topic, max_nodes),
+            " JOIN node AS successor ON successor.n = gone.source WHERE gone.target = target.id"
+            " AND gone.link IN ('retracts', 'supersedes') AND successor.author = target.author"
+            f" AND {_NOT_RETRACTED.format('successor')}))",
+            topic,
+            max_nodes,
         )
 
     def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
-        # Not `held`: there may be any number of them.
+        # The result can be arbitrarily large, so it is not cached.
         rows = self._db.read(
             "SELECT target.author, target.id, target.kind, edge.link, opinion.author, opinion.id,"
             " opinion.seen FROM node AS target JOIN edge ON edge.target = target.id"
@@ -394,69 +461,84 @@ class KnowledgeStore:
         return [OpinionRecord(*row) for row in rows]
 
     def count_recent_questions(self, author: str, since_day: int) -> dict[str, int]:
-        """How many questions an author asked others since that day, by whom they ask first."""
-        asked: Counter[str] = Counter()
+        """Count an author's questions since a day, by the peer that they were directed at."""
+        counts: Counter[str] = Counter()
         for node in self._select_nodes(
             "kind = 'question' AND author = ? AND seen >= ?", author, since_day
         ):
             body = node.item.body
             assert isinstance(body, Question)
-            asked.update(body.first or ([] if node.is_public else [node.audience]))
-        return dict(asked)
+            counts.update(body.first or ([] if node.is_public else [node.audience]))
+        return dict(counts)
 
     def get_outgoing_links(self, row_id: int) -> list[tuple[str, str]]:
-        """(link, id) of what a node says of others, by link and id."""
+        """Return the sorted (link type, target id) pairs of a node's outgoing edges."""
         rows = self._db.read(
             "SELECT link, target FROM edge WHERE source = ? ORDER BY link, target", row_id
         )
         return [(row[0], row[1]) for row in rows]
 
     def list_outgoing_edges(self, row_ids: Sequence[int]) -> list[KnowledgeEdge]:
-        """What these nodes say of items, by node, link and id."""
+        """Return the outgoing edges of these nodes, sorted by node, link type and target."""
         return [
             KnowledgeEdge(*row)
-            for part in _split_batches(row_ids)
+            for batch in _split_batches(row_ids)
             for row in self._db.read(
-                f"SELECT source, link, target FROM edge WHERE source IN ({_make_placeholders(part)})"
+                "SELECT source, link, target FROM edge"
+                f" WHERE source IN ({_make_placeholders(batch)})"
                 " ORDER BY source, link, target",
-                *part,
+                *batch,
             )
         ]
 
     def list_opposing_edges(
         self, targets: Sequence[str], after: int, up_to: int
     ) -> list[KnowledgeEdge]:
-        """What of the nodes in a range of numbers speaks against these items, the newest first.
+        """Return the edges that refute, supersede or retract some items, newest first.
 
-        Whoever says the same of one of them several times is there once.
+        Repeated edges of one type from one author to one item are returned once.
+
+        Args:
+            targets: The ids of the items.
+            after: The exclusive lower bound on the row id of the edge's source.
+            up_to: The inclusive upper bound on that row id.
         """
-        found = [
+        edges = [
             KnowledgeEdge(*row)
-            for part in _split_batches(targets)
+            for batch in _split_batches(targets)
             for row in self._db.read(
                 "SELECT max(edge.source), edge.link, edge.target FROM edge"
-                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_make_placeholders(part)})"
+                " JOIN node ON node.n = edge.source"
+                f" WHERE edge.target IN ({_make_placeholders(batch)})"
                 " AND edge.link IN ('refutes', 'supersedes', 'retracts')"
                 " AND edge.source > ? AND edge.source <= ?"
                 " GROUP BY edge.target, edge.link, node.author",
-                *(*part, after, up_to),
+                *batch,
+                after,
+                up_to,
             )
         ]
-        return sorted(found, key=lambda one: (-one.source, one.link, one.target))
+        return sorted(edges, key=lambda edge: (-edge.source, edge.link, edge.target))
 
     def get_last_row_id_before(self, day: int) -> int:
-        """The number of the last node that came before a day of this home's life, 0 for none."""
-        # Days never go back from node to node: the search ends at the first that is too old.
+        """Return the row id of the last node received before the home was `day` days old, or 0."""
+        # Days never decrease with the row id, so the scan stops at the first match.
         row = self._db.read_one("SELECT n FROM node WHERE seen < ? ORDER BY n DESC LIMIT 1", day)
         return 0 if row is None else int(row[0])
 
     def list_range(self, after: int, up_to: int, max_nodes: int) -> list[KnowledgeNode]:
-        """The nodes in a range of numbers, the newest first; of too many each author's newest."""
+        """Return the nodes in a range of row ids, newest first.
+
+        Args:
+            after: The exclusive lower bound.
+            up_to: The inclusive upper bound.
+            max_nodes: The limit. If it is exceeded, each author's newest nodes are preferred.
+        """
         newest = _build_round_robin_clause("n > ? AND n <= ?")
         return self._select_nodes(f"{newest} ORDER BY n DESC", after, up_to, max_nodes)
 
     def list_public(self, after: int, max_nodes: int) -> list[KnowledgeNode]:
-        """What everybody may know, beyond a number, the oldest first."""
+        """Return up to `max_nodes` published nodes with a row id above `after`, oldest first."""
         return self._select_nodes(
             f"n > ? AND audience = '{ALL}' ORDER BY n LIMIT ?", after, max_nodes
         )
@@ -464,28 +546,44 @@ class KnowledgeStore:
     def count(
         self, after: int, up_to: int, kind: str | None = None, exclude_author: str = ""
     ) -> int:
-        """How many nodes there are in a range of numbers; of a kind, and not of one author."""
+        """Count the nodes in a range of row ids.
+
+        Args:
+            after: The exclusive lower bound.
+            up_to: The inclusive upper bound.
+            kind: If given, only nodes of this kind count.
+            exclude_author: An address whose nodes do not count.
+        """
         row = self._db.read_one(
             "SELECT count(*) FROM node WHERE n > ?1 AND n <= ?2 AND (?3 IS NULL OR kind = ?3)"
             " AND author <> ?4",
-            *(after, up_to, kind, exclude_author),
+            after,
+            up_to,
+            kind,
+            exclude_author,
         )
         return 0 if row is None else int(row[0])
 
     def get_newest_row_id(self) -> int:
-        """The number of the newest node, 0 where there is none: later ones are above it."""
+        """Return the row id of the newest node, or 0 if the graph is empty."""
         row = self._db.read_one("SELECT max(n) FROM node")
         return 0 if row is None or row[0] is None else int(row[0])
 
     def get_highest_assigned_row_id(self) -> int:
-        """The highest number that was ever given; what had it may be known no more."""
+        """Return the highest row id ever assigned, even if that node has been deleted."""
         row = self._db.read_one("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
         return 0 if row is None else int(row[0])
 
     def erase(self, author: str, item_id: str, strip: Callable[[bytes], bytes]) -> bool:
-        """What an author published is known no more; False where it was not known.
+        """Remove a published item from the graph. An opinion loses only its text.
 
-        `bare` leaves out what an item said: so much stays of an opinion, because it was given.
+        Args:
+            author: The peer that erased the item, which must be its author.
+            item_id: The item's id.
+            strip: Returns an encoded item without its content.
+
+        Returns:
+            Whether the graph had such an item.
         """
         node = self.get(item_id)
         if node is None or node.author != author or not node.is_public:
@@ -498,14 +596,16 @@ class KnowledgeStore:
         return True
 
     def prune(self, before_day: int, max_nodes: int = MAX_NODES) -> None:
-        """What came before that day, and of which nothing later speaks, is known no more.
+        """Delete the nodes from before a day that no newer node references.
 
-        Where more is known than `nodes_max`, the oldest of those authors go who said most.
+        If more than `max_nodes` remain, the oldest nodes of the most prolific authors are deleted
+        too.
         """
-        # What came later has a higher number: so whatever is young need not be looked at.
-        young = "SELECT n FROM node WHERE seen >= ?1 ORDER BY n LIMIT 1"
+        # Row ids increase with time, so recent nodes need not be scanned.
+        first_recent = "SELECT n FROM node WHERE seen >= ?1 ORDER BY n LIMIT 1"
         rows = self._db.read(
-            f"SELECT n FROM node WHERE n < coalesce(({young}), (SELECT max(n) + 1 FROM node))"
+            f"SELECT n FROM node WHERE n < coalesce(({first_recent}),"
+            " (SELECT max(n) + 1 FROM node))"
             " AND NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.n = edge.source"
             " WHERE edge.target = node.id AND later.seen >= ?1)",
             before_day,
@@ -518,13 +618,14 @@ class KnowledgeStore:
             (author, count), *others = self._db.read(
                 "SELECT author, count(*) FROM node GROUP BY author ORDER BY 2 DESC, 1 LIMIT 2"
             )
-            share = count - others[0][1] + 1 if others else count
-            gone = self._db.read(
+            surplus = count - others[0][1] + 1 if others else count
+            oldest = self._db.read(
                 "SELECT n FROM node WHERE author = ? ORDER BY n LIMIT ?",
-                *(author, min(excess, share)),
+                author,
+                min(excess, surplus),
             )
-            self._delete_nodes([row[0] for row in gone])
-            excess -= len(gone)
+            self._delete_nodes([row[0] for row in oldest])
+            excess -= len(oldest)
 
     def _delete_nodes(self, row_ids: Sequence[int]) -> None:
         for node in self.get_by_row_ids(row_ids).values():
@@ -532,7 +633,9 @@ class KnowledgeStore:
             vectors.delete_vector(self._db, node.row_id)
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (("about", "node"), ("edge", "source"), ("node", "n")):
-            self._db.write_many(f"DELETE FROM {table} WHERE {column} = ?", [(n,) for n in row_ids])
+            self._db.write_many(
+                f"DELETE FROM {table} WHERE {column} = ?", [(row_id,) for row_id in row_ids]
+            )
 
     def _select_nodes(self, where: str, *values: object) -> list[KnowledgeNode]:
         return [
@@ -542,14 +645,17 @@ class KnowledgeStore:
 
 
 def remove_node(db: Database, item_id: str) -> None:
-    """What I wrote, and what goes out no more or not yet, is not known; inside a transaction."""
-    found = db.read_one("SELECT n FROM node WHERE id = ?", item_id)
-    if found is not None:
-        KnowledgeStore(db)._delete_nodes([found[0]])
+    """Remove a local item that is held back or cancelled from the knowledge graph.
+
+    Must be called inside a transaction.
+    """
+    row = db.read_one("SELECT n FROM node WHERE id = ?", item_id)
+    if row is not None:
+        KnowledgeStore(db)._delete_nodes([row[0]])
 
 
 def _build_topic_query(kind: str, condition: str = "") -> str:
-    """Numbers of ?2 nodes of a kind on topic ?1, the newest of each author first."""
+    """Return SQL for the row ids of ?2 nodes of a kind on topic ?1, round-robin by author."""
     return (
         "SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC) AS place"
         f" FROM node WHERE n IN (SELECT node FROM about WHERE topic = ?1) AND kind = '{kind}'"
@@ -558,7 +664,7 @@ def _build_topic_query(kind: str, condition: str = "") -> str:
 
 
 def _build_round_robin_clause(condition: str, max_nodes: str = "?") -> str:
-    """A condition for so many nodes: the newest of each author, then the next of each."""
+    """Return a SQL condition that selects each author's newest node, then each one's next."""
     return (
         "n IN (SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC)"
         f" AS place FROM node WHERE {condition}) ORDER BY place, n DESC LIMIT {max_nodes})"
@@ -566,15 +672,16 @@ def _build_round_robin_clause(condition: str, max_nodes: str = "?") -> str:
 
 
 def _add_support(db: Database, item: Item) -> None:
-    """An item came: it may vouch for another, and others may have vouched for it before.
+    """Update the endorsement counts for a new item, as both endorser and endorsed.
 
-    A hint where to look, never a belief: an endorsement that was taken back is counted still.
+    The counts only guide searches and never decide belief, so retracted endorsements still count.
     """
     author = item.head.author
     db.write(
         "UPDATE node SET supporters = (SELECT count(*) FROM support WHERE target = ?1"
         " AND author <> ?2) WHERE id = ?1 AND EXISTS (SELECT 1 FROM support WHERE target = ?1)",
-        *(item.id, author),
+        item.id,
+        author,
     )
     for target in [target for link, target in extract_edges(item) if link == "supports"]:
         if db.write("INSERT OR IGNORE INTO support VALUES (?, ?)", target, author):
@@ -582,7 +689,7 @@ def _add_support(db: Database, item: Item) -> None:
 
 
 def _remove_support(db: Database, node: KnowledgeNode, outgoing: Iterable[tuple[str, str]]) -> None:
-    """An item is known no more; `spoken_of`: (link, id) of what it said of others."""
+    """Update the endorsement counts for a deleted node with these (link type, target) edges."""
     db.write("DELETE FROM support WHERE target = ?", node.id)
     for target in [target for link, target in outgoing if link == "supports"]:
         if db.write("DELETE FROM support WHERE target = ? AND author = ?", target, node.author):
@@ -592,7 +699,9 @@ def _remove_support(db: Database, node: KnowledgeNode, outgoing: Iterable[tuple[
 def _change_supporters(db: Database, target: str, author: str, delta: int) -> None:
     db.write(
         "UPDATE node SET supporters = supporters + ? WHERE id = ? AND author <> ?",
-        *(delta, target, author),
+        delta,
+        target,
+        author,
     )
 
 

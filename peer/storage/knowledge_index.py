@@ -1,10 +1,9 @@
-"""Finding what is known by its words: an index of FTS5 over the nodes, ranked by bm25.
+"""Full-text search over the knowledge graph, using SQLite FTS5 and BM25 ranking.
 
-Rules: whoever folds pays nothing, whoever recalls brings the index up to date first. What is typed
-are plain words, and not all of them need to be found; words that stand nearly everywhere are left
-out where rarer ones are there, because they cost much and tell little. English words are known by
-their stems. Authors take turns, so that whoever says very much hides nothing of what others say.
-Nodes leave the index when they are forgotten.
+The index is updated lazily before a search, so storing an item costs nothing. A query is a list of
+plain words, any of which may match; English words are stemmed. Very common words are dropped if the
+query has rarer ones, because they are expensive and add little. Results are interleaved by author,
+so that a prolific author cannot crowd out the others. Deleted nodes are removed from the index.
 """
 
 from __future__ import annotations
@@ -19,16 +18,14 @@ from soma_protocol import canonical
 from soma_protocol.knowledge import separate_cjk
 from soma_protocol.messages import Announcement, Answer, Insight, Question
 
-# What can be recalled; opinions of it stand beside it.
+# Opinions are not searched; they are shown with the item that they judge.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
-# Places in the index that are looked at for one question: ranking takes 1 to 2 µs for each.
+# The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 3_000
-HITS_PER_ROUND = 5  # of one author, before the next ones of others
-MAX_SUPPORTED_CANDIDATES = 1_000  # of those that most others vouch for, on whatever
-MAX_LOOKBACK_ROWS = (
-    100_000  # numbers below those places in which others than the loudest are looked for
-)
-MAX_PREFILTERED_NODES = 5_000  # nodes that are told one by one, where a filter leaves no more
+HITS_PER_ROUND = 5  # Per author, before other authors get their turn.
+MAX_SUPPORTED_CANDIDATES = 1_000  # The most endorsed nodes across all topics.
+MAX_LOOKBACK_ROWS = 100_000  # How far back to look for other authors if one dominates the matches.
+MAX_PREFILTERED_NODES = 5_000  # A filter that leaves no more is applied before the search.
 _BATCH = 500
 _AUTHOR_BATCH = 100
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
@@ -36,20 +33,20 @@ _INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
 _MATCH_AMONG = (
     "known_words MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
 )
-ScoredNode = tuple[int, float]  # number of a node, how well it fits
+ScoredNode = tuple[int, float]  # A node's row id and its relevance.
 Progress = Callable[[int, int, str], None]
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:
-    """Nobody watches."""
+    """Discard a progress update."""
 
 
 class NodeFilter:
-    """Which nodes count; what is None does not matter.
+    """A SQL condition that restricts a search of the knowledge graph.
 
-    `author` and `cluster` are full, `since` and `until` ms of their authors' clocks, `above` the
-    number after which they came here; `muted` as in `peer.knowledge.muting`. `public` only keeps
-    direct messages from filling the candidate pool; `peer.knowledge.visibility` decides access.
+    Attributes:
+        values: The parameters to bind to `sql`.
+        indexed: Whether a database index can enumerate the matching nodes.
     """
 
     def __init__(
@@ -65,10 +62,24 @@ class NodeFilter:
         public: bool = False,
         muted: Sequence[str] = (),
     ) -> None:
+        """Combine the given conditions. Omitted ones match every node.
+
+        Args:
+            kinds: The item kinds to include.
+            topic: A topic that the node must have.
+            author: The author's full address.
+            cluster: The author's cluster.
+            since_ms: The earliest time of writing, by the author's clock.
+            until_ms: The exclusive latest time of writing.
+            above: The exclusive lower bound on the row id.
+            public: Keeps direct messages from filling the candidate pool. Access is decided by
+                `peer.knowledge.visibility`, not by this.
+            muted: The authors, clusters and topics to exclude; see `peer.knowledge.muting`.
+        """
         self._conditions: list[str] = []
         self.values: list[object] = []
         self.indexed = topic is not None or author is not None
-        if kinds and set(kinds) != set(SEARCHABLE_KINDS):  # nothing else has words or vectors
+        if kinds and set(kinds) != set(SEARCHABLE_KINDS):  # Other kinds are never indexed.
             self._add(f"node.kind IN ({', '.join('?' * len(kinds))})", *kinds)
         if topic is not None:
             self._add("node.n IN (SELECT node FROM about WHERE topic = ?)", topic)
@@ -85,12 +96,14 @@ class NodeFilter:
         if public:
             self._add("node.audience = 'all'")
         if muted:
-            marks = ", ".join("?" * len(muted))
+            placeholders = ", ".join("?" * len(muted))
             self._add(
-                f"node.author NOT IN ({marks})"
-                f" AND substr(node.author, instr(node.author, '@')) NOT IN ({marks})"
-                f" AND node.n NOT IN (SELECT node FROM about WHERE topic IN ({marks}))",
-                *(*muted, *muted, *muted),
+                f"node.author NOT IN ({placeholders})"
+                f" AND substr(node.author, instr(node.author, '@')) NOT IN ({placeholders})"
+                f" AND node.n NOT IN (SELECT node FROM about WHERE topic IN ({placeholders}))",
+                *muted,
+                *muted,
+                *muted,
             )
 
     def _add(self, condition: str, *values: object) -> None:
@@ -99,21 +112,21 @@ class NodeFilter:
 
     @property
     def is_empty(self) -> bool:
-        """Whether everything that can be recalled counts."""
+        """Whether the filter matches every searchable node."""
         return not self._conditions
 
     @property
     def sql(self) -> str:
-        """A condition on `node`, beginning with AND where there is one."""
-        return "".join(f" AND {part}" for part in self._conditions)
+        """The condition on the table `node`, starting with AND unless it is empty."""
+        return "".join(f" AND {condition}" for condition in self._conditions)
 
 
 class KnowledgeIndex:
-    """The table `known_words` (of FTS5), made when it is first needed."""
+    """The full-text index of the knowledge graph, in the lazily created table `known_words`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
-        # What was last asked, and what came of it: it is asked twice in one answer.
+        # Each search needs its terms twice, so the last selection is cached.
         self._cached_terms: tuple[object, tuple[list[str], int]] = None, ([], 0)
 
     def search(
@@ -125,82 +138,89 @@ class KnowledgeIndex:
         min_relative_score: float = 0.0,
         reserved_for_supported: int = 0,
     ) -> list[int]:
-        """Numbers of nodes in which some of the words stand, the most fitting first.
+        """Return the row ids of the nodes that contain any of the words, most relevant first.
 
-        Authors take turns of `turn_hits`. Those that fit less than `least` (0 to 1) times as well
-        as the best are left out. So many places at the end are for those that most others vouch
-        for, however well they fit: what many stand for is not hidden by how much others say.
+        Args:
+            words: The words to look for.
+            node_filter: The nodes to consider.
+            max_hits: The maximum number of results. Authors take turns of `HITS_PER_ROUND`.
+            min_relative_score: Drops hits that score below this fraction of the best hit.
+            reserved_for_supported: The number of final places for the most endorsed matches,
+                whatever their score.
         """
         scored = self._interleave_authors(
             self._rank_matches(words, node_filter), node_filter, max_hits
         )
-        found = [n for n, score in scored if score >= min_relative_score * scored[0][1]]
-        more = (
-            self._search_supported(words, node_filter, reserved_for_supported)
-            if reserved_for_supported
-            else []
-        )
-        missing = [n for n in more if n not in set(found)]
-        return [*found[: max_hits - len(missing)], *missing]
+        hits = [row_id for row_id, score in scored if score >= min_relative_score * scored[0][1]]
+        supported: list[int] = []
+        if reserved_for_supported:
+            supported = self._search_supported(words, node_filter, reserved_for_supported)
+        missing = [row_id for row_id in supported if row_id not in set(hits)]
+        return [*hits[: max_hits - len(missing)], *missing]
 
     def _search_supported(
         self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
     ) -> list[int]:
-        told, _ = self._select_terms(words)
-        if not told:
+        """Return the most endorsed nodes that match any of the words."""
+        terms, _ = self._select_terms(words)
+        if not terms:
             return []
-        # The + keeps the search by words, as below.
+        # The + makes SQLite search by words; see `_add_other_authors`.
         rows = self._db.read(
             "SELECT rowid FROM known_words WHERE known_words MATCH ? AND +rowid IN"
             " (SELECT n FROM node WHERE supporters > 0 ORDER BY supporters DESC, n DESC LIMIT ?)",
-            *(" OR ".join(told), MAX_SUPPORTED_CANDIDATES),
+            " OR ".join(terms),
+            MAX_SUPPORTED_CANDIDATES,
         )
         passing = sorted(self._get_authors([row[0] for row in rows], node_filter))
-        marks = ", ".join("?" * len(passing))
+        placeholders = ", ".join("?" * len(passing))
         best = self._db.read(
-            f"SELECT n FROM node WHERE n IN ({marks}) ORDER BY supporters DESC, n DESC LIMIT ?",
-            *(*passing, max_hits),
+            f"SELECT n FROM node WHERE n IN ({placeholders}) ORDER BY supporters DESC, n DESC "
+            "LIMIT ?",
+            *passing,
+            max_hits,
         )
         return [row[0] for row in best]
 
     def _rank_matches(self, words: Sequence[str], node_filter: NodeFilter) -> list[ScoredNode]:
-        """Nodes with what bm25 says of each, the best first; not all of them pass the filter."""
+        """Return the matches with their BM25 scores, best first. Some may not pass the filter."""
         self.update()
-        told, above = self._select_terms(words)
-        if not told:
+        terms, above = self._select_terms(words)
+        if not terms:
             return []
-        few = self.prefilter(node_filter)
-        if few is not None:
-            return self._rank_candidates(few, told)
-        ranked = self._db.read(  # `rank` is reckoned anew wherever it is named
-            "SELECT rowid, -rank AS fits FROM known_words WHERE known_words MATCH ? AND rowid > ?"
-            " ORDER BY fits DESC, rowid DESC",
-            *(" OR ".join(told), above),
+        candidates = self.prefilter(node_filter)
+        if candidates is not None:
+            return self._rank_candidates(candidates, terms)
+        ranked = self._db.read(  # `rank` is recomputed at every mention.
+            "SELECT rowid, -rank AS score FROM known_words WHERE known_words MATCH ? AND rowid > ?"
+            " ORDER BY score DESC, rowid DESC",
+            " OR ".join(terms),
+            above,
         )
-        return self._add_other_authors(ranked, told, above) if above else ranked
+        return self._add_other_authors(ranked, terms, above) if above else ranked
 
     def _interleave_authors(
         self, ranked: Sequence[ScoredNode], node_filter: NodeFilter, max_hits: int
     ) -> list[ScoredNode]:
-        """Of those that pass the best few of every author, then the next few, in the given order.
+        """Filter ranked nodes, and return each author's best few, then each one's next few.
 
-        Each author costs a page of the file, so none is looked up once the first turn is enough.
+        Looking up an author costs a disk page, so this stops once the first round is large enough.
         """
-        places: Counter[str] = Counter()
-        turns: dict[int, list[ScoredNode]] = defaultdict(list)
+        hit_counts: Counter[str] = Counter()
+        rounds: dict[int, list[ScoredNode]] = defaultdict(list)
         for start in range(0, len(ranked), _AUTHOR_BATCH):
-            part = ranked[start : start + _AUTHOR_BATCH]
-            authors = self._get_authors([n for n, _ in part], node_filter)
-            for one in part:
-                if (author := authors.get(one[0])) is not None:
-                    turns[places[author] // HITS_PER_ROUND].append(one)
-                    places[author] += 1
-            if len(turns[0]) >= max_hits:
+            batch = ranked[start : start + _AUTHOR_BATCH]
+            authors = self._get_authors([row_id for row_id, _ in batch], node_filter)
+            for hit in batch:
+                if (author := authors.get(hit[0])) is not None:
+                    rounds[hit_counts[author] // HITS_PER_ROUND].append(hit)
+                    hit_counts[author] += 1
+            if len(rounds[0]) >= max_hits:
                 break
-        return [one for turn in sorted(turns) for one in turns[turn]][:max_hits]
+        return [hit for number in sorted(rounds) for hit in rounds[number]][:max_hits]
 
     def _rank_candidates(self, candidates: frozenset[int], terms: Sequence[str]) -> list[Row]:
-        """Those of these nodes in which one of the words stands, ranked; no other is ranked."""
+        """Rank only those of the candidate nodes that contain a term."""
         if not candidates:
             return []
         rows = self._db.read(
@@ -208,27 +228,35 @@ class KnowledgeIndex:
             " OR ".join(terms),
             *_encode_row_ids(candidates),
         )
-        return sorted(rows, key=lambda one: (-one[1], -one[0]))
+        return sorted(rows, key=lambda row: (-row[1], -row[0]))
 
     def _add_other_authors(self, ranked: list[Row], terms: Sequence[str], above: int) -> list[Row]:
-        """Where most of the newest are of one author also what others said before, ranked."""
-        of_each = Counter(self._get_authors([one[0] for one in ranked], NodeFilter()).values())
-        ((loudest, places),) = of_each.most_common(1) or [("", 0)]
-        if 2 * places <= len(ranked):
+        """Add older matches from other authors if one author has most of the newest matches."""
+        hits_by_author = Counter(
+            self._get_authors([row[0] for row in ranked], NodeFilter()).values()
+        )
+        ((top_author, top_count),) = hits_by_author.most_common(1) or [("", 0)]
+        if 2 * top_count <= len(ranked):
             return ranked
         lowest = above - MAX_LOOKBACK_ROWS
-        # The + keeps the search by words: a search by number would rank anew for each.
+        # The + makes SQLite search by words. A search by row id would rank again for each row.
         others = self._db.read(
             "SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?"
             " AND rowid BETWEEN ? AND ? AND +rowid NOT IN"
             " (SELECT n FROM node WHERE author = ? AND n BETWEEN ? AND ?)"
             " ORDER BY rowid DESC LIMIT ?",
-            *(" OR ".join(terms), lowest, above, loudest, lowest, above, MAX_SCANNED_MATCHES),
+            " OR ".join(terms),
+            lowest,
+            above,
+            top_author,
+            lowest,
+            above,
+            MAX_SCANNED_MATCHES,
         )
-        return sorted([*ranked, *others], key=lambda one: (-one[1], -one[0]))
+        return sorted([*ranked, *others], key=lambda row: (-row[1], -row[0]))
 
     def prefilter(self, node_filter: NodeFilter) -> frozenset[int] | None:
-        """Numbers of all nodes that pass, where an index tells that they are few; else None."""
+        """Return all row ids that pass a filter, or None if they are many or slow to enumerate."""
         if not node_filter.indexed:
             return None
         rows = self._db.read(
@@ -241,32 +269,32 @@ class KnowledgeIndex:
     def get_matched_words(
         self, words: Sequence[str], row_ids: Sequence[int]
     ) -> dict[int, list[str]]:
-        """By which of these words each of these nodes is found, in their order."""
+        """Return the query words that match each node, in query order, by row id."""
         self.update()
-        found: dict[int, list[str]] = {n: [] for n in row_ids}
-        told = set(self._select_terms(words)[0]) if row_ids else ()
+        matches: dict[int, list[str]] = {row_id: [] for row_id in row_ids}
+        terms = set(self._select_terms(words)[0]) if row_ids else ()
         for word in dict.fromkeys(words):
-            if _quote_term(word) not in told:
+            if _quote_term(word) not in terms:
                 continue
             rows = self._db.read(
                 f"SELECT rowid FROM known_words WHERE {_MATCH_AMONG}",
                 _quote_term(word),
                 *_encode_row_ids(row_ids),
             )
-            for (n,) in rows:
-                found[n].append(word)
-        return found
+            for (row_id,) in rows:
+                matches[row_id].append(word)
+        return matches
 
     def list_newest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
-        """Numbers of the newest nodes."""
+        """Return the row ids of the searchable nodes that pass a filter, newest first."""
         return self._list_row_ids(node_filter, "DESC", max_hits)
 
     def list_oldest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
-        """Numbers of nodes in the order in which they came."""
+        """Return the row ids of the searchable nodes that pass a filter, oldest first."""
         return self._list_row_ids(node_filter, "ASC", max_hits)
 
     def count(self, node_filter: NodeFilter) -> int:
-        """How many nodes fit."""
+        """Count the searchable nodes that pass a filter."""
         row = self._db.read_one(
             f"SELECT count(*) FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}",
             *node_filter.values,
@@ -277,28 +305,30 @@ class KnowledgeIndex:
         rows = self._db.read(
             f"SELECT node.n FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
             f" ORDER BY node.n {order} LIMIT ?",
-            *(*node_filter.values, max_hits),
+            *node_filter.values,
+            max_hits,
         )
         return [row[0] for row in rows]
 
     def update(self, progress: Progress = _ignore_progress) -> None:
-        """Bring the index up to date with the nodes that there are."""
+        """Index all nodes that were added since the last update."""
         self._create_table()
         while self._list_unindexed(1):
             with self._db.atomic():
-                # Read in here: what another process erased meanwhile must not come back.
+                # Read inside the transaction, so that text erased by another process is not
+                # indexed.
                 rows = self._list_unindexed(_BATCH)
-                texts = [(n, _extract_index_text(data)) for n, data in rows]
-                # The last of them says how far this is, with or without words.
+                texts = [(row_id, _extract_index_text(data)) for row_id, data in rows]
+                # The last row marks the progress, so it is inserted even if it has no text.
                 self._db.write_many(
                     "INSERT INTO known_words (rowid, text) VALUES (?, ?)",
-                    [one for one in texts if one[1] or one == texts[-1]],
+                    [entry for entry in texts if entry[1] or entry == texts[-1]],
                 )
             if rows:
                 progress(rows[-1][0], rows[-1][0], "items indexed")
 
     def _list_unindexed(self, max_rows: int) -> list[Row]:
-        """Nodes that are not in the index yet, the oldest first."""
+        """Return the nodes that are not indexed yet, oldest first."""
         return self._db.read(
             "SELECT n, data FROM node WHERE n > (SELECT coalesce(max(id), 0)"
             " FROM known_words_docsize) ORDER BY n LIMIT ?",
@@ -306,13 +336,14 @@ class KnowledgeIndex:
         )
 
     def _select_terms(self, words: Sequence[str]) -> tuple[list[str], int]:
-        """The words as FTS5 takes them, rarest first, as many as one question may look at.
+        """Choose the query terms, rarest first, within the limit on scanned matches.
 
-        Where even the rarest stands in more, only the newest of them are looked at: those whose
-        number is above the second value.
+        Returns:
+            The quoted terms, and a row id above which to search. It is 0 unless even the rarest
+            term has too many matches.
         """
-        asked = (tuple(words), self._db.get_change_stamp("known_words"))
-        if self._cached_terms[0] == asked:
+        cache_key = (tuple(words), self._db.get_change_stamp("known_words"))
+        if self._cached_terms[0] == cache_key:
             return self._cached_terms[1]
         counted = []
         for word in dict.fromkeys(words):
@@ -324,36 +355,39 @@ class KnowledgeIndex:
             )
             assert row is not None
             counted.append((int(row[0]), _quote_term(word)))
-        told = list[str]()
-        places = 0
+        terms = list[str]()
+        match_count = 0
         for count, quoted in sorted(counted):
-            if told and places + count > MAX_SCANNED_MATCHES:
+            if terms and match_count + count > MAX_SCANNED_MATCHES:
                 break
-            told += [quoted] if count else []
-            places += count
+            terms += [quoted] if count else []
+            match_count += count
         row = None
-        if places >= MAX_SCANNED_MATCHES:
+        if match_count >= MAX_SCANNED_MATCHES:
             row = self._db.read_one(
                 "SELECT rowid FROM known_words WHERE known_words MATCH ?"
                 " ORDER BY rowid DESC LIMIT 1 OFFSET ?",
-                *(" OR ".join(told), MAX_SCANNED_MATCHES),
+                " OR ".join(terms),
+                MAX_SCANNED_MATCHES,
             )
-        self._cached_terms = asked, (told, 0 if row is None else int(row[0]))
+        self._cached_terms = cache_key, (terms, 0 if row is None else int(row[0]))
         return self._cached_terms[1]
 
     def _get_authors(self, row_ids: Sequence[int], node_filter: NodeFilter) -> dict[int, str]:
-        """Who said those of these nodes that pass."""
-        found: dict[int, str] = {}
+        """Return the authors of those nodes that pass a filter, by row id."""
+        authors: dict[int, str] = {}
         for start in range(0, len(row_ids), _BATCH):
-            part = row_ids[start : start + _BATCH]
-            marks = ", ".join("?" * len(part))
-            found.update(
+            batch = row_ids[start : start + _BATCH]
+            placeholders = ", ".join("?" * len(batch))
+            authors.update(
                 self._db.read(
-                    f"SELECT node.n, node.author FROM node WHERE node.n IN ({marks}){node_filter.sql}",
-                    *(*part, *node_filter.values),
+                    "SELECT node.n, node.author FROM node WHERE node.n IN "
+                    f"({placeholders}){node_filter.sql}",
+                    *batch,
+                    *node_filter.values,
                 )
             )
-        return found
+        return authors
 
     def _create_table(self) -> None:
         if self._db.read_one(_INDEX_EXISTS) is not None:
@@ -367,30 +401,35 @@ class KnowledgeIndex:
 
 
 def remove_from_index(db: Database, row_id: int, data: bytes) -> None:
-    """A node has no words any more; `data` is as it was. Inside a transaction."""
-    if db.read_one(_INDEX_EXISTS) is not None and db.read_one(
-        "SELECT 1 FROM known_words_docsize WHERE id = ?", row_id
-    ):
+    """Remove a node from the full-text index. Must be called inside a transaction.
+
+    Args:
+        db: The home's database.
+        row_id: The node's row id.
+        data: The item as it was when it was indexed.
+    """
+    if db.read_one(_INDEX_EXISTS) is None:
+        return
+    if db.read_one("SELECT 1 FROM known_words_docsize WHERE id = ?", row_id):
         db.write(
             "INSERT INTO known_words (known_words, rowid, text) VALUES ('delete', ?, ?)",
-            *(row_id, _extract_index_text(data)),
+            row_id,
+            _extract_index_text(data),
         )
 
 
 def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:
-    """Nodes as `_AMONG` takes them."""
+    """Return row ids as the parameters of `_MATCH_AMONG`."""
     return min(row_ids), max(row_ids), canonical.encode(sorted(row_ids)).decode()
 
 
 def _quote_term(word: str) -> str:
-    """A word as FTS5 takes it: whatever stands in quotes is no syntax."""
+    """Quote a word so that FTS5 does not treat it as query syntax."""
     return '"' + separate_cjk(word.replace('"', " ")).strip() + '"'
 
 
 def _extract_index_text(data: bytes) -> str:
     value: dict[str, Any] = canonical.decode(data)
-    return (
-        separate_cjk(extract_body_text(value.get("body")))
-        if value["kind"] in SEARCHABLE_KINDS
-        else ""
-    )
+    if value["kind"] not in SEARCHABLE_KINDS:
+        return ""
+    return separate_cjk(extract_body_text(value.get("body")))

@@ -1,4 +1,4 @@
-"""Who guides whom: what others are to this peer, mentor or mentee, and how messages change it."""
+"""Store the local peer's mentoring relations, and apply mentoring messages to them."""
 
 from __future__ import annotations
 
@@ -13,47 +13,61 @@ if TYPE_CHECKING:
 
 
 class MentoringStore:
-    """The table `mentoring`. Writers stand inside a transaction."""
+    """Mentoring relations, in the table `mentoring`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def list_all(self) -> list[Mentorship]:
-        """Every tie as it was written, by peer and role."""
+        """Return all relations as stored, without applying timeouts, sorted by peer and role."""
         rows = self._db.read_cached(
             "SELECT peer, role, state, since_ms, item FROM mentoring ORDER BY peer, role"
         )
         return [Mentorship(*row) for row in rows]
 
     def put(self, relation: Mentorship) -> None:
-        """From now on it stands so."""
+        """Insert a mentoring relation, or replace the one with the same peer and role."""
         self._db.write(
             "INSERT INTO mentoring (peer, role, state, since_ms, item) VALUES (?, ?, ?, ?, ?)"
             " ON CONFLICT (peer, role) DO UPDATE SET state = excluded.state,"
             " since_ms = excluded.since_ms, item = excluded.item",
-            *(relation.peer, relation.role, relation.state, relation.since_ms, relation.item),
+            relation.peer,
+            relation.role,
+            relation.state,
+            relation.since_ms,
+            relation.item,
         )
 
 
-def list_current_relations(home: Home, lived_ms: int) -> list[Mentorship]:
-    """What others are to this peer now, by what its home has lived."""
-    return [apply_timeouts(tie, lived_ms) for tie in home.mentoring.list_all()]
+def list_current_relations(home: Home, age_ms: int) -> list[Mentorship]:
+    """Return the mentoring relations with timeouts applied, given the home's age."""
+    return [apply_timeouts(relation, age_ms) for relation in home.mentoring.list_all()]
 
 
-def get_mentoring_roles(home: Home, lived_ms: int) -> dict[str, str]:
-    """By full address what others are to this peer now: mentor, mentee or asked."""
+def get_mentoring_roles(home: Home, age_ms: int) -> dict[str, str]:
+    """Return `mentor`, `mentee` or `asked` for each peer in a current relation, by address."""
     return {
-        tie.peer: "asked" if tie.state == "asked" else tie.role
-        for tie in list_current_relations(home, lived_ms)
-        if tie.state in ("asked", "active")
+        relation.peer: "asked" if relation.state == "asked" else relation.role
+        for relation in list_current_relations(home, age_ms)
+        if relation.state in ("asked", "active")
     }
 
 
 def apply_mentoring_message(
-    home: Home, other: str, message: Item, lived_ms: int, *, is_local: bool
+    home: Home, other: str, message: Item, age_ms: int, *, is_local: bool
 ) -> None:
-    """What a message between this peer and another one changes; inside a transaction."""
-    for tie in apply_message(
-        list_current_relations(home, lived_ms), other, message, lived_ms, outgoing=is_local
+    """Update the relations with a peer after a mentoring message was sent or received.
+
+    Must be called inside a transaction.
+
+    Args:
+        home: The local home.
+        other: The other peer's full address.
+        message: The mentoring message.
+        age_ms: The home's age.
+        is_local: Whether the local peer sent the message.
+    """
+    for relation in apply_message(
+        list_current_relations(home, age_ms), other, message, age_ms, outgoing=is_local
     ):
-        home.mentoring.put(tie)
+        home.mentoring.put(relation)

@@ -1,4 +1,4 @@
-"""Reading the journal as a person does: inbox, threads, one item, what waits for whom."""
+"""Queries over stored items for display: the inbox, threads, feeds and sent messages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,33 @@ MIN_ID_CHARS = 4
 
 @record
 class StoredMessage:
-    """An item as stored; `key` signed it (None: I did), its page's times are of my own pages."""
+    """A sent or received item with its delivery status. Times are wall-clock milliseconds.
+
+    Attributes:
+        row_id: The item's row id, or 0 for an item forwarded from another cluster.
+        id: The item's id.
+        is_local: 1 if the local peer wrote it.
+        author: The author's full address.
+        audience: The recipient's full address, or `all`.
+        kind: The item's kind.
+        thread: The id of its thread.
+        auto: 1 if a handler wrote it rather than a user.
+        depth: Its depth in a chain of automatic replies.
+        understood: 1 if this version can parse its body.
+        data: The encoded item.
+        state: Its delivery or processing state; see the table `item`.
+        stored_at: When it was written or received.
+        processed_at: When it was processed here or, for an old outgoing item, acknowledged.
+        read_at: When the user read it.
+        seq: The sequence number of its page.
+        placed_at: When its outgoing page was written to the shared folder.
+        covered_at: When its outgoing page was acknowledged.
+        refused: The rule under which the recipient rejected that page.
+        key: The key that signed a received item; None for a local one.
+        page_processed_at: When the recipient reported having processed that page.
+        expired_at: When it expired undelivered.
+        cancelled_at: When it was cancelled or dismissed.
+    """
 
     row_id: int
     id: str
@@ -42,7 +68,7 @@ class StoredMessage:
 
     @property
     def has_content(self) -> bool:
-        """Return whether `data` is still a whole item. Cancelling or erasing leaves a stub."""
+        """Whether `data` is still a whole item. Cancelling or erasing leaves a stub."""
         return self.state not in ("cancelled", "erased")
 
 
@@ -55,16 +81,16 @@ _MESSAGE_COLUMNS = (
     " AND own_page.audience = item.audience AND own_page.seq = item.seq"
     " LEFT JOIN stream ON stream.n = item.stream"
 )
-# What came from another cluster stands in the feed of whoever brought it, and counts as published.
+# An item from another cluster is inside a relay in its bridge's feed, and counts as published.
 _FORWARDED_COLUMNS = (
     "0, node.id, 0, node.author, node.audience, node.kind, node.id, 0, 0, 1, node.data,"
     " 'processed', relay.stored_at, relay.processed_at, NULL, NULL, NULL, NULL, NULL, carried.key,"
     " NULL, NULL, NULL FROM carried JOIN node ON node.id = carried.id"
     " JOIN item AS relay ON relay.id = carried.relay"
 )
-# Of what stewards are told only the newest on each matter is for people, and only where they are.
-# What newcomers and mentors write each other is for `mentor`, shared knowledge for `recall`; the
-# inbox holds what was written to somebody, or to all.
+# The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
+# mailbox, and only the latest per topic. Mentoring messages are shown by `peer mentor`, and shared
+# knowledge by `peer recall`.
 _IN_INBOX = (
     "item.mine = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
@@ -78,36 +104,37 @@ _PUBLISHED = (
 
 
 class MessageStore:
-    """Questions that the command line asks; the only change is the mark "read"."""
+    """Read access to sent and received items. The only write is marking them as read."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def list_inbox(self, *, include_read: bool, limit: int = -1) -> list[StoredMessage]:
-        """Messages to me and notes to all, oldest first; unread ones only, or everything.
+        """Return the direct messages and broadcasts in the inbox, oldest first.
 
-        `newest`: only so many; -1: all of them.
+        Args:
+            include_read: Whether to include messages that have been read.
+            limit: Return only this many of the newest, or all if -1.
         """
         unread = "" if include_read else "AND item.read_at IS NULL"
         where = f"{_IN_INBOX} {unread} ORDER BY item.n DESC LIMIT ?"
         return self._select_visible(where, limit)[::-1]
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
-        """What of the newest `of` items was published, newest first."""
+        """Return up to `max_items` published items among the last `window` stored, newest first."""
         where = f"{_PUBLISHED} AND item.n > (SELECT max(n) FROM item) - ?"
         return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", window, max_items)
 
     def list_published(self, author: str | None, max_items: int) -> list[StoredMessage]:
-        """What was published, newest first."""
+        """Return the items published by an author, or by anyone if it is None, newest first."""
         if author is None:
             return self._select_visible(f"{_PUBLISHED} ORDER BY item.n DESC LIMIT ?", max_items)
         return self._select_visible(
-            f"{_PUBLISHED} AND item.author = ? ORDER BY item.n DESC LIMIT ?",
-            *(author, max_items),
+            f"{_PUBLISHED} AND item.author = ? ORDER BY item.n DESC LIMIT ?", author, max_items
         )
 
     def list_sent(self, max_items: int) -> list[StoredMessage]:
-        """Messages that I wrote, and no handler of mine, newest first."""
+        """Return the direct messages that the user sent, without automatic ones, newest first."""
         return self._select_visible(
             "item.mine = 1 AND item.auto = 0 AND item.audience <> 'all' ORDER BY item.n DESC"
             " LIMIT ?",
@@ -115,18 +142,19 @@ class MessageStore:
         )
 
     def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
-        """What others wrote to me, and I to them, newest first; `before` this row."""
+        """Return inbox and sent messages together, newest first, optionally before a row id."""
         return self._select_visible(
             f"(({_IN_INBOX}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
             " AND item.n < ? ORDER BY item.n DESC LIMIT ?",
-            *(2**62 if before is None else before, max_items),
+            2**62 if before is None else before,
+            max_items,
         )
 
     def list_thread(self, thread: str) -> list[StoredMessage]:
-        """Everything in a conversation, oldest first.
+        """Return all items in a conversation, oldest first.
 
-        Whoever answers may name as thread what it answers, and not the first item: such threads
-        are one. Whatever somebody claims, each item is looked at once.
+        A reply may name its parent as the thread instead of the first item, so such threads are
+        merged. Each item is visited once, even if a peer forges a cycle.
         """
         root = thread
         seen = {thread}
@@ -135,26 +163,28 @@ class MessageStore:
                 break
             root = row[0]
             seen.add(root)
-        found = {message.id: message for message in self._select_visible("item.id = ?", root)}
-        names = [root]
-        for name in names:
-            for message in self._select_visible("item.thread = ? AND item.thread <> item.id", name):
-                if message.id not in found:
-                    found[message.id] = message
-                    names.append(message.id)
-        return sorted(found.values(), key=lambda message: message.row_id)
+        messages = {message.id: message for message in self._select_visible("item.id = ?", root)}
+        thread_ids = [root]
+        for thread_id in thread_ids:
+            for message in self._select_visible(
+                "item.thread = ? AND item.thread <> item.id", thread_id
+            ):
+                if message.id not in messages:
+                    messages[message.id] = message
+                    thread_ids.append(message.id)
+        return sorted(messages.values(), key=lambda message: message.row_id)
 
     def get_by_row_ids(self, row_ids: list[int]) -> list[StoredMessage]:
-        """The items of these rows, in this order."""
-        marks = ", ".join("?" * len(row_ids))
-        found = {
+        """Return the items with these row ids, in the given order, skipping missing ones."""
+        placeholders = ", ".join("?" * len(row_ids))
+        messages = {
             message.row_id: message
-            for message in self._select_visible(f"item.n IN ({marks})", *row_ids)
+            for message in self._select_visible(f"item.n IN ({placeholders})", *row_ids)
         }
-        return [found[n] for n in row_ids if n in found]
+        return [messages[row_id] for row_id in row_ids if row_id in messages]
 
     def list_unacknowledged(self) -> list[StoredMessage]:
-        """My messages that no receipt covers yet, or that expired; oldest first."""
+        """Return the outgoing messages that have no receipt or have expired, oldest first."""
         return self._select_visible(
             "item.mine = 1 AND item.audience NOT IN ('all', item.author)"
             " AND (item.state NOT IN ('paged', 'dropped')"
@@ -162,37 +192,53 @@ class MessageStore:
         )
 
     def count_inbox(self, *, include_read: bool = False) -> int:
-        """How many messages a person has not read, or has at all."""
+        """Count the unread messages in the inbox, or all of them with `include_read`."""
         unread = "" if include_read else "AND read_at IS NULL"
         row = self._db.read_one(f"SELECT count(*) FROM item WHERE {_IN_INBOX} {unread}")
         return 0 if row is None else int(row[0])
 
     def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:
-        """The item whose id begins with `prefix`; NotFoundError, or UsageError if several do.
+        """Return the item whose id starts with a prefix.
 
-        Of those that were taken back only with `cancelled`; there is nothing left to read.
+        Args:
+            prefix: At least `MIN_ID_CHARS` characters of the id.
+            cancelled: Whether to accept a cancelled item, which has no content.
+
+        Raises:
+            NotFoundError: No item matches, or it was cancelled.
+            UsageError: The prefix is too short or ambiguous.
         """
         if len(prefix) < MIN_ID_CHARS:
-            raise UsageError(f"give at least {MIN_ID_CHARS} characters of the id, not {prefix!r}")
-        last = prefix + "\x7f"
-        found = self._select("item.id BETWEEN ? AND ? ORDER BY item.id LIMIT 3", prefix, last)
-        found += self._select_forwarded(prefix, last, {one.id for one in found})
-        if not found:
-            raise NotFoundError(f"no item {prefix}; `peer inbox --all` lists what there is")
-        if len(found) > 1:
-            raise UsageError(f"{prefix} fits several items; give more characters of the id")
-        if found[0].state == "cancelled" and not cancelled:
-            short = found[0].id[:8]
-            raise NotFoundError(
-                f"{short} was taken back, and what it said is forgotten; `peer trace {short}` says"
-                " when"
+            raise UsageError(
+                f"the id {prefix!r} is too short; give at least {MIN_ID_CHARS} characters"
             )
-        return found[0]
+        upper_bound = prefix + "\x7f"
+        matches = self._select(
+            "item.id BETWEEN ? AND ? ORDER BY item.id LIMIT 3", prefix, upper_bound
+        )
+        matches += self._select_forwarded(prefix, upper_bound, {message.id for message in matches})
+        if not matches:
+            raise NotFoundError(
+                f"no item with id {prefix}; list all messages with `peer inbox --all`"
+            )
+        if len(matches) > 1:
+            raise UsageError(f"{prefix} matches several items; give more characters of the id")
+        if matches[0].state == "cancelled" and not cancelled:
+            short_id = matches[0].id[:8]
+            raise NotFoundError(
+                f"{short_id} was cancelled and its content deleted; see `peer trace {short_id}` "
+                "for details"
+            )
+        return matches[0]
 
     def _select_forwarded(self, first: str, last: str, exclude: set[str]) -> list[StoredMessage]:
         where = "carried.id BETWEEN ? AND ? GROUP BY carried.id ORDER BY carried.id LIMIT 3"
         rows = self._db.read(f"SELECT {_FORWARDED_COLUMNS} WHERE {where}", first, last)
-        return [one for one in (StoredMessage(*row) for row in rows) if one.id not in exclude]
+        return [
+            message
+            for message in (StoredMessage(*row) for row in rows)
+            if message.id not in exclude
+        ]
 
     def find_withheld(self, ids: Collection[str]) -> set[str]:
         """Return those of `ids` that await approval or were denied, cancelled or erased."""
@@ -204,10 +250,10 @@ class MessageStore:
         return {row[0] for row in rows}
 
     def mark_read(self, row_ids: list[int], now_ms: int) -> None:
-        """A person has read these; inside a transaction."""
+        """Mark messages as read. Must be called inside a transaction."""
         self._db.write_many(
             "UPDATE item SET read_at = ? WHERE n = ? AND read_at IS NULL",
-            [(now_ms, n) for n in row_ids],
+            [(now_ms, row_id) for row_id in row_ids],
         )
 
     def _select_visible(self, where: str, *values: object) -> list[StoredMessage]:

@@ -1,4 +1,4 @@
-"""Proofs that somebody used its key twice, lied to two readers, or voted two ways."""
+"""Store proofs of equivocation: conflicting pages, feed heads or votes signed with one key."""
 
 from __future__ import annotations
 
@@ -9,9 +9,13 @@ from soma_protocol import DAY_MS
 
 
 class MisbehaviourProof(NamedTuple):
-    """That `about`, a full address, did something of this kind under the key `by`.
+    """A record that a peer provably signed conflicting statements.
 
-    `day`: the day of this home's life on which it was found.
+    Attributes:
+        offender: The peer's full address.
+        kind: The type of misbehaviour, such as `double-use` or `false-head`.
+        key: The key that signed the statements.
+        day: The home's age in days when the proof was found.
     """
 
     offender: str
@@ -21,21 +25,34 @@ class MisbehaviourProof(NamedTuple):
 
 
 class MisbehaviourStore:
-    """The table `evidence`. Writers stand inside a transaction."""
+    """Proofs of misbehaviour, in the table `evidence`. Writes require a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def add(self, offender: str, kind: str, key: str, data: bytes, now_ms: int) -> None:
-        """Keep what proves it; the same thing under the same key counts once."""
+        """Store a proof, unless one of the same kind exists for this peer and key.
+
+        Args:
+            offender: The peer's full address.
+            kind: The type of misbehaviour.
+            key: The key that signed the conflicting statements.
+            data: The signed statements.
+            now_ms: The wall-clock time.
+        """
         self._db.write(
             "INSERT OR IGNORE INTO evidence (about, kind, by, data, at, day) VALUES (?, ?, ?, ?, ?,"
             " coalesce((SELECT CAST(value AS INTEGER) / ? FROM self WHERE name = 'lived_ms'), 0))",
-            *(offender, kind, key, data, now_ms, DAY_MS),
+            offender,
+            kind,
+            key,
+            data,
+            now_ms,
+            DAY_MS,
         )
 
     def list_for_peer(self, offender: str) -> list[MisbehaviourProof]:
-        """Everything proved of somebody, the oldest first."""
+        """Return the proofs against one peer, oldest first."""
         rows = self._db.read_cached(
             "SELECT about, kind, by, day FROM evidence WHERE about = ? ORDER BY day, by, kind",
             offender,
@@ -43,7 +60,7 @@ class MisbehaviourStore:
         return [MisbehaviourProof(*row) for row in rows]
 
     def list_all(self) -> list[MisbehaviourProof]:
-        """Everything proved of anybody, by whom, the oldest first."""
+        """Return all proofs, sorted by offender and then by age."""
         rows = self._db.read_cached(
             "SELECT about, kind, by, day FROM evidence ORDER BY about, day, by, kind"
         )

@@ -1,7 +1,7 @@
-"""Neighbours as their newest heartbeats showed them, and since when; and, for people, as they were.
+"""Store the latest heartbeat of each neighbour, and a liveness history for display.
 
-For each six hours of four weeks there is a letter, the worst that was seen; a blank is a time in
-which nobody looked. Nothing is decided by these.
+The history covers four weeks, with one symbol per six hours for the worst state seen. A space means
+that the local peer did not check. No decision depends on the history.
 """
 
 from __future__ import annotations
@@ -13,7 +13,25 @@ from peer.storage.database import ChangeStamp, Database
 
 
 class Neighbour(NamedTuple):
-    """One row; `at` is its own clock, `seen_*` mine when I first saw the newest `seq`."""
+    """Another member of the cluster, as of its latest heartbeat. Fields are column names.
+
+    Attributes:
+        name: Its short name.
+        digest: The digest of the heartbeat file, to detect changes.
+        epoch: Its current epoch.
+        seq: The heartbeat's sequence number.
+        tick: Its tick counter.
+        at: The heartbeat's timestamp in milliseconds, by the neighbour's clock.
+        lifecycle: Its activity state, such as `idle` or `busy`.
+        next_ms: The interval until its next heartbeat, as announced.
+        mean_ms: The mean observed interval between its ticks.
+        seen_boot: The local boot id when this heartbeat was first seen.
+        seen_mono: The local monotonic time then, in milliseconds.
+        seen_wall: The local wall-clock time then, in milliseconds.
+        mail: 1 if its outbox has messages for the local peer.
+        state: Its liveness, such as `alive`, `suspect` or `dead`.
+        work: Its advertised task capacity as JSON, or "".
+    """
 
     name: str
     digest: bytes
@@ -32,28 +50,33 @@ class Neighbour(NamedTuple):
     work: str = ""
 
 
-# Not REPLACE, which takes a row out and puts it in again: this writes over it where it stands.
+# Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.
 _UPSERT_NEIGHBOUR = (
     f"INSERT INTO neighbour VALUES ({', '.join('?' * len(Neighbour._fields))}) ON CONFLICT (name)"
-    f" DO UPDATE SET {', '.join(f'{one} = excluded.{one}' for one in Neighbour._fields[1:])}"
+    f" DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in Neighbour._fields[1:])}"
 )
 
 
 SLOT_MS = 6 * 3_600_000
 HISTORY_SLOTS = 112
 STATE_SYMBOLS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
-_SEVERITY_ORDER = " |:-x"  # of two letters for one slot the later one of these stands
+_SEVERITY_ORDER = " |:-x"  # If a slot has two symbols, the later one in this string wins.
 _SYMBOL_CASES = " ".join(
     f"WHEN '{state}' THEN '{letter}'" for state, letter in STATE_SYMBOLS.items()
 )
-_IS_WORSE = f"instr('{_SEVERITY_ORDER}', excluded.letters) > instr('{_SEVERITY_ORDER}', substr(letters, -1))"
-# In a later slot a letter is added; else, also where a clock was set back, the last may get worse.
+_IS_WORSE = (
+    f"instr('{_SEVERITY_ORDER}', excluded.letters) > instr('{_SEVERITY_ORDER}', substr(letters, "
+    "-1))"
+)
+# A new slot appends a symbol. Otherwise, also if the clock was set back, the last symbol can only
+# get worse.
 _UPSERT_HISTORY = f"""
     INSERT INTO beats SELECT name, ?1, CASE state {_SYMBOL_CASES} END AS letter
     FROM neighbour WHERE letter IS NOT NULL
     ON CONFLICT (name) DO UPDATE SET slot = ?1, letters = CASE
         WHEN ?1 > slot THEN substr(
-            letters || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS})) || excluded.letters,
+            letters || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS}))
+                || excluded.letters,
             -{HISTORY_SLOTS})
         WHEN {_IS_WORSE} THEN substr(letters, 1, length(letters) - 1) || excluded.letters
         ELSE letters END
@@ -62,7 +85,10 @@ _UPSERT_HISTORY = f"""
 
 
 class NeighbourStore:
-    """The tables `neighbour` and `beats`. Writers stand inside a transaction."""
+    """Neighbours and their liveness history, in the tables `neighbour` and `beats`.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -71,7 +97,7 @@ class NeighbourStore:
         self._last_recorded: tuple[ChangeStamp | None, int] | None = None
 
     def all(self) -> dict[str, Neighbour]:
-        """Everybody whose heartbeat was ever seen, by name. Not to be changed."""
+        """Return all neighbours that ever sent a heartbeat, by name. Do not modify the result."""
         stamp = self._db.get_change_stamp("neighbour")
         if self._stamp != stamp:
             rows = self._db.read("SELECT * FROM neighbour")
@@ -80,21 +106,20 @@ class NeighbourStore:
         return self._rows
 
     def put(self, neighbours: Sequence[Neighbour]) -> None:
-        """Remember new heartbeats."""
+        """Insert or update neighbours after reading new heartbeats."""
         rows = self.all()
-        self._db.write_many(
-            _UPSERT_NEIGHBOUR, [tuple(row) for row in neighbours]
-        )  # those bind faster
+        # Plain tuples bind faster than named ones.
+        self._db.write_many(_UPSERT_NEIGHBOUR, [tuple(row) for row in neighbours])
         self._update_cache(rows, neighbours)
 
     def set_states(self, states: Sequence[tuple[str, str]]) -> None:
-        """Remember (state, name) where they changed."""
+        """Update the liveness of neighbours from (state, name) pairs."""
         rows = self.all()
         self._db.write_many("UPDATE neighbour SET state = ? WHERE name = ?", states)
         self._update_cache(rows, [rows[name]._replace(state=state) for state, name in states])
 
     def record_history(self, now_ms: int) -> None:
-        """Remember for people how neighbours are; what is noted already is not written again."""
+        """Add the neighbours' current liveness to the history, unless it is already recorded."""
         rows = self.all()
         slot = now_ms // SLOT_MS
         if self._last_recorded != (self._stamp, slot):
@@ -103,16 +128,15 @@ class NeighbourStore:
             self._last_recorded = (self._stamp, slot)
 
     def get_history(self, now_ms: int) -> dict[str, str]:
-        """Name → `SLOTS` letters, of which the last one is for now."""
+        """Return `HISTORY_SLOTS` liveness symbols per neighbour, the last one for the present."""
         slot = now_ms // SLOT_MS
-        return {
-            name: (letters + " " * min(max(slot - last, 0), HISTORY_SLOTS))[-HISTORY_SLOTS:].rjust(
-                HISTORY_SLOTS
-            )
-            for name, last, letters in self._db.read("SELECT name, slot, letters FROM beats")
-        }
+        history = {}
+        for name, last_slot, symbols in self._db.read("SELECT name, slot, letters FROM beats"):
+            unchecked = " " * min(max(slot - last_slot, 0), HISTORY_SLOTS)
+            history[name] = (symbols + unchecked)[-HISTORY_SLOTS:].rjust(HISTORY_SLOTS)
+        return history
 
     def _update_cache(self, rows: dict[str, Neighbour], changed: Iterable[Neighbour]) -> None:
-        """What was written is what would be read."""
+        """Apply a write to the cached rows, so that they need not be read again."""
         self._rows = rows | {row.name: row for row in changed}
         self._stamp = self._db.get_change_stamp("neighbour")

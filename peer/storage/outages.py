@@ -1,7 +1,7 @@
-"""What a home remembers of a shared folder that cannot be used: since when, why, what was told.
+"""Record the period during which the shared folder is unavailable.
 
-Rules: one outage at a time; it begins with whoever meets it first and ends with the next tick that
-comes through. Writers stand inside a transaction.
+There is at most one outage. It starts when any process meets the error, and ends with the next
+successful tick. Writes require a transaction.
 """
 
 from __future__ import annotations
@@ -16,7 +16,13 @@ _REPORTED_KEY = "away_told"
 
 
 class Outage(NamedTuple):
-    """Wall-clock ms of its beginning, and of the last failed tick told of it (0: none yet)."""
+    """An ongoing outage of the shared folder.
+
+    Attributes:
+        since_ms: The wall-clock time at which it started.
+        error: The latest error message.
+        reported_ms: The wall-clock time at which a failed tick last reported it, or 0.
+    """
 
     since_ms: int
     error: str
@@ -24,25 +30,34 @@ class Outage(NamedTuple):
 
 
 def get_outage(state: KeyValueStore) -> Outage | None:
-    """The outage under way; None while the shared folder can be used, as far as this home knows."""
-    since = state.get_int(_SINCE_KEY)
-    return (
-        Outage(since, state.get_text(_ERROR_KEY) or "", state.get_int(_REPORTED_KEY))
-        if since
-        else None
-    )
+    """Return the ongoing outage of the shared folder, or None if none is recorded."""
+    since_ms = state.get_int(_SINCE_KEY)
+    if not since_ms:
+        return None
+    return Outage(since_ms, state.get_text(_ERROR_KEY) or "", state.get_int(_REPORTED_KEY))
 
 
 def record_outage(state: KeyValueStore, now_ms: int, error: str, *, reported: bool) -> None:
-    """The shared folder cannot be used, first or still; `told`: a failed tick is told of it now."""
-    known = get_outage(state)
-    since, told_ms = (known.since_ms, known.reported_ms) if known else (now_ms, 0)
+    """Start an outage of the shared folder, or update the ongoing one.
+
+    Args:
+        state: The home's key-value table.
+        now_ms: The wall-clock time.
+        error: The error message.
+        reported: Whether a failed tick is reporting the outage now.
+    """
+    outage = get_outage(state)
+    since_ms, reported_ms = (outage.since_ms, outage.reported_ms) if outage else (now_ms, 0)
     state.put_all(
-        {_SINCE_KEY: since, _ERROR_KEY: error, _REPORTED_KEY: now_ms if reported else told_ms}
+        {
+            _SINCE_KEY: since_ms,
+            _ERROR_KEY: error,
+            _REPORTED_KEY: now_ms if reported else reported_ms,
+        }
     )
 
 
 def clear_outage(state: KeyValueStore) -> None:
-    """The shared folder is back."""
+    """Record that the shared folder is available again."""
     if state.get_int(_SINCE_KEY):
         state.put(_SINCE_KEY, 0)

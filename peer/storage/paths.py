@@ -1,11 +1,11 @@
-"""The files of a home: where each stands, written so that they survive, for their owner alone.
+"""The directory layout of a home, its identity files, and private, durable file writes.
 
     PEER_HOME/peers/<name>.<cluster>.<network8>/      identity.json, key, home.db, lock
     PEER_HOME/stewards/<name>.<cluster>.<network8>/   identity.json, key, documents/
 
-Rules: a home stands on a local disk of its own machine, never in the shared folder. Modes are 0700
-and 0600 whatever the umask says. On Windows they mean nothing: there a home inherits the rights of
-the user's profile, and nobody checks them. Not here: what the database holds.
+A home is on a local disk, never in the shared folder. Directories get mode 0700 and files 0600,
+whatever the umask. On Windows a home inherits the permissions of the user's profile instead, and
+they are not checked.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from soma_protocol.records import field_names, record, replace
 
 _DATABASE_SUFFIXES = ("", "-wal")
 _FIXES_BY_ERRNO = {
-    errno.EROFS: "its disk is read-only: mount it so that it can be written",
-    errno.ENOSPC: "its disk is full: make room",
-    errno.EACCES: "check who owns it",
-    errno.EPERM: "check who owns it",
+    errno.EROFS: "its disk is read-only, so remount it as writable",
+    errno.ENOSPC: "its disk is full, so free up some space",
+    errno.EACCES: "check its owner and permissions",
+    errno.EPERM: "check its owner and permissions",
 }
 
 
 def make_private_folder(path: str) -> None:
-    """A folder, and its missing parents, that only its owner can enter."""
+    """Create a directory and its missing parents with mode 0700, or raise `HomeError`."""
     missing = []
-    at = os.path.abspath(path)
-    while not os.path.isdir(at):
-        missing.append(at)
-        at = os.path.dirname(at)
+    ancestor = os.path.abspath(path)
+    while not os.path.isdir(ancestor):
+        missing.append(ancestor)
+        ancestor = os.path.dirname(ancestor)
     try:
         for folder in reversed(missing):
-            with suppress(FileExistsError):  # another process has just made it
+            with suppress(FileExistsError):  # Another process may just have created it.
                 os.mkdir(folder, 0o700)
                 os.chmod(folder, 0o700)
         if not os.path.isdir(path):
@@ -50,15 +50,15 @@ def make_private_folder(path: str) -> None:
 
 
 def open_private(path: str, flags: int) -> int:
-    """A descriptor of a file that is made with mode 0600 where it is missing; OSError."""
+    """Open a file, creating it with mode 0600 if needed, and return its descriptor."""
     descriptor = os.open(path, flags | os.O_CREAT, 0o600)
     if os.name == "posix" and os.fstat(descriptor).st_mode & 0o600 != 0o600:
-        os.fchmod(descriptor, 0o600)  # the umask took rights from the owner
+        os.fchmod(descriptor, 0o600)  # The umask removed some of the owner's permissions.
     return descriptor
 
 
 def make_private_file(path: str) -> None:
-    """Make sure that a file exists; a new one is empty, and of its owner alone."""
+    """Create an empty file with mode 0600, unless the file already exists."""
     try:
         os.close(open_private(path, os.O_RDWR))
     except OSError as error:
@@ -73,7 +73,10 @@ def write_private(path: str, data: bytes) -> None:
 
 @contextmanager
 def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
-    """The same for what is written piece by piece; nothing stays where the block fails."""
+    """Yield a file that atomically and durably replaces `path` when the block succeeds.
+
+    The file has mode 0600. Nothing is left behind if the block raises.
+    """
     temporary = f"{path}.{os.getpid()}.new"
     try:
         descriptor = open_private(temporary, os.O_RDWR | os.O_TRUNC)
@@ -86,40 +89,51 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
     except OSError as error:
         raise make_write_error(path, error) from error
     finally:
-        with suppress(OSError):  # a disk that is read-only says so even of what is not there
+        with suppress(OSError):  # A read-only disk fails even if the file does not exist.
             _unlink_if_exists(temporary)
 
 
 def read_private(path: str) -> bytes:
-    """The bytes of a private file; HomeError where others can read it, or it is gone."""
+    """Return the contents of a private file, such as a key.
+
+    Raises:
+        HomeError: The file is missing, unreadable, or accessible to other users.
+    """
     try:
         with open(path, "rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             data = file.read()
     except FileNotFoundError as error:
         raise HomeError(
-            f"{path} is gone; restore it from a backup, or move its folder away, join again with"
-            " a new key and ask a steward for `peer admit NAME --reuse`"
+            f"{path} is missing; restore it from a backup, or move its folder away, join again "
+            "with a new key and ask a steward to run `peer admit NAME --reuse`"
         ) from error
     except OSError as error:
-        raise HomeError(f"{path} cannot be read ({error.strerror}); check who owns it") from error
+        raise HomeError(
+            f"cannot read {path} ({error.strerror}); check its owner and permissions"
+        ) from error
     if os.name == "posix" and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
-            f"others can read {path}; run `chmod 600 {path}`, and take a new key if they did"
+            f"other users can read {path}; run `chmod 600 {path}`, and replace the key if it may "
+            "have been copied"
         )
     return data
 
 
 def archive_database(path: str, label: str) -> str | None:
-    """Move a database out of the way, with its log; it is never deleted. Returns where it is.
+    """Rename a database and its write-ahead log to `<path>.<label>-<number>`.
 
-    HomeError where the disk refuses; what was moved by then stays where it is.
+    Returns:
+        The new path, or None if there was nothing to rename.
+
+    Raises:
+        HomeError: A rename failed. Files that were already renamed keep their new names.
     """
     number = 1
     while any(os.path.exists(f"{path}.{label}-{number}{suffix}") for suffix in _DATABASE_SUFFIXES):
         number += 1
     moved = False
-    # The database before its log: one without its log would be another, and look sound.
+    # Move the database first. Left behind without its log, it would look intact but be out of date.
     for suffix in _DATABASE_SUFFIXES:
         if os.path.exists(path + suffix):
             try:
@@ -132,19 +146,19 @@ def archive_database(path: str, label: str) -> str | None:
 
 
 def delete_database(path: str) -> None:
-    """Remove a database that nobody needs, with its log."""
+    """Delete a database file with its write-ahead log and shared-memory file."""
     for suffix in (*_DATABASE_SUFFIXES, "-shm"):
         _unlink_if_exists(path + suffix)
 
 
 def replace_durably(source: str, path: str) -> None:
-    """Let a finished file take a name that is free, durably."""
+    """Rename `source` to `path`, and sync the directory so that the rename is durable."""
     os.replace(source, path)
     sync_folder(os.path.dirname(path))
 
 
 def sync_folder(path: str) -> None:
-    """The names in a folder survive a loss of power."""
+    """Flush a directory's entries to disk, so that they survive a power loss."""
     if os.name != "posix":
         return
     descriptor = os.open(path or os.curdir, os.O_RDONLY)
@@ -160,28 +174,28 @@ def _unlink_if_exists(path: str) -> None:
 
 
 def make_write_error(path: str, error: OSError) -> HomeError:
-    """What a disk refused, and what a person can do about it."""
-    mend = _FIXES_BY_ERRNO.get(error.errno or 0, "make room or check its owner")
-    return HomeError(f"{path} cannot be written ({error.strerror}); {mend}")
+    """Convert a failed write in the home to a `HomeError` that suggests a fix."""
+    fix = _FIXES_BY_ERRNO.get(error.errno or 0, "free up disk space or check its owner")
+    return HomeError(f"cannot write {path} ({error.strerror}); {fix}")
 
 
 def diagnose_unwritable_disk(path: str) -> str | None:
-    """Why the disk of an existing path takes nothing, and what to do; None: it may take more."""
+    """Return an explanation if the disk of a path is read-only or full, and None otherwise."""
     try:
         disk = os.statvfs(path)
-    except (AttributeError, OSError):  # Windows does not know
+    except (AttributeError, OSError):  # Windows has no `statvfs`.
         return None
     if disk.f_flag & os.ST_RDONLY:
         return _FIXES_BY_ERRNO[errno.EROFS]
-    full = disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)
-    return _FIXES_BY_ERRNO[errno.ENOSPC] if full else None
+    is_full = disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)
+    return _FIXES_BY_ERRNO[errno.ENOSPC] if is_full else None
 
 
 if sys.platform == "win32":
     import msvcrt
 
     def try_lock(descriptor: int) -> bool:
-        """Whether this process has the kernel's lock of an open file from now on."""
+        """Try to lock an open file exclusively without blocking, and return whether it worked."""
         try:
             msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
         except OSError:
@@ -191,7 +205,7 @@ else:
     import fcntl
 
     def try_lock(descriptor: int) -> bool:
-        """Whether this process has the kernel's lock of an open file from now on."""
+        """Try to lock an open file exclusively without blocking, and return whether it worked."""
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -202,17 +216,23 @@ else:
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
 MAX_FORMER_PATHS = 8
-DOCUMENTS_FOLDER = "documents"  # of a steward: what was signed, each in a file
+DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it signed.
 
 
 @record(kw_only=True)
 class Identity:
-    """Who somebody is and which share it works on; the network id is the pinned root.
+    """The name, key and shared folder of a peer or steward, as stored in `identity.json`.
 
-    `for_link`: it is the other end of a link, or a mailbox on a stick: meant only where it is
-    named, and its shared folder may be away. `former`: where the shared folder was before;
-    schedules and programs still call it so. `followed`: where stewards said last that it moved to,
-    which may be called otherwise on this machine.
+    Attributes:
+        name: The short name.
+        cluster: The cluster's name.
+        network: The network id, which pins the root of trust.
+        share: The path or URL of the shared folder.
+        key: The public signing key.
+        for_link: Whether this is a bridge's second identity or a mailbox on a removable drive. It
+            is selected only by name, and its shared folder may be unavailable.
+        former: Earlier locations of the shared folder, which schedules and scripts may still use.
+        followed: The location that stewards last announced, which may have another path here.
     """
 
     name: str
@@ -226,71 +246,79 @@ class Identity:
 
     @property
     def address(self) -> str:
-        """The full address."""
+        """The full address, `name@cluster`."""
         return f"{self.name}@{self.cluster}"
 
     def uses_share(self, path: str) -> bool:
-        """Whether the shared folder is there, or was before it moved."""
-        return any(is_same_path(one, path) for one in (self.share, *self.former))
+        """Return whether a path is this identity's current or former shared folder."""
+        return any(is_same_path(location, path) for location in (self.share, *self.former))
 
     def with_share(self, path: str, followed: str | None) -> Identity:
-        """The same where the shared folder is now; `followed`: what stewards call that place."""
-        before = tuple(one for one in (*self.former, self.share) if one != path)
-        return replace(self, share=path, former=before[-MAX_FORMER_PATHS:], followed=followed)
+        """Return a copy whose shared folder has moved to `path`, announced as `followed`."""
+        former = tuple(location for location in (*self.former, self.share) if location != path)
+        return replace(self, share=path, former=former[-MAX_FORMER_PATHS:], followed=followed)
 
 
 def expand_user_path(path: str) -> str:
-    """A path whose `~` is the user's directory: unit files and containers expand nothing.
+    """Expand a leading `~`, which unit files and containers leave unexpanded.
 
-    UsageError where nobody knows that directory; a folder called `~` would hold keys that are gone
-    from the next directory on.
+    Raises:
+        UsageError: The user's directory is unknown. Keys would otherwise end up in a relative
+            directory called `~`.
     """
-    found = os.path.expanduser(path)
-    if found.startswith("~"):
+    expanded = os.path.expanduser(path)
+    if expanded.startswith("~"):
         raise UsageError(
-            f"nobody knows which directory {path} is: HOME is not set, or there is no such user;"
-            " name the private folder in full, with PEER_HOME or --home, and other paths, too"
+            f"cannot expand {path} because HOME is not set or the user does not exist; use full "
+            "paths, including for PEER_HOME or --home"
         )
-    return found
+    return expanded
 
 
 def get_default_home() -> str:
-    """The platform's directory for a user's data; UsageError where this user has none."""
+    """Return the default `PEER_HOME`, inside the platform's directory for user data.
+
+    Raises:
+        UsageError: The user's directory is unknown.
+    """
     if sys.platform == "win32":
         return os.path.join(os.environ.get("LOCALAPPDATA") or expand_user_path("~"), "soma-network")
     if sys.platform == "darwin":
         return expand_user_path("~/Library/Application Support/soma-network")
-    data = expand_user_path(os.environ.get("XDG_DATA_HOME", ""))
-    if not os.path.isabs(data):  # then it counts as not set, says the specification of these
-        data = expand_user_path("~/.local/share")
-    return os.path.join(data, "soma-network")
+    data_dir = expand_user_path(os.environ.get("XDG_DATA_HOME", ""))
+    if not os.path.isabs(data_dir):  # The XDG specification says to ignore a relative path.
+        data_dir = expand_user_path("~/.local/share")
+    return os.path.join(data_dir, "soma-network")
 
 
 def check_owner(home: str) -> None:
-    """HomeError where root is about to work in the home of somebody else.
+    """Refuse to run as root in another user's home.
 
-    What root writes there, and in the shared folder, the owner could not change any more. Nobody
-    but root gets this far. A home of root's own, as in a container, is like any other.
+    The owner could not change the files that root writes there or in the shared folder. A home that
+    belongs to root, as in a container, is fine.
+
+    Raises:
+        HomeError: The process runs as root and the home belongs to another user.
     """
     if os.name != "posix" or os.geteuid() != 0:
         return
-    for part in ("peers", "stewards"):
+    for role in ("peers", "stewards"):
         try:
-            owner = os.stat(os.path.join(home, part)).st_uid
+            owner = os.stat(os.path.join(home, role)).st_uid
         except OSError:
             continue
         if owner != 0:
-            from shlex import quote  # every command comes by, and hardly any comes here
+            from shlex import quote  # Deferred: every command runs this check.
 
-            who = _get_user_name(owner)
+            user = _get_user_name(owner)
             raise HomeError(
-                f"{home} belongs to {who}, who could not change any more what root writes; put"
-                f" `sudo -u {quote(who)}` before the command, and `--home {quote(home)}` behind it"
+                f"{home} belongs to {user}, who could not modify files written by root; put `sudo "
+                f"-u {quote(user)}` before the command and `--home {quote(home)}` after it"
             )
 
 
 def _get_user_name(uid: int) -> str:
-    """A user as sudo takes it."""
+    """Return a user's name, or `#UID`, in the form that sudo accepts."""
     import pwd
 
     try:
@@ -300,153 +328,191 @@ def _get_user_name(uid: int) -> str:
 
 
 def get_identity_dir_name(address: str, network: str) -> str:
-    """What an identity's directory is called, and whatever else of it stands beside others'.
+    """Return `<name>.<cluster>.<network8>`, which names an identity's directory and schedules.
 
-    A name has no dot and the network's part is the last, so no two identities share one.
+    Names contain no dot and the network comes last, so different identities never collide.
     """
     return f"{address.replace('@', '.')}.{network[:8]}"
 
 
 def get_identity_dir(home: str, role: IdentityRole, address: str, network: str) -> str:
-    """The directory of one identity or steward."""
+    """Return the directory of a peer or steward identity.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        role: `peers` or `stewards`.
+        address: The identity's full address.
+        network: The network id.
+    """
     return os.path.join(home, role, get_identity_dir_name(address, network))
 
 
 def get_home_root(folder: str) -> str:
-    """The private folder in which an identity's directory stands."""
+    """Return the `PEER_HOME` directory that contains an identity's directory."""
     return os.path.dirname(os.path.dirname(folder))
 
 
 def save_identity(home: str, role: IdentityRole, identity: Identity) -> str:
-    """Write who somebody is; returns the directory."""
+    """Write an identity's `identity.json`, and return the directory that contains it.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        role: `peers` or `stewards`.
+        identity: The identity to save.
+    """
     folder = get_identity_dir(home, role, identity.address, identity.network)
     make_private_folder(folder)
-    value = {name: getattr(identity, name) for name in field_names(identity)}
-    write_private(os.path.join(folder, "identity.json"), canonical.encode(value))
+    fields = {name: getattr(identity, name) for name in field_names(identity)}
+    write_private(os.path.join(folder, "identity.json"), canonical.encode(fields))
     return folder
 
 
 def list_identities(
     home: str, role: IdentityRole, only: str | None = None, errors: list[HomeError] | None = None
 ) -> list[tuple[str, Identity]]:
-    """(directory, identity) of everybody in a home, or of one name, ascending by directory.
+    """Return the (directory, identity) pairs in a `PEER_HOME`, sorted by directory.
 
-    What is damaged raises HomeError, or is added to `faults`, so that the others can go on.
+    Args:
+        home: The `PEER_HOME` directory.
+        role: `peers` or `stewards`.
+        only: If given, only identities with this short name are read.
+        errors: If given, collects the errors of damaged identities, which are then skipped.
+
+    Raises:
+        HomeError: The directory is unreadable, or an identity is damaged and `errors` is None.
     """
     try:
         folders = sorted(os.listdir(os.path.join(home, role)))
     except FileNotFoundError:
         return []
     except OSError as error:
-        raise HomeError(f"{home} cannot be read ({error.strerror}); check who owns it") from error
-    found = []
+        raise HomeError(
+            f"cannot read {home} ({error.strerror}); check its owner and permissions"
+        ) from error
+    identities = []
     for name in folders:
         folder = os.path.join(home, role, name)
         if only is not None and not name.startswith(f"{only}."):
-            continue  # and however damaged it is, it does not matter now
+            continue  # It is not read, so damage to it cannot get in the way.
         if not os.path.isfile(os.path.join(folder, "identity.json")):
             continue
         try:
-            found.append((folder, read_identity(folder)))
+            identities.append((folder, read_identity(folder)))
         except HomeError as error:
             if errors is None:
                 raise
             errors.append(error)
-    return found
+    return identities
 
 
 def read_identity(folder: str) -> Identity:
-    """The identity of a directory; HomeError where it is damaged."""
+    """Read the `identity.json` in a directory, or raise `HomeError` if it is damaged."""
     path = os.path.join(folder, "identity.json")
     try:
-        value = canonical.decode(read_private(path))
-        value["former"] = tuple(value.get("former", ()))
+        fields = canonical.decode(read_private(path))
+        fields["former"] = tuple(fields.get("former", ()))
         identity = Identity(
-            **{name: value[name] for name in field_names(Identity) if name in value}
+            **{name: fields[name] for name in field_names(Identity) if name in fields}
         )
         names.Address.parse(identity.address)
     except (RuleError, TypeError) as error:
         raise HomeError(
-            f"{path} is damaged ({error}); restore it, or join again with the same name,"
-            " which keeps the key and the database beside it"
+            f"{path} is damaged ({error}); restore it, or join again with the same name, which "
+            "keeps the existing key and database"
         ) from error
     return identity
 
 
 def find_local_steward_documents(folder: str | None, network: str) -> dict[str, str]:
-    """What stewards who share the PEER_HOME of a peer keep of a network: path there → file here.
+    """Find the documents signed by stewards that use the same `PEER_HOME` as a peer.
 
-    `folder` is the peer's directory; None, for a peer in memory, has no such neighbours.
+    Args:
+        folder: The peer's directory, or None for an in-memory peer.
+        network: The network id.
+
+    Returns:
+        The local file of each document, by its path in the shared folder.
     """
-    found: dict[str, str] = {}
+    documents: dict[str, str] = {}
     if folder is None:
-        return found
+        return documents
     stewards = os.path.join(folder, os.pardir, os.pardir, "stewards")
-    with suppress(OSError):  # there are none, or they are somebody else's
+    with suppress(OSError):  # There may be no stewards, or they may belong to another user.
         for steward in os.listdir(stewards):
             if steward.endswith(f".{network[:8]}"):
-                kept = os.path.join(stewards, steward, DOCUMENTS_FOLDER)
-                found |= {
-                    name.replace(".", "/", 1): os.path.join(kept, name)
-                    for name in os.listdir(kept)
+                documents_dir = os.path.join(stewards, steward, DOCUMENTS_FOLDER)
+                documents |= {
+                    name.replace(".", "/", 1): os.path.join(documents_dir, name)
+                    for name in os.listdir(documents_dir)
                     if name.endswith(".json")
                 }
-    return found
+    return documents
 
 
 def find_sibling_identities(folder: str | None) -> list[str]:
-    """The directories of this PEER_HOME's peers in other clusters of the same network.
+    """Return the directories of the peers in this `PEER_HOME` that are in other clusters.
 
-    `folder` is the peer's directory; None, for a peer in memory, has no such neighbours.
+    Only peers of the same network count. `folder` is the local peer's directory, or None for an
+    in-memory peer.
     """
     if folder is None:
         return []
-    where, me = os.path.split(os.path.abspath(folder))
-    cluster = me.partition(".")[2]  # and the network
-    network = "." + me.rpartition(".")[2]
+    peers_dir, dir_name = os.path.split(os.path.abspath(folder))
+    cluster_and_network = dir_name.partition(".")[2]
+    network_suffix = "." + dir_name.rpartition(".")[2]
     with suppress(OSError):
         return [
-            os.path.join(where, name)
-            for name in sorted(os.listdir(where))
-            if name.endswith(network) and name.partition(".")[2] != cluster
+            os.path.join(peers_dir, name)
+            for name in sorted(os.listdir(peers_dir))
+            if name.endswith(network_suffix) and name.partition(".")[2] != cluster_and_network
         ]
     return []
 
 
 def is_nats_url(share: str) -> bool:
-    """Whether a shared folder is a stream of NATS servers, `nats://HOST:PORT/NAME`."""
+    """Return whether a shared folder's location is a NATS URL, `nats://HOST:PORT/NAME`."""
     return share.startswith("nats://")
 
 
 def normalize_share_path(share: str) -> str:
-    """What a shared folder is called from wherever one is; a stream has one name everywhere."""
+    """Make a shared folder's path absolute, and leave a NATS URL unchanged."""
     return share if is_nats_url(share) else os.path.abspath(share)
 
 
 def is_same_path(a: str, b: str) -> bool:
-    """Whether two paths name one folder, also through links."""
+    """Return whether two paths are the same after resolving symlinks."""
     return a == b or os.path.realpath(a) == os.path.realpath(b)
 
 
 def select_identity(
     home: str, role: IdentityRole, name: str | None, share: str | None
 ) -> tuple[str, Identity]:
-    """The one identity that fits; it need not be named where only one does.
+    """Return the directory and identity of the only peer or steward that matches.
 
-    NotFoundError where none fits, UsageError where several do.
+    Args:
+        home: The `PEER_HOME` directory.
+        role: `peers` or `stewards`.
+        name: The short name, or None to match any.
+        share: The shared folder, or None to match any.
+
+    Raises:
+        NotFoundError: No identity matches.
+        UsageError: Several identities match.
     """
-    fitting = [
+    matches = [
         (folder, identity)
         for folder, identity in list_identities(home, role, name)
         if (name is None or identity.name == name) and (share is None or identity.uses_share(share))
     ]
-    what = "identity" if role == "peers" else "steward key"
-    if not fitting:
-        of = f" {name}" if name else ""
-        on = f" for {share}" if share else ""
-        raise NotFoundError(f"no {what}{of}{on} in {home}; run `peer join DIR --name NAME` first")
-    if len(fitting) > 1:
-        those = ", ".join(f"{i.name} ({i.share})" for _, i in fitting)
-        option = "--network" if len({i.name for _, i in fitting}) == 1 else "--as"
-        raise UsageError(f"several {what}s fit: {those}; say which with {option}")
-    return fitting[0]
+    noun = "identity" if role == "peers" else "steward key"
+    if not matches:
+        name_clause = f" {name}" if name else ""
+        share_clause = f" for {share}" if share else ""
+        raise NotFoundError(
+            f"no {noun}{name_clause}{share_clause} in {home}; run `peer join DIR --name NAME` first"
+        )
+    if len(matches) > 1:
+        choices = ", ".join(f"{identity.name} ({identity.share})" for _, identity in matches)
+        option = "--network" if len({identity.name for _, identity in matches}) == 1 else "--as"
+        raise UsageError(f"more than one {noun} matches: {choices}; choose one with {option}")
+    return matches[0]

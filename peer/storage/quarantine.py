@@ -1,4 +1,4 @@
-"""Quarantine: bad bytes of others and poisoned items of our own journal, with reason and rule."""
+"""Store invalid files from other peers, and items whose processing failed, with the reason."""
 
 from __future__ import annotations
 
@@ -12,7 +12,20 @@ from soma_protocol.errors import OversizedError, RuleError, ShareError, SpecialF
 
 
 class QuarantineEntry(NamedTuple):
-    """One entry; `times` counts how often the same bytes came to the same place."""
+    """A rejected file or item.
+
+    Attributes:
+        row_id: The entry's number.
+        file: Its path in the shared folder.
+        author: The address of its apparent author, if known.
+        rule: The id of the rule that it broke.
+        reason: A description of the violation.
+        size: Its original size in bytes.
+        data: Its content, which may be truncated or empty.
+        item: The item's id, if a stored item failed during processing.
+        timestamp_ms: The wall-clock time at which it was quarantined.
+        times: How often the same bytes appeared at the same path.
+    """
 
     row_id: int
     file: str
@@ -27,12 +40,12 @@ class QuarantineEntry(NamedTuple):
 
 
 MAX_ENTRIES = 10_000
-INCOMPLETE_RETENTION_TICKS = 100  # some files are looked at only now and then
+INCOMPLETE_RETENTION_TICKS = 100  # Some files are read only occasionally.
 MAX_INCOMPLETE_FILES = 200_000
-TRIM_INTERVAL = 100  # new entries; in between 50 MiB may be there beyond the bound
+TRIM_INTERVAL = 100  # In new entries. Up to 50 MiB can exceed the limit in between.
 MAX_STORED_BYTES = 64 * 1024 * 1024
 ROSTER_DEPENDENT_RULES = ("PAGE-11", "PAGE-12", "HB-4", "RCPT-4")
-# What hangs on who may sign for the network: looked at again when that changes.
+# These verdicts depend on who may sign for the network, and are reconsidered when that changes.
 TRUST_DEPENDENT_RULES = (
     "AUTH-4",
     "AUTH-14",
@@ -44,7 +57,7 @@ TRUST_DEPENDENT_RULES = (
     "ROOT-11",
     "AUTH-26",
 )
-# Who is no neighbour may call itself anything: all of those together count as one author.
+# A non-member can claim any name, so all non-members count as one author.
 _BY_AUTHOR = (
     "PARTITION BY CASE WHEN substr(author, 1, instr(author, '@') - 1)"
     " IN (SELECT name FROM neighbour) THEN author END ORDER BY n DESC"
@@ -53,18 +66,21 @@ _COLUMNS = "n, file, author, rule, reason, size, data, item, at, times"
 
 
 def to_rule_violation(error: ShareError) -> RuleError | None:
-    """The rule that a file breaks which can be no document; None: only the drive is to blame."""
-    path, found, reason = str(error).partition(": ")
-    reason = reason if found else path
+    """Return the rule that an oversized or special file breaks, or None for a drive error."""
+    path, separator, reason = str(error).partition(": ")
+    reason = reason if separator else path
     if isinstance(error, OversizedError):
         return RuleError("ENV-1", reason)
     return RuleError("LAYOUT-9", reason) if isinstance(error, SpecialFileError) else None
 
 
 class QuarantineStore:
-    """The tables `quarantine` and `unripe`. Writers stand inside a transaction.
+    """Quarantined files, and files that may be incomplete and await a second read.
 
-    `touched`: something was set aside, or waits for a second look, since the last `trim`.
+    Uses the tables `quarantine` and `unripe`. Writes require a transaction.
+
+    Attributes:
+        needs_trim: Whether either table may have grown since the last `trim`.
     """
 
     def __init__(self, db: Database) -> None:
@@ -75,7 +91,19 @@ class QuarantineStore:
     def add_unless_incomplete(
         self, file: str, data: bytes, error: RuleError, tick: int, now_ms: int, author: str | None
     ) -> bool | None:
-        """`add`, but None for what may be half written: the second look decides (PAGE-14)."""
+        """Quarantine a file, unless it may still be in the middle of being written (PAGE-14).
+
+        Args:
+            file: The path in the shared folder.
+            data: The file's content.
+            error: The rule that it breaks.
+            tick: The current tick number.
+            now_ms: The wall-clock time.
+            author: The address of its apparent author.
+
+        Returns:
+            None if the file must be read again on a later tick, and otherwise the result of `add`.
+        """
         if error.may_be_incomplete and not self.confirm_unchanged(file, data, tick):
             return None
         return self.add(file, data, error, now_ms, author)
@@ -89,19 +117,37 @@ class QuarantineStore:
         author: str | None = None,
         item: str | None = None,
     ) -> bool:
-        """Set bytes aside; False when the same bytes were set aside for the same rule before."""
+        """Quarantine a file or item.
+
+        Args:
+            file: The path in the shared folder.
+            data: The content, of which only the beginning is kept if it is large.
+            error: The rule that it breaks.
+            now_ms: The wall-clock time.
+            author: The address of its apparent author.
+            item: The item's id, if a stored item failed during processing.
+
+        Returns:
+            False if the same bytes at this path were already quarantined under this rule.
+        """
         key = (file, hashlib.sha256(data).hexdigest(), error.rule)
-        known = self._db.write(
+        is_repeat = self._db.write(
             "UPDATE quarantine SET times = times + 1 WHERE file = ? AND digest = ? AND rule = ?",
             *key,
         )
-        if known:
+        if is_repeat:
             return False
-        kept = data[: limits.quarantine_bytes_max]
+        excerpt = data[: limits.quarantine_bytes_max]
         self._db.write(
             "INSERT INTO quarantine (file, digest, rule, author, reason, size, data, item, at)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            *(*key, author, error.reason, len(data), kept, item, now_ms),
+            *key,
+            author,
+            error.reason,
+            len(data),
+            excerpt,
+            item,
+            now_ms,
         )
         self._db.write("DELETE FROM unripe WHERE file = ?", file)
         self.needs_trim = True
@@ -111,44 +157,52 @@ class QuarantineStore:
         return True
 
     def contains(self, file: str, data: bytes) -> bool:
-        """Whether exactly these bytes were set aside from exactly this place, for good.
+        """Return whether these bytes at this path were quarantined permanently.
 
-        A verdict that hangs on the roster is none for good: a newer roster may know the key. Nor is
-        that a steward signed too much: what was left out may change something later.
+        A verdict that depends on the roster is not permanent, because a newer roster may list the
+        key. Neither is a steward's exceeded quota, because the skipped document may matter later.
         """
         digest = hashlib.sha256(data).hexdigest()
-        found = self._db.read(
+        rows = self._db.read(
             "SELECT rule FROM quarantine WHERE file = ? AND digest = ?", file, digest
         )
-        return any(rule not in (*ROSTER_DEPENDENT_RULES, "AUTH-26") for (rule,) in found)
+        return any(rule not in (*ROSTER_DEPENDENT_RULES, "AUTH-26") for (rule,) in rows)
 
     def clear_by_rules(self, folders: Iterable[str], rules: Iterable[str]) -> None:
-        """Forget what was set aside from these folders for these rules: they may say else now."""
+        """Delete the entries for these folders and rules, so that the files are checked again."""
         listed = ", ".join(f"'{rule}'" for rule in rules)
         for folder in folders:
             self._db.write(
                 f"DELETE FROM quarantine WHERE file > ? AND file < ? AND rule IN ({listed})",
-                *(f"{folder}/", f"{folder}0"),
+                f"{folder}/",
+                f"{folder}0",
             )
 
     def list_files(self, folders: Iterable[str]) -> set[str]:
-        """The paths in these folders from which something was set aside, or may be."""
-        found: set[str] = set()
+        """Return the paths in these folders that are quarantined or await a second read."""
+        paths: set[str] = set()
         for folder in folders:
             rows = self._db.read_cached(
                 "SELECT file FROM quarantine WHERE file > ?1 AND file < ?2"
                 " UNION SELECT file FROM unripe WHERE file > ?1 AND file < ?2",
-                *(f"{folder}/", f"{folder}0"),
+                f"{folder}/",
+                f"{folder}0",
             )
-            found.update(row[0] for row in rows)
-        return found
+            paths.update(row[0] for row in rows)
+        return paths
 
     def list_files_by_rule(self, rule: str) -> set[str]:
-        """The paths from which something was set aside for this rule."""
+        """Return the paths that were quarantined under a rule."""
         return {row[0] for row in self._db.read("SELECT file FROM quarantine WHERE rule = ?", rule)}
 
     def confirm_unchanged(self, file: str, data: bytes, tick: int) -> bool:
-        """Whether an earlier tick saw exactly these unreadable bytes; else this one did now."""
+        """Return whether an earlier tick saw the same unparsable bytes, and record them if not.
+
+        Args:
+            file: The path in the shared folder.
+            data: The file's content.
+            tick: The current tick number.
+        """
         digest = hashlib.sha256(data).hexdigest()
         row = self._db.read_one("SELECT digest, tick FROM unripe WHERE file = ?", file)
         if row is not None and row[0] == digest:
@@ -158,30 +212,30 @@ class QuarantineStore:
         return False
 
     def list_all(self) -> list[QuarantineEntry]:
-        """Everything, oldest first."""
+        """Return all quarantine entries, oldest first."""
         return [
-            QuarantineEntry(*r)
-            for r in self._db.read(f"SELECT {_COLUMNS} FROM quarantine ORDER BY n")
+            QuarantineEntry(*row)
+            for row in self._db.read(f"SELECT {_COLUMNS} FROM quarantine ORDER BY n")
         ]
 
     def get(self, row_id: int) -> QuarantineEntry | None:
-        """One entry by its number."""
+        """Return the quarantine entry with this number, or None."""
         row = self._db.read_one(f"SELECT {_COLUMNS} FROM quarantine WHERE n = ?", row_id)
         return None if row is None else QuarantineEntry(*row)
 
     def delete(self, row_id: int) -> None:
-        """Forget an entry."""
+        """Delete a quarantine entry."""
         self._db.write("DELETE FROM quarantine WHERE n = ?", row_id)
 
     def trim(self, tick: int) -> None:
-        """Keep within bounds: the oldest bytes go first, their rule and reason stay longer.
+        """Enforce the size limits, dropping old contents before old entries.
 
-        Of the author who has most: whoever floods pushes out its own entries, and never those of
-        an author with fewer. Items of my own journal that were set aside stay.
+        The author with the most entries loses them first, so a flood never evicts the entries of a
+        quieter author. Entries for stored items are kept.
         """
         self._db.write("DELETE FROM unripe WHERE tick < ?", tick - INCOMPLETE_RETENTION_TICKS)
         self._db.write(
-            "DELETE FROM unripe WHERE file IN"  # of one tick by digest: nobody's names come first
+            "DELETE FROM unripe WHERE file IN"  # Ordering by digest favours no file name.
             " (SELECT file FROM unripe ORDER BY tick DESC, digest LIMIT -1 OFFSET ?)",
             MAX_INCOMPLETE_FILES,
         )
@@ -204,6 +258,6 @@ class QuarantineStore:
         )
 
     def count(self) -> int:
-        """How many entries there are."""
+        """Count the quarantine entries."""
         row = self._db.read_one("SELECT count(*) FROM quarantine")
         return 0 if row is None else int(row[0])

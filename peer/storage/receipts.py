@@ -1,8 +1,8 @@
-"""What readers say they have received of my pages: receipts seen, and what they cover.
+"""Store the receipts from recipients, and track which outgoing pages they acknowledge.
 
-Rules: a page that was covered and is not any more is offered again for `OFFERED_AGAIN_DAYS`, also
-where its messages' own term is over: its reader had received them, and lost them with its home. Not
-here: the receipts that this identity writes itself (`received`).
+If a page was acknowledged and no longer is, its recipient lost it with its home. The page is then
+offered for at least `RESEND_DAYS`, even if its messages' time to live has ended. The local peer's
+own receipts are tracked in `peer.storage.received`.
 """
 
 from __future__ import annotations
@@ -17,81 +17,102 @@ from soma_protocol import DAY_MS, canonical, wire
 if TYPE_CHECKING:
     from soma_protocol.peer_documents import Receipt, StreamReceipt
 
-RESEND_DAYS = 15  # at least
+RESEND_DAYS = 15
 _RESEND_MS = RESEND_DAYS * DAY_MS
 
 
 class ReceiptStore:
-    """The table `receipt`, and what it says of `own_page`. Writers are in a transaction."""
+    """Received receipts, and the acknowledgement state of outgoing pages.
+
+    Uses the tables `receipt` and `own_page`. Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def save(self, receipt: Receipt, now_ms: int) -> bool:
-        """Take a reader's receipt; False when a further one of that epoch was seen before."""
+        """Store a receipt, or return False if its epoch already has one that is at least as new."""
         return bool(
             self._db.write(
                 "INSERT INTO receipt VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (reader, epoch)"
                 " DO UPDATE SET n = excluded.n, data = excluded.data, at = excluded.at"
                 " WHERE excluded.n > n",
-                *(receipt.reader, receipt.reader_epoch, receipt.n),
+                receipt.reader,
+                receipt.reader_epoch,
+                receipt.n,
                 canonical.encode(wire.dump(receipt)),
                 now_ms,
             )
         )
 
     def list_epochs(self, recipient: str) -> list[str]:
-        """The epochs of a reader that receipts were seen of, the newest first."""
+        """Return the epochs from which a recipient's receipts were seen, newest first."""
         rows = self._db.read(
             "SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", recipient
         )
         return [row[0] for row in rows]
 
     def list_bodies(self, recipient: str) -> list[bytes]:
-        """The bodies of the receipts of a reader that count, canonical JSON."""
+        """Return a recipient's receipts from epochs that have not ended, as canonical JSON."""
         rows = self._db.read("SELECT data FROM receipt WHERE reader = ? AND over = 0", recipient)
         return [row[0] for row in rows]
 
     def end_epochs(self, recipient: str, epochs: tuple[str, ...]) -> None:
-        """Receipts of these epochs of a reader count no more."""
+        """Invalidate a recipient's receipts from epochs that have ended."""
         self._db.write_many(
             "UPDATE receipt SET over = 1 WHERE reader = ? AND epoch = ?",
             [(recipient, epoch) for epoch in epochs],
         )
 
-    def reopen_all(self, recipient: str, lived_ms: int) -> None:
-        """A reader may have lost everything: no page to it counts as received."""
+    def reopen_all(self, recipient: str, age_ms: int) -> None:
+        """Mark all pages to a recipient as unacknowledged, because it may have lost its home."""
         rows = self._db.read(
             "SELECT n FROM own_page WHERE audience = ? AND covered_at <> ?", recipient, WITHDRAWN
         )
-        self._reopen_pages([row[0] for row in rows], lived_ms)
+        self._reopen_pages([row[0] for row in rows], age_ms)
 
     def acknowledge_pages(
-        self, receipt: Receipt, streams: Sequence[StreamReceipt], now_ms: int, lived_ms: int
+        self, receipt: Receipt, streams: Sequence[StreamReceipt], now_ms: int, age_ms: int
     ) -> int:
-        """Close every page that these lines of a receipt cover; returns how many.
+        """Mark the pages that a receipt covers as acknowledged, and reopen any that it lost.
 
-        `at` is the time, and `lived_ms` how long this home has lived.
+        Damaged, processed and rejected pages are recorded too.
+
+        Args:
+            receipt: The verified receipt.
+            streams: Those of its stream entries that passed validation.
+            now_ms: The wall-clock time.
+            age_ms: The home's age.
+
+        Returns:
+            The number of newly acknowledged pages.
         """
         covered = 0
         for stream in streams:
-            rows = self._db.read(  # `+`: by the index of open pages, not by that of all there were
+            rows = self._db.read(  # The + makes SQLite use the index of open pages.
                 "SELECT n, seq FROM own_page WHERE audience = ? AND covered_at IS NULL"
                 " AND +epoch = ?",
                 receipt.reader,
                 stream.epoch,
             )
-            done = [n for n, seq in rows if stream.covers(seq)]
-            covered += len(done)
-            # What it covered once and does not any more, its reader has lost with its home.
-            beyond = self._db.read(
+            acknowledged = [row_id for row_id, seq in rows if stream.covers(seq)]
+            covered += len(acknowledged)
+            # A page that is no longer covered was lost with the recipient's home.
+            previously_acknowledged = self._db.read(
                 "SELECT n, seq FROM own_page WHERE epoch = ? AND audience = ? AND seq > ?"
                 " AND covered_at > ?",
-                *(stream.epoch, receipt.reader, stream.received, WITHDRAWN),
+                stream.epoch,
+                receipt.reader,
+                stream.received,
+                WITHDRAWN,
             )
-            self._reopen_pages([n for n, seq in beyond if not stream.covers(seq)], lived_ms)
+            self._reopen_pages(
+                [row_id for row_id, seq in previously_acknowledged if not stream.covers(seq)],
+                age_ms,
+            )
             self._db.write_many(
-                "UPDATE own_page SET covered_at = ? WHERE n = ?", [(now_ms, n) for n in done]
+                "UPDATE own_page SET covered_at = ? WHERE n = ?",
+                [(now_ms, row_id) for row_id in acknowledged],
             )
             self._db.write_many(
                 "UPDATE own_page SET placed_at = NULL WHERE epoch = ? AND seq = ?"
@@ -105,42 +126,50 @@ class ReceiptStore:
             )
             self._db.write_many(
                 "UPDATE own_page SET refused = ? WHERE epoch = ? AND audience = ? AND seq = ?",
-                [(r.rule, stream.epoch, receipt.reader, r.seq) for r in stream.refused],
+                [
+                    (refusal.rule, stream.epoch, receipt.reader, refusal.seq)
+                    for refusal in stream.refused
+                ],
             )
         return covered
 
-    def reopen_unproven(self, epoch: str, lived_ms: int) -> None:
-        """Open every page of an epoch whose receipt proves nothing about its content.
+    def reopen_unproven(self, epoch: str, age_ms: int) -> None:
+        """Reopen the pages of a local epoch whose receipts do not prove their content.
 
-        Ranges above a hole carry no hash: what a reader holds there may be of another life of mine.
-        Up to the head of a receipt, where that is mine, the chain proves every page.
+        If a receipt's head matches the local page, the hash chain proves every page up to it.
+        Ranges after a gap have no hash, and could be pages that a clone wrote.
         """
         from soma_protocol.peer_documents import Receipt
 
         proven: dict[str, int] = {}
-        for reader, data in self._db.read("SELECT reader, data FROM receipt WHERE over = 0"):
-            for line in wire.trusted(Receipt, canonical.decode(data)).streams:
-                if (line.epoch, line.audience) == (epoch, reader):
-                    head = self._get_page_digest(epoch, reader, line.received)
-                    if head == line.head:
-                        proven[reader] = max(proven.get(reader, 0), line.received)
+        for recipient, data in self._db.read("SELECT reader, data FROM receipt WHERE over = 0"):
+            for entry in wire.trusted(Receipt, canonical.decode(data)).streams:
+                if (entry.epoch, entry.audience) == (epoch, recipient):
+                    head = self._get_page_digest(epoch, recipient, entry.received)
+                    if head == entry.head:
+                        proven[recipient] = max(proven.get(recipient, 0), entry.received)
         rows = self._db.read(
             "SELECT n, audience, seq FROM own_page"
             " WHERE epoch = ? AND audience <> 'all' AND covered_at > ?",
-            *(epoch, WITHDRAWN),
+            epoch,
+            WITHDRAWN,
         )
-        self._reopen_pages([n for n, reader, seq in rows if seq > proven.get(reader, 0)], lived_ms)
+        self._reopen_pages(
+            [row_id for row_id, recipient, seq in rows if seq > proven.get(recipient, 0)], age_ms
+        )
 
     def _get_page_digest(self, epoch: str, recipient: str, seq: int) -> str | None:
         row = self._db.read_one(
             "SELECT digest FROM own_page WHERE epoch = ? AND audience = ? AND seq = ?",
-            *(epoch, recipient, seq),
+            epoch,
+            recipient,
+            seq,
         )
         return None if row is None else str(row[0])
 
-    def _reopen_pages(self, row_ids: list[int], lived_ms: int) -> None:
-        """These pages do not count as received any more."""
-        rows = [(lived_ms + _RESEND_MS, n) for n in row_ids]
+    def _reopen_pages(self, row_ids: list[int], age_ms: int) -> None:
+        """Mark pages as unacknowledged, and extend their deadlines."""
+        rows = [(age_ms + _RESEND_MS, row_id) for row_id in row_ids]
         self._db.write_many(
             "UPDATE own_page SET covered_at = NULL, due_ms = max(due_ms, ?) WHERE n = ?", rows
         )

@@ -1,7 +1,8 @@
-"""What this identity received: streams, pages and items of others, in any order of arrival.
+"""Store the streams, pages and items received from other peers, in any order of arrival.
 
-Rules: a page is journalled with all its items in one transaction; items are known by id, so the
-same item in another page is not received twice. Not here: whether a page may be taken (receive).
+A page and its items are stored in one transaction. Items are deduplicated by id, so one that
+arrives again in another page is not processed twice. Pages are verified beforehand by
+`peer.delivery.verify_pages`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,23 @@ if TYPE_CHECKING:
 
 @record(frozen=False)
 class IncomingStream:
-    """A stream of somebody else as far as it is known here; `n` is its row."""
+    """The receiving state of another peer's stream of pages.
+
+    Attributes:
+        row_id: The stream's row id.
+        author: The author's full address.
+        key: The key that signs the stream.
+        epoch: The author's epoch.
+        audience: The local peer's address, or `all` for a feed.
+        received: The highest sequence number up to which no page is missing.
+        head: The digest of that page, if known.
+        floor: The lowest sequence number that the author still offers.
+        frozen: The id of the rule whose violation stopped the stream, if any.
+        ended_day: The home's age in days, counted from 1, when the epoch ended; 0 if it has not.
+        first_kept_seq: Pages below this number were received and have since been pruned.
+        announced: The sequence number of a feed's latest page, according to heartbeats.
+        announced_hash: The digest of that page.
+    """
 
     row_id: int
     author: str
@@ -38,7 +55,14 @@ class IncomingStream:
 
 @record(frozen=False)
 class StoredPage:
-    """A journalled page; `bare` are its signed header and signature."""
+    """The header of a received page.
+
+    Attributes:
+        digest: The page's digest.
+        prev: The digest of the preceding page.
+        signed_header: The header and signature without the items, which suffices as proof.
+        refused: The id of the rule under which the page was rejected, if any.
+    """
 
     digest: str
     prev: str | None
@@ -48,7 +72,7 @@ class StoredPage:
 
 @record(frozen=False)
 class UnprocessedItem:
-    """An item to act on; `seq` and `place` say where in its stream it stands."""
+    """A received item that awaits its handler, at index `position` of page `seq`."""
 
     row_id: int
     id: str
@@ -71,102 +95,136 @@ _STREAM_COLUMNS = (
 
 
 class ReceivedStore:
-    """The tables `stream`, `page`, `damage`, `own_receipt`, others' rows of `item`."""
+    """Incoming streams, pages and items, and the receipts owed for them.
+
+    Uses the tables `stream`, `page`, `item`, `damage` and `own_receipt`. Writes require a
+    transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def get_stream(self, stream: Stream) -> IncomingStream | None:
-        """What is known of a stream, or None."""
+        """Return the state of an incoming stream, or None if it is unknown."""
         row = self._db.read_one(f"SELECT {_STREAM_COLUMNS} FROM stream {_WHERE_STREAM}", *stream)
         return None if row is None else IncomingStream(*row)
 
     def ensure_stream(self, stream: Stream, *, epoch_ended: bool) -> IncomingStream:
-        """The state of a stream, begun where it was unknown."""
-        found = self.get_stream(stream)
-        if found is None:
+        """Return the state of an incoming stream, creating it if it is unknown."""
+        state = self.get_stream(stream)
+        if state is None:
             self._db.write(
                 "INSERT INTO stream (author, key, epoch, audience, over) VALUES (?, ?, ?, ?, ?)",
-                *(*stream, epoch_ended),
+                *stream,
+                epoch_ended,
             )
-            found = self.get_stream(stream)
-        assert found is not None
-        return found
+            state = self.get_stream(stream)
+        assert state is not None
+        return state
 
     def list_streams(self, author: str, audience: str) -> list[IncomingStream]:
-        """The streams of an author to an audience, newest first."""
+        """Return an author's streams to an audience, newest first."""
         rows = self._db.read(
-            f"SELECT {_STREAM_COLUMNS} FROM stream WHERE author = ? AND audience = ? ORDER BY n DESC",
-            *(author, audience),
+            f"SELECT {_STREAM_COLUMNS} FROM stream WHERE author = ? AND audience = ? ORDER BY n "
+            "DESC",
+            author,
+            audience,
         )
         return [IncomingStream(*row) for row in rows]
 
     def filter_received(
         self, author: str, audience: str, names: Sequence[tuple[str, int]]
     ) -> set[tuple[str, int]]:
-        """Those of these pages, each (epoch8, seq) as in a file name, that were ever journalled."""
+        """Return a set that includes those of the named pages that were ever stored.
+
+        Args:
+            author: The author's full address.
+            audience: The local peer's address, or `all`.
+            names: The (epoch prefix, sequence number) pairs from the pages' file names.
+        """
         if not names:
             return set()
         seqs = [seq for _, seq in names]
         rows = self._db.read(
             "SELECT substr(epoch, 1, 8), seq FROM stream JOIN page ON stream.n = page.stream"
             " WHERE author = ? AND audience = ? AND seq BETWEEN ? AND ?",
-            *(author, audience, min(seqs), max(seqs)),
+            author,
+            audience,
+            min(seqs),
+            max(seqs),
         )
-        of_streams = self._db.read(
+        stream_rows = self._db.read(
             "SELECT substr(epoch, 1, 8), kept FROM stream"
             " WHERE author = ? AND audience = ? AND kept > 1",
-            *(author, audience),
+            author,
+            audience,
         )
-        kept: dict[str, int] = dict(of_streams)
-        forgotten = {(epoch8, seq) for epoch8, seq in names if seq < kept.get(epoch8, 1)}
-        return forgotten.union((row[0], row[1]) for row in rows)
+        first_kept: dict[str, int] = dict(stream_rows)
+        pruned = {(epoch8, seq) for epoch8, seq in names if seq < first_kept.get(epoch8, 1)}
+        return pruned.union((row[0], row[1]) for row in rows)
 
     def get_page(self, stream_id: int, seq: int) -> StoredPage | None:
-        """The journalled page at a position, or None."""
+        """Return the stored page with this sequence number in a stream, or None."""
         return self.get_adjacent_pages(stream_id, seq).get(seq)
 
     def find_conflicting_page(self, stream: Stream, seq: int, signed_header: bytes) -> bytes | None:
-        """The page held at a position of a stream that is not frozen, unless it is `bare`."""
+        """Return the stored header at a position if it differs from the given one, or None.
+
+        Args:
+            stream: The stream. A frozen stream never has a conflict.
+            seq: The sequence number.
+            signed_header: The header to compare with.
+        """
         row = self._db.read_one(
             f"SELECT bare FROM stream JOIN page ON page.stream = stream.n {_WHERE_STREAM}"
             " AND frozen IS NULL AND seq = ? AND bare <> ?",
-            *(*stream, seq, signed_header),
+            *stream,
+            seq,
+            signed_header,
         )
         return None if row is None else row[0]
 
     def get_adjacent_pages(self, stream_id: int, seq: int) -> dict[int, StoredPage]:
-        """The journalled pages at a position, before and after it, by seq."""
+        """Return the stored pages at `seq - 1`, `seq` and `seq + 1`, by sequence number."""
         rows = self._db.read(
             "SELECT seq, digest, prev, bare, refused FROM page"
             " WHERE stream = ? AND seq BETWEEN ? AND ?",
-            *(stream_id, seq - 1, seq + 1),
+            stream_id,
+            seq - 1,
+            seq + 1,
         )
         return {row[0]: StoredPage(*row[1:]) for row in rows}
 
     def sample_feed_header(self, seed: int, max_bytes: int) -> bytes | None:
-        """The newest page of a feed, without its items: of one author in turn, one of its feeds.
+        """Return the newest signed header of one feed, chosen by `seed`, for fork detection.
 
-        None where there is no feed, or no page of it is that small.
+        Authors are chosen evenly. The result is None if there is no feed, or the chosen feed has no
+        header within `max_bytes`.
         """
         feeds: dict[str, list[int]] = {}
-        for author, n in self._db.read(
+        for author, stream_id in self._db.read(
             "SELECT author, n FROM stream WHERE audience = 'all' AND NOT over ORDER BY author, n"
         ):
-            feeds.setdefault(author, []).append(n)
+            feeds.setdefault(author, []).append(stream_id)
         if not feeds:
             return None
-        rest, place = divmod(seed, len(feeds))
-        streams = list(feeds.values())[place]
+        rest, index = divmod(seed, len(feeds))
+        streams = list(feeds.values())[index]
         row = self._db.read_one(
             "SELECT bare FROM page WHERE stream = ? AND length(bare) <= ?"
             " ORDER BY seq DESC LIMIT 1",
-            *(streams[rest % len(streams)], max_bytes),
+            streams[rest % len(streams)],
+            max_bytes,
         )
         return None if row is None else row[0]
 
     def list_stream_positions(self, audience: str) -> list[tuple[str, str, int, int]]:
-        """(author, epoch8, received, highest seq held or announced) of streams to an audience."""
+        """Return the progress of all unfrozen streams to an audience.
+
+        Returns:
+            Tuples of the author, the epoch prefix, the highest gapless sequence number and the
+            highest stored or announced one.
+        """
         rows = self._db.read_cached(
             "SELECT author, substr(epoch, 1, 8), received, max(announced, received,"
             " coalesce((SELECT max(seq) FROM page WHERE page.stream = stream.n), 0))"
@@ -183,10 +241,23 @@ class ReceivedStore:
         signed_header: bytes,
         refused: str | None,
     ) -> None:
-        """Keep the signed header of a page. Then `add_items` and `advance`."""
+        """Store a page's header. Follow this with `add_items` and `advance`.
+
+        Args:
+            stream: The page's stream.
+            header: The decoded header.
+            digest: The page's digest.
+            signed_header: The header and signature without the items.
+            refused: The id of the rule under which the page is rejected, or None.
+        """
         self._db.write(
             "INSERT INTO page VALUES (?, ?, ?, ?, ?, ?)",
-            *(stream.row_id, header.seq, digest, header.prev, signed_header, refused),
+            stream.row_id,
+            header.seq,
+            digest,
+            header.prev,
+            signed_header,
+            refused,
         )
 
     def add_items(
@@ -198,33 +269,41 @@ class ReceivedStore:
         *,
         processed: bool = False,
     ) -> int:
-        """Keep the items of a page with their places; returns how many were new.
+        """Store the items of a page, skipping those that were already processed.
 
-        `processed`: nothing is to be done about them.
+        Args:
+            stream: The page's stream.
+            seq: The page's sequence number.
+            items: The items, each with its index in the page.
+            now_ms: The wall-clock time.
+            processed: Whether to mark them as processed because they need no handler.
+
+        Returns:
+            The number of items stored.
         """
         state, processed_at = ("processed", now_ms) if processed else ("new", None)
         rows = [
             (
-                n,
+                row_id,
                 item.id,
                 item.head.author,
                 stream.audience,
                 item.head.kind,
                 item.head.thread or item.head.re or item.id,
-                int(item.head.auto),  # sqlite3 looks for an adapter for each bool
+                int(item.head.auto),  # Faster than a bool, which needs an adapter lookup.
                 item.head.depth,
                 int(item.body is not None),
                 item.data,
                 stream.epoch,
                 stream.row_id,
                 seq,
-                place,
+                position,
                 state,
                 now_ms,
                 processed_at,
                 item.head.priority,
             )
-            for n, (place, item) in enumerate(
+            for row_id, (position, item) in enumerate(
                 items, start=self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
             )
         ]
@@ -233,7 +312,7 @@ class ReceivedStore:
             " understood, data, epoch, stream, seq, place, state, stored_at, processed_at,"
             " priority)"
             " VALUES (?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-            # Offered again (a new epoch), an item still waiting behind a hole moves along.
+            # An item that is stuck behind a gap moves to the page in which it was resent.
             " ON CONFLICT (id) DO UPDATE SET epoch = excluded.epoch, stream = excluded.stream,"
             " seq = excluded.seq, place = excluded.place, state = excluded.state,"
             " processed_at = excluded.processed_at WHERE state = 'new'",
@@ -241,27 +320,44 @@ class ReceivedStore:
         )
 
     def add_answer(self, item: Item, audience: str, now_ms: int) -> None:
-        """What another cluster answered to a question of mine is a message to me."""
+        """Store an answer from another cluster as an already processed direct message.
+
+        Args:
+            item: The answer to a local question.
+            audience: The local peer's address.
+            now_ms: The wall-clock time.
+        """
         head = item.head
         self._db.write(
             "INSERT OR IGNORE INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
             " understood, data, state, stored_at, processed_at, priority)"
             f" VALUES ({NEXT_ITEM_ID_SQL}, ?, 0, ?, ?, ?, ?, ?, ?, 1, ?, 'processed', ?, ?, ?)",
-            *(item.id, head.author, audience, head.kind, head.thread or head.re or item.id),
-            *(head.auto, head.depth, item.data, now_ms, now_ms, head.priority),
+            item.id,
+            head.author,
+            audience,
+            head.kind,
+            head.thread or head.re or item.id,
+            head.auto,
+            head.depth,
+            item.data,
+            now_ms,
+            now_ms,
+            head.priority,
         )
 
     def advance(self, stream: IncomingStream, floor: int) -> None:
-        """Move `received` over every page that follows without a hole, and over the floor."""
+        """Advance a stream's gapless position past the author's floor and all consecutive pages."""
         floor = max(stream.floor, floor)
         received = max(stream.received, floor - 1)
         head = stream.head if received == stream.received else None
-        before = -1
-        while before < received:  # a page at a time: behind a hole there may be 100,000
-            before = received
+        previous = -1
+        while previous < received:  # Read in batches, because 100,000 pages may follow a gap.
+            previous = received
             rows = self._db.read(
                 "SELECT seq, digest FROM page WHERE stream = ? AND seq >= ? ORDER BY seq LIMIT ?",
-                *(stream.row_id, max(received, 1), _ADVANCE_BATCH),
+                stream.row_id,
+                max(received, 1),
+                _ADVANCE_BATCH,
             )
             for seq, digest in rows:
                 if seq > received + 1:
@@ -272,49 +368,67 @@ class ReceivedStore:
                 break
         self._db.write(
             "UPDATE stream SET received = ?, head = ?, floor = ? WHERE n = ?",
-            *(received, head, floor, stream.row_id),
+            received,
+            head,
+            floor,
+            stream.row_id,
         )
 
     def raise_floor(self, stream: IncomingStream, floor: int) -> None:
-        """The author offers nothing below: nobody waits for that."""
+        """Stop waiting for the pages below `floor`, which the author no longer offers."""
         if floor > stream.floor:
             self.advance(stream, floor)
 
     def refuse_page(self, stream_id: int, seq: int, rule: str) -> None:
-        """A page is refused after all, so that its author hears of it."""
+        """Mark a stored page as rejected, so that the next receipt tells its author.
+
+        Args:
+            stream_id: The stream's row id.
+            seq: The page's sequence number.
+            rule: The id of the rule that it breaks.
+        """
         self._db.write(
             "UPDATE page SET refused = ? WHERE stream = ? AND seq = ?", rule, stream_id, seq
         )
 
     def freeze(self, stream_id: int, rule: str) -> None:
-        """Take nothing more from a stream."""
+        """Stop accepting pages from a stream because it broke a rule."""
         self._db.write(
             "UPDATE stream SET frozen = ? WHERE n = ? AND frozen IS NULL", rule, stream_id
         )
 
     def get_announced_head(self, feed: Stream) -> tuple[int, str | None, int]:
-        """(seq, digest, floor) of a feed by its author's word; seq 0: none."""
+        """Return the (seq, digest, floor) that a feed's author announced; seq is 0 if none."""
         row = self._db.read_one(
             f"SELECT announced, announced_hash, floor FROM stream {_WHERE_STREAM}", *feed
         )
         return row or (0, None, 1)
 
     def set_announced_head(self, stream: IncomingStream, seq: int, digest: str) -> None:
-        """A feed's author says that this is its newest page."""
+        """Record the latest page that a feed's author announced, unless a later one is known.
+
+        Args:
+            stream: The feed.
+            seq: The page's sequence number.
+            digest: The page's digest.
+        """
         self._db.write(
             "UPDATE stream SET announced = ?, announced_hash = ? WHERE n = ? AND announced < ?",
-            *(seq, digest, stream.row_id, seq),
+            seq,
+            digest,
+            stream.row_id,
+            seq,
         )
 
     def get_feed_positions(self) -> dict[tuple[str, str], int]:
-        """(author, epoch) of each feed → up to which number I hold it."""
+        """Return the highest gapless sequence number of each feed, by (author, epoch)."""
         rows = self._db.read_cached(
             "SELECT author, epoch, received FROM stream WHERE audience = 'all'"
         )
         return {(row[0], row[1]): row[2] for row in rows}
 
     def list_feeds_ahead(self) -> list[str]:
-        """Authors whose feeds have announced pages that I do not hold, ascending."""
+        """Return the sorted authors that announced feed pages that have not been received."""
         rows = self._db.read_cached(
             "SELECT DISTINCT author FROM stream WHERE audience = 'all' AND announced > received"
             " AND frozen IS NULL ORDER BY author"
@@ -322,14 +436,24 @@ class ReceivedStore:
         return [row[0] for row in rows]
 
     def end_epochs(self, author: str, epochs: tuple[str, ...], day: int) -> None:
-        """No page of these epochs will come any more: act on what is held, holes or not."""
+        """Mark an author's epochs as ended, which releases the items waiting behind gaps.
+
+        Args:
+            author: The author's full address.
+            epochs: The ended epochs.
+            day: The home's age in days.
+        """
         self._db.write_many(
             "UPDATE stream SET over = ? WHERE author = ? AND epoch = ? AND over = 0",
             [(day + 1, author, epoch) for epoch in epochs],
         )
 
     def count_ready_items(self) -> list[tuple[int, str, int, int]]:
-        """(stream, author, priority, how many) of items to act on, none beyond a hole."""
+        """Count the unprocessed items that are not waiting behind a gap.
+
+        Returns:
+            Tuples of the stream's row id, its author, a priority and the number of items.
+        """
         rows = self._db.read_cached(
             "SELECT item.stream, stream.author, item.priority, count(*)"
             " FROM item JOIN stream ON item.stream = stream.n"
@@ -341,7 +465,13 @@ class ReceivedStore:
     def list_ready_items(
         self, stream_id: int, after: tuple[int, int], max_items: int
     ) -> list[UnprocessedItem]:
-        """Items of a stream to act on, in its order, beyond a (seq, place)."""
+        """Return a stream's next unprocessed items that are not waiting behind a gap, in order.
+
+        Args:
+            stream_id: The stream's row id.
+            after: The (sequence number, index in page) after which to start.
+            max_items: The maximum number of items.
+        """
         rows = self._db.read(
             "SELECT item.n, item.id, item.author, item.audience, item.kind, item.data,"
             " item.understood, item.seq, item.place, item.priority"
@@ -349,18 +479,20 @@ class ReceivedStore:
             " WHERE item.state = 'new' AND item.stream = ? AND (item.seq, item.place) > (?, ?)"
             " AND (item.seq <= stream.received OR stream.over)"
             " ORDER BY item.seq, item.place LIMIT ?",
-            *(stream_id, *after, max_items),
+            stream_id,
+            *after,
+            max_items,
         )
         return [UnprocessedItem(*row) for row in rows]
 
     def has_unprocessed(self, kind: str) -> bool:
-        """Whether an item of this kind waits to be processed."""
+        """Return whether any received item of this kind awaits processing."""
         return bool(
             self._db.read_cached("SELECT 1 FROM item WHERE state = 'new' AND kind = ?", kind)
         )
 
     def get_question(self, item_id: str) -> bytes | None:
-        """A question of somebody else."""
+        """Return the encoded question with this id from another peer, or None."""
         row = self._db.read_one(
             "SELECT data FROM item WHERE id = ? AND mine = 0 AND kind = 'question'"
             " AND understood = 1 AND state <> 'erased'",
@@ -369,14 +501,20 @@ class ReceivedStore:
         return None if row is None else bytes(row[0])
 
     def set_item_state(self, row_ids: Iterable[int], state: str, now_ms: int) -> None:
-        """Items are `processed` or `set-aside`."""
+        """Mark received items as processed or quarantined.
+
+        Args:
+            row_ids: The items' row ids.
+            state: `processed`, or `set-aside` for quarantined items.
+            now_ms: The wall-clock time.
+        """
         self._db.write_many(
             "UPDATE item SET state = ?, processed_at = ? WHERE n = ?",
-            [(state, now_ms, n) for n in row_ids],
+            [(state, now_ms, row_id) for row_id in row_ids],
         )
 
     def requeue_quarantined(self, item_id: str) -> bool:
-        """An item set aside is to be processed after all; whether there was one."""
+        """Queue a quarantined item for processing again, and return whether it existed."""
         return bool(
             self._db.write(
                 "UPDATE item SET state = 'new', tries = 0, processed_at = NULL"
@@ -386,21 +524,25 @@ class ReceivedStore:
         )
 
     def record_failure(self, row_id: int) -> int:
-        """An item failed; returns how often it did so far."""
+        """Count a failed attempt to process an item, and return the total so far."""
         self._db.write("UPDATE item SET tries = tries + 1 WHERE n = ?", row_id)
         row = self._db.read_one("SELECT tries FROM item WHERE n = ?", row_id)
         return 0 if row is None else int(row[0])
 
     def get_processed_seq(self, stream: IncomingStream) -> int:
-        """The highest seq up to which every item of a stream has been processed."""
+        """Return the highest sequence number up to which all of a stream's items are processed."""
         row = self._db.read_one(
             "SELECT min(seq) FROM item WHERE state = 'new' AND stream = ?", stream.row_id
         )
-        waiting = None if row is None else row[0]
-        return stream.received if waiting is None else min(int(waiting) - 1, stream.received)
+        first_unprocessed = None if row is None else row[0]
+        return (
+            stream.received
+            if first_unprocessed is None
+            else min(int(first_unprocessed) - 1, stream.received)
+        )
 
     def list_seqs_after_gap(self, stream: IncomingStream) -> list[int]:
-        """The seqs of pages held above a hole, ascending."""
+        """Return the sorted sequence numbers of the pages stored after a stream's first gap."""
         rows = self._db.read(
             "SELECT seq FROM page WHERE stream = ? AND seq > ? ORDER BY seq",
             stream.row_id,
@@ -409,42 +551,60 @@ class ReceivedStore:
         return [row[0] for row in rows]
 
     def list_refused_pages(self, stream: IncomingStream, limit: int) -> list[tuple[int, str]]:
-        """(seq, rule) of the newest pages that were refused, ascending."""
+        """Return (seq, rule) for the latest `limit` rejected pages of a stream, in order."""
         rows = self._db.read(
             "SELECT seq, refused FROM page WHERE stream = ? AND refused IS NOT NULL"
             " ORDER BY seq DESC LIMIT ?",
-            *(stream.row_id, limit),
+            stream.row_id,
+            limit,
         )
         return [(row[0], row[1]) for row in reversed(rows)]
 
     def set_damaged(self, author: str, epoch8: str, audience: str, seq: int, damaged: bool) -> bool:
-        """Note that a file in its author's own folder is unreadable, or readable again."""
+        """Record whether a page or its attachments are unreadable in its author's folder.
+
+        Args:
+            author: The author's full address.
+            epoch8: The first eight characters of the page's epoch.
+            audience: The local peer's address, or `all`.
+            seq: The page's sequence number.
+            damaged: True to add the record, False to remove it.
+
+        Returns:
+            Whether the record changed.
+        """
         key = (author, epoch8, audience, seq)
         if damaged:
             return bool(self._db.write("INSERT OR IGNORE INTO damage VALUES (?, ?, ?, ?)", *key))
-        which = "author = ? AND epoch8 = ? AND audience = ? AND seq = ?"
-        return bool(self._db.write(f"DELETE FROM damage WHERE {which}", *key))
+        condition = "author = ? AND epoch8 = ? AND audience = ? AND seq = ?"
+        return bool(self._db.write(f"DELETE FROM damage WHERE {condition}", *key))
 
     def list_damaged(self, author: str) -> list[tuple[str, str, int]]:
-        """(epoch8, audience, seq) of an author's unreadable files."""
+        """Return (epoch prefix, audience, seq) for each of an author's unreadable pages."""
         rows = self._db.read_cached(
             "SELECT epoch8, audience, seq FROM damage WHERE author = ? ORDER BY 1, 2, 3", author
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
     def clear_damaged(self, author: str, audience: str, keep: set[tuple[str, int]]) -> None:
-        """Let go of an author's unreadable files, except these (epoch8, seq)."""
+        """Delete the records of an author's unreadable pages, with exceptions.
+
+        Args:
+            author: The author's full address.
+            audience: The local peer's address, or `all`.
+            keep: The (epoch prefix, sequence number) pairs whose records are kept.
+        """
         self._db.write_many(
             "DELETE FROM damage WHERE author = ? AND epoch8 = ? AND audience = ? AND seq = ?",
             [
                 (author, epoch8, audience, seq)
-                for epoch8, to, seq in self.list_damaged(author)
-                if to == audience and (epoch8, seq) not in keep
+                for epoch8, page_audience, seq in self.list_damaged(author)
+                if page_audience == audience and (epoch8, seq) not in keep
             ],
         )
 
     def schedule_receipt(self, author: str) -> None:
-        """The receipt for an author must be written (again)."""
+        """Mark the receipt for an author as needing to be written."""
         self._db.write(
             "INSERT INTO own_receipt (author, due) VALUES (?, 1) ON CONFLICT (author)"
             " DO UPDATE SET due = 1",
@@ -452,30 +612,38 @@ class ReceivedStore:
         )
 
     def list_due_receipts(self) -> list[str]:
-        """Authors whose receipt is to be written, ascending."""
+        """Return the sorted addresses of the authors whose receipt needs to be written."""
         return [
-            r[0]
-            for r in self._db.read_cached("SELECT author FROM own_receipt WHERE due ORDER BY 1")
+            row[0]
+            for row in self._db.read_cached("SELECT author FROM own_receipt WHERE due ORDER BY 1")
         ]
 
     def get_receipt_number(self, author: str) -> int:
-        """The number of the newest receipt for an author; 0 before the first."""
+        """Return the number of the latest receipt for an author, or 0 if there is none."""
         row = self._db.read_one("SELECT n FROM own_receipt WHERE author = ?", author)
         return 0 if row is None else int(row[0])
 
     def allocate_receipt_number(self, author: str) -> int:
-        """Take the next number of the receipt for an author."""
+        """Increment and return the number of the receipt for an author."""
         self._db.write("UPDATE own_receipt SET n = n + 1 WHERE author = ?", author)
         return self.get_receipt_number(author)
 
     def mark_receipt_written(self, author: str, number: int, digest: bytes) -> None:
-        """That receipt is in the shared folder; a later change makes it due again."""
+        """Record that a receipt was published, unless a later number has been allocated since.
+
+        Args:
+            author: The full address of the author that the receipt is for.
+            number: The receipt's number.
+            digest: The digest of the published file.
+        """
         self._db.write(
             "UPDATE own_receipt SET due = 0, placed = ? WHERE author = ? AND n = ?",
-            *(digest, author, number),
+            digest,
+            author,
+            number,
         )
 
     def get_receipt_digest(self, author: str) -> bytes | None:
-        """The digest of the newest receipt placed for an author; None before the first."""
+        """Return the digest of the latest receipt published for an author, or None."""
         row = self._db.read_one("SELECT placed FROM own_receipt WHERE author = ?", author)
         return None if row is None else row[0]

@@ -1,7 +1,8 @@
-"""What crossed between clusters: who brought which item here, and what I may still bring.
+"""Store the state of gossip between clusters: forwarded items and pending forwards.
 
-Rules: an item is known by its id, whoever brought it and however often. Writers stand inside a
-transaction. Not here: what may cross, and when (`soma_protocol.relay`, `peer.gossip`).
+A *relay* is an item in which a bridge wraps items from another cluster. A forwarded item is
+identified by its id, whichever bridges forward it and however often. The rules for forwarding are
+in `soma_protocol.relay` and `peer.gossip`.
 """
 
 from __future__ import annotations
@@ -12,14 +13,21 @@ from typing import NamedTuple
 from peer.storage.database import Database
 from soma_protocol.page import ALL
 
-_BATCH = 500  # values in one question
-WITHDRAWN_RELAY = "gone"  # in place of a relay that was taken back, once that was seen to
+_BATCH = 500  # Bound values per query.
+WITHDRAWN_RELAY = "gone"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
 _COPY_WITH_RELAY = "INSERT OR IGNORE INTO carried SELECT id, ?, by, source, key, day FROM carried"
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 
 
 class PendingForward(NamedTuple):
-    """An item of another home of mine that may still be brought; ms as this home has lived."""
+    """An item from a bridge's other cluster that may still be forwarded into this one.
+
+    Attributes:
+        id: The item's id.
+        since_ms: The home's age when the item was found.
+        due_ms: The home's age at which it is considered next.
+        reason: The reason why it is waiting.
+    """
 
     id: str
     since_ms: int
@@ -28,14 +36,22 @@ class PendingForward(NamedTuple):
 
 
 class ItemSource(NamedTuple):
-    """Where an item stands: the signed header of its page, or the relay that brought it here."""
+    """The signed evidence for a published item.
+
+    Attributes:
+        page: The item's page or signed header, or the relay item that forwarded it.
+        bridge: The address of the bridge that wrote that relay, or None for a local item.
+    """
 
     page: bytes
     bridge: str | None
 
 
 class RelayStore:
-    """The tables `carried` and `crossing`."""
+    """Forwarded items and pending forwards, in the tables `carried` and `crossing`.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -43,22 +59,39 @@ class RelayStore:
     def record_forwarded(
         self, ids: Iterable[str], key: str, relay_id: str, bridge: str, source: str, day: int
     ) -> None:
-        """These came, signed with `key`, in a relay of `by` (full address) on this day."""
+        """Record that items arrived from another cluster in a relay.
+
+        Args:
+            ids: The ids of the items.
+            key: The key with which their author signed them.
+            relay_id: The id of the relay item.
+            bridge: The full address of the relay's author.
+            source: The cluster that they were forwarded from.
+            day: The home's age in days.
+        """
         self._db.write_many(
             "INSERT OR IGNORE INTO carried VALUES (?, ?, ?, ?, ?, ?)",
-            [(id_, relay_id, bridge, source, key, day) for id_ in ids],
+            [(item_id, relay_id, bridge, source, key, day) for item_id in ids],
         )
 
     def count_forwarded(self, bridge: str, source: str, since_day: int) -> int:
-        """How many items somebody brought from a cluster since that day."""
+        """Count the distinct items that a bridge recently forwarded from a cluster.
+
+        Args:
+            bridge: The bridge's full address.
+            source: The cluster.
+            since_day: The first day that counts, as the home's age.
+        """
         row = self._db.read_one(
             "SELECT count(DISTINCT id) FROM carried WHERE by = ? AND day >= ? AND source = ?",
-            *(bridge, since_day, source),
+            bridge,
+            since_day,
+            source,
         )
         return 0 if row is None else int(row[0])
 
     def get_last_forward_ms(self, bridge: str) -> int | None:
-        """When somebody brought something last, as this home saw it, ms; None: nothing yet."""
+        """Return the wall-clock time at which a bridge's latest relay arrived, or None."""
         row = self._db.read_one(
             "SELECT item.stored_at FROM carried JOIN item ON item.id = carried.relay"
             " WHERE carried.by = ? ORDER BY carried.day DESC, item.n DESC LIMIT 1",
@@ -67,50 +100,73 @@ class RelayStore:
         return None if row is None else int(row[0])
 
     def list_relay_items(self, relay_id: str) -> list[str]:
-        """What a relay brought."""
+        """Return the sorted ids of the items that a relay forwarded."""
         rows = self._db.read("SELECT id FROM carried WHERE relay = ? ORDER BY id", relay_id)
         return [row[0] for row in rows]
 
     def find_relays(self, ids: Collection[str], bridge: str) -> list[str]:
-        """The relays of somebody in which these are."""
-        found = {
+        """Return the ids of a bridge's relays that contain any of these items, unless withdrawn."""
+        relay_ids = {
             row[0]
-            for part in _split_batches(sorted(ids))
+            for batch in _split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT relay FROM carried WHERE by = ? AND {ACTIVE_RELAY_SQL} AND id IN ({_make_placeholders(part)})",
-                *(bridge, *part),
+                f"SELECT relay FROM carried WHERE by = ? AND {ACTIVE_RELAY_SQL} AND id IN "
+                f"({_make_placeholders(batch)})",
+                bridge,
+                *batch,
             )
         }
-        return sorted(found)
+        return sorted(relay_ids)
 
     def list_received_relays(
         self, after: int, until_ms: int, max_relays: int
     ) -> list[tuple[int, bytes]]:
-        """(number, item) of relays of others that were taken in, beyond a number, until a time."""
+        """Return (row id, encoded item) for the accepted relays in other bridges' feeds, in order.
+
+        Args:
+            after: The exclusive lower bound on the row id.
+            until_ms: Only relays that arrived before this wall-clock time are returned.
+            max_relays: The maximum number of relays.
+        """
         rows = self._db.read(
             "SELECT n, data FROM item WHERE kind = 'relay' AND mine = 0 AND state = 'processed'"
             " AND audience = 'all' AND n > ? AND stored_at < ?"
             " AND id IN (SELECT relay FROM carried) ORDER BY n LIMIT ?",
-            *(after, until_ms, max_relays),
+            after,
+            until_ms,
+            max_relays,
         )
         return [(row[0], row[1]) for row in rows]
 
     def list_direct_relays(
         self, recipient: str, after: int, max_relays: int
     ) -> list[tuple[int, bytes, str | None]]:
-        """(number, item, key that signed it) of relays to somebody here, beyond a number.
+        """Return the relays that were sent as direct messages to an address, in order.
 
-        The key is None where I wrote it myself.
+        Args:
+            recipient: The full address.
+            after: The exclusive lower bound on the row id.
+            max_relays: The maximum number of relays.
+
+        Returns:
+            Tuples of the row id, the encoded item and its signing key, which is None for a local
+            relay.
         """
         rows = self._db.read(
             "SELECT item.n, data, stream.key FROM item LEFT JOIN stream ON stream.n = item.stream"
             " WHERE kind = 'relay' AND item.audience = ? AND item.n > ? ORDER BY item.n LIMIT ?",
-            *(recipient, after, max_relays),
+            recipient,
+            after,
+            max_relays,
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
     def list_outgoing_relays(self, item_id: str) -> list[tuple[str, int | None, int | None]]:
-        """(to whom, when placed, when received) of each relay that brings a message of mine on."""
+        """Return the relays in which a local cross-cluster message was given to bridges.
+
+        Returns:
+            Tuples of the bridge's address and the times of writing and acknowledgement, if any.
+        """
         rows = self._db.read(
             "SELECT item.audience, placed_at, covered_at FROM item LEFT JOIN own_page"
             " USING (epoch, audience, seq) WHERE item.thread = ? AND item.thread <> item.id"
@@ -120,7 +176,7 @@ class RelayStore:
         return [(row[0], row[1], row[2]) for row in rows]
 
     def count_own_replies(self, thread_prefix: str) -> int:
-        """How many items I wrote in the threads of others that begin so."""
+        """Count the local items that belong to another item's thread whose id has this prefix."""
         rows = self._db.read(
             "SELECT count(*) FROM item WHERE thread BETWEEN ?1 AND ?1 || '~' AND thread <> id"
             " AND mine = 1",
@@ -129,10 +185,10 @@ class RelayStore:
         return int(rows[0][0])
 
     def collect_orphans(self) -> list[str]:
-        """What only relays brought that were taken back.
+        """Return the ids of the items whose relays have all been withdrawn since the last call.
 
-        That it was here stays known: it counts against its carriers' part, and is no news should
-        it come again.
+        Their records are kept, so they still count against the bridge's quota and are not treated
+        as new if they arrive again.
         """
         rows = self._db.read(
             "SELECT DISTINCT id FROM carried AS gone WHERE relay = '' AND NOT EXISTS"
@@ -143,26 +199,27 @@ class RelayStore:
         return [row[0] for row in rows]
 
     def list_withdrawn(self, since_day: int) -> list[str]:
-        """What was brought since that day, is brought no more, and is not known."""
+        """Return the ids of the items forwarded since a day that were withdrawn and removed."""
         rows = self._db.read(
             "SELECT DISTINCT id FROM carried WHERE relay = ? AND day >= ?"
             " AND NOT EXISTS (SELECT 1 FROM node WHERE node.id = carried.id) ORDER BY id",
-            *(WITHDRAWN_RELAY, since_day),
+            WITHDRAWN_RELAY,
+            since_day,
         )
         return [row[0] for row in rows]
 
     def filter_seen(self, ids: Collection[str]) -> set[str]:
-        """Those of these that somebody brought before, also if it took them back."""
+        """Return those of the item ids that were ever forwarded here, even if withdrawn since."""
         return {
             row[0]
-            for part in _split_batches(sorted(ids))
+            for batch in _split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM carried WHERE id IN ({_make_placeholders(part)})", *part
+                f"SELECT id FROM carried WHERE id IN ({_make_placeholders(batch)})", *batch
             )
         }
 
     def get_first_relay(self, item_id: str) -> bytes | None:
-        """The relay that brought an item here first; None where it is from here."""
+        """Return the encoded relay that first forwarded an item, or None if it is local."""
         row = self._db.read_one(
             "SELECT item.data FROM carried JOIN item ON item.id = carried.relay"
             " WHERE carried.id = ? ORDER BY item.n LIMIT 1",
@@ -171,7 +228,7 @@ class RelayStore:
         return None if row is None else bytes(row[0])
 
     def get_source(self, item_id: str) -> ItemSource | None:
-        """The page of a published item; None where this home holds it no more."""
+        """Return the page or relay that contains a published item, or None if it was pruned."""
         row = self._db.read_one(
             "SELECT coalesce(page.bare, own_page_data.data) FROM item"
             " LEFT JOIN page ON item.mine = 0 AND page.stream = item.stream AND page.seq = item.seq"
@@ -179,7 +236,8 @@ class RelayStore:
             " AND own_page.audience = item.audience AND own_page.seq = item.seq"
             " LEFT JOIN own_page_data ON own_page_data.n = own_page.n"
             " WHERE item.id = ? AND item.audience = ? AND item.state <> 'erased'",
-            *(item_id, ALL),
+            item_id,
+            ALL,
         )
         if row is not None:
             return None if row[0] is None else ItemSource(row[0], None)
@@ -190,55 +248,71 @@ class RelayStore:
         )
         return None if row is None else ItemSource(row[0], row[1])
 
-    # ------------------------------------------------------------------ what may still be brought
+    # Pending forwards.
 
-    def add_pending(self, source: str, ids: Iterable[str], lived_ms: int) -> None:
-        """These are new in my home in the cluster `source`; they are looked at at once."""
+    def add_pending(self, source: str, ids: Iterable[str], age_ms: int) -> None:
+        """Queue items from another cluster to be considered for forwarding at once.
+
+        Args:
+            source: The cluster that has the items.
+            ids: The ids of the items.
+            age_ms: The home's age.
+        """
         self._db.write_many(
             "INSERT INTO crossing (source, id, since_ms, due_ms) VALUES (?1, ?2, ?3, ?3)"
             " ON CONFLICT (source, id) DO UPDATE SET due_ms = min(due_ms, excluded.due_ms)",
-            [(source, id_, lived_ms) for id_ in ids],
+            [(source, item_id, age_ms) for item_id in ids],
         )
 
-    def list_due(self, source: str, lived_ms: int, max_items: int) -> list[PendingForward]:
-        """What is to be looked at now, the longest due first."""
+    def list_due(self, source: str, age_ms: int, max_items: int) -> list[PendingForward]:
+        """Return the pending forwards that are due, the most overdue first.
+
+        Args:
+            source: The cluster that has the items.
+            age_ms: The home's age.
+            max_items: The maximum number of results.
+        """
         rows = self._db.read(
             "SELECT id, since_ms, due_ms, why FROM crossing WHERE source = ? AND due_ms <= ?"
             " ORDER BY due_ms, id LIMIT ?",
-            *(source, lived_ms, max_items),
+            source,
+            age_ms,
+            max_items,
         )
         return [PendingForward(*row) for row in rows]
 
     def filter_pending(self, source: str, ids: Collection[str]) -> list[str]:
-        """Those of these that may still be brought."""
+        """Return those of the item ids that are waiting to be forwarded from a cluster."""
         return [
             row[0]
-            for part in _split_batches(sorted(ids))
+            for batch in _split_batches(sorted(ids))
             for row in self._db.read(
-                f"SELECT id FROM crossing WHERE source = ? AND id IN ({_make_placeholders(part)})",
-                *(source, *part),
+                f"SELECT id FROM crossing WHERE source = ? AND id IN ({_make_placeholders(batch)})",
+                source,
+                *batch,
             )
         ]
 
     def postpone(self, source: str, updates: Iterable[tuple[str, int, str]]) -> None:
-        """(id, due_ms, why) of what has to wait."""
+        """Reschedule pending forwards from a cluster, given (item id, due_ms, reason) tuples."""
         self._db.write_many(
             "UPDATE crossing SET due_ms = ?, why = ? WHERE source = ? AND id = ?",
-            [(due_ms, why, source, id_) for id_, due_ms, why in updates],
+            [(due_ms, reason, source, item_id) for item_id, due_ms, reason in updates],
         )
 
     def remove_pending(self, source: str, ids: Iterable[str]) -> None:
-        """These were brought, or never will be."""
+        """Remove items that were forwarded, or never will be, from a cluster's pending forwards."""
         self._db.write_many(
-            "DELETE FROM crossing WHERE source = ? AND id = ?", [(source, id_) for id_ in ids]
+            "DELETE FROM crossing WHERE source = ? AND id = ?",
+            [(source, item_id) for item_id in ids],
         )
 
     def clear_pending(self, source: str) -> None:
-        """Nothing more is brought from there."""
+        """Remove all pending forwards from a cluster."""
         self._db.write("DELETE FROM crossing WHERE source = ?", source)
 
     def list_pending(self, item_id: str | None = None) -> list[tuple[str, PendingForward]]:
-        """(source, crossing) of one item, or of all that wait."""
+        """Return (source cluster, pending forward) pairs, for one item or for all."""
         rows = self._db.read(
             "SELECT source, id, since_ms, due_ms, why FROM crossing WHERE ?1 IS NULL OR id = ?1"
             " ORDER BY source, since_ms, id",
@@ -248,16 +322,16 @@ class RelayStore:
 
 
 def withdraw_relay(db: Database, relay_id: str) -> None:
-    """Its carrier took a relay back; inside a transaction.
+    """Record that a bridge erased a relay. Must be called inside a transaction.
 
-    What is in it stays until the tick has seen who else brings it.
+    The items in it are kept until a tick has checked whether another bridge forwarded them too.
     """
     db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", relay_id)
     db.write("DELETE FROM carried WHERE relay = ?", relay_id)
 
 
 def _split_batches(values: Sequence[str]) -> list[Sequence[str]]:
-    return [values[at : at + _BATCH] for at in range(0, len(values), _BATCH)]
+    return [values[start : start + _BATCH] for start in range(0, len(values), _BATCH)]
 
 
 def _make_placeholders(values: Sequence[str]) -> str:

@@ -1,7 +1,7 @@
-"""What a home notes of other clusters: whose mail came from there, over whom, and how mine goes.
+"""Store the keys, routes and rosters of other clusters in the key-value table.
 
-All of it is in the table `self`, under the names below and `SHOWN_BY` of `peer.storage.key_value`.
-Writers stand inside a transaction.
+This module defines the key prefixes, apart from `MEMBERS_SOURCE_PREFIX` in
+`peer.storage.key_value`. Writes require a transaction.
 """
 
 from __future__ import annotations
@@ -10,31 +10,29 @@ from typing import Final, NamedTuple
 
 from peer.storage.key_value import KeyValueStore
 
-REMOTE_PEER_PREFIX: Final = "abroad:"  # + full address: see `Known`
-ROUTE_PREFIX: Final = (
-    "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.cross_cluster`
-)
-MEMBERS_PREFIX: Final = "members:"  # + cluster: by what I know who belongs to it
-MEMBERS_TIME_PREFIX: Final = "members-at:"  # + cluster: the date of the latest list that I kept, ms
-PUBLISHED_MEMBERS_PREFIX: Final = (
-    "members-shown:"  # + cluster: what I show of it myself, and since which day
-)
-FORWARD_CURSOR_PREFIX: Final = (
-    "handed-on:"  # + cluster: up to where I looked at the mail of my other identity
-)
-LAST_FORWARD_DAY_KEY: Final = (
-    "handed-day"  # when I handed on anything last, and for how many days it counts
-)
-FORWARD_COUNT_PREFIX: Final = (
-    "handed:"  # + full address: how many of its messages I handed on, and on which day
-)
+# These prefixes are followed by a full address.
+REMOTE_PEER_PREFIX: Final = "abroad:"  # A `RemotePeer`.
+ROUTE_PREFIX: Final = "abroad-way:"  # The retry state of `peer.delivery.cross_cluster`.
+FORWARD_COUNT_PREFIX: Final = "handed:"  # The number of its messages forwarded, and the day.
+
+# These prefixes are followed by a cluster.
+MEMBERS_PREFIX: Final = "members:"  # The signed documents that prove its roster.
+MEMBERS_TIME_PREFIX: Final = "members-at:"  # The timestamp of its latest stored roster, in ms.
+PUBLISHED_MEMBERS_PREFIX: Final = "members-shown:"  # The roster published here, and since when.
+FORWARD_CURSOR_PREFIX: Final = "handed-on:"  # How far the sibling identity's mail was forwarded.
+
+# The day of the latest forward, and the number of days for which its quota counts.
+LAST_FORWARD_DAY_KEY: Final = "handed-day"
 
 
 class RemotePeer(NamedTuple):
-    """A peer of another cluster, as of the last that came from it.
+    """A peer in another cluster, as of the latest mail received from it.
 
-    `key` signs, under the root `network`; `encryption` is to encrypt with, or empty; `by` is who
-    brought it (full address).
+    Attributes:
+        key: Its signing key.
+        network: The root of trust that admitted that key.
+        encryption: Its encryption key, or "" if it has none.
+        bridge: The full address of the bridge that forwarded the mail.
     """
 
     key: str
@@ -44,14 +42,20 @@ class RemotePeer(NamedTuple):
 
 
 def load_remote_peer(state: KeyValueStore, address: str) -> RemotePeer | None:
-    """Who has this full address, once something came from there."""
-    said = state.get_text(REMOTE_PEER_PREFIX + address)
-    if said is None:
+    """Return the keys and route of a peer in another cluster, or None if it never sent mail."""
+    text = state.get_text(REMOTE_PEER_PREFIX + address)
+    if text is None:
         return None
-    key, *_, network, encryption, by = said.split(" ")  # older homes noted a day, too
-    return RemotePeer(key, network, encryption, by)
+    key, *_, network, encryption, bridge = text.split(" ")  # Older versions also stored a day.
+    return RemotePeer(key, network, encryption, bridge)
 
 
 def save_remote_peer(state: KeyValueStore, address: str, remote: RemotePeer) -> None:
-    """Remember that."""
+    """Store the keys and route of a peer in another cluster.
+
+    Args:
+        state: The home's key-value table.
+        address: The peer's full address.
+        remote: The data from its latest mail.
+    """
     state.put(REMOTE_PEER_PREFIX + address, " ".join(remote))

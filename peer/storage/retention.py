@@ -1,8 +1,10 @@
-"""What has had its time: rows that may go, so that a home does not grow with its history.
+"""Find and delete old rows, so that a home does not grow without bound.
 
-Age is counted in days that this home has lived (`State` "lived_ms"), never by the wall clock: one
-wrong date must not make everything old. Nothing here decides how long something is kept. Writers
-stand inside a transaction.
+Age is counted in days of the home's own age, never by the wall clock, so one wrong date cannot make
+everything old. The retention periods are chosen by `peer.tick.retention`.
+
+A stream's *floor* is the lowest sequence number still offered. Recipients stop waiting for pages
+below it.
 """
 
 from __future__ import annotations
@@ -15,14 +17,14 @@ from peer.storage.sent import WITHDRAWN
 
 
 class AgeCutoff(NamedTuple):
-    """The newest rows of `item` and `own_page` on some day of this home's life."""
+    """The highest row ids of `item` and `own_page` on some day; rows up to them are that old."""
 
     item: int
     page: int
 
 
 class PageRef(NamedTuple):
-    """A page that is not offered any more."""
+    """The row id and stream position of an outgoing page."""
 
     row_id: int
     epoch: str
@@ -31,22 +33,23 @@ class PageRef(NamedTuple):
 
 
 EMPTY_CUTOFF = AgeCutoff(0, 0)
-COUNT_NON_RELAY_SQL = (
-    "sum(kind <> 'relay')"  # counts what somebody wrote, not what is carried between clusters
-)
-# A hostile member can begin as many lives, and spoil as many files of its own, as it likes.
+COUNT_NON_RELAY_SQL = "sum(kind <> 'relay')"  # Relays are not messages that a user wrote.
+# A hostile member can start any number of epochs and damage any number of its own files.
 MAX_EPOCHS_PER_PEER = 8
 MAX_DAMAGED_PER_AUTHOR = 1_000
 
 
 class RetentionStore:
-    """Old rows of every table that would grow for ever."""
+    """Expiry and pruning for the tables that would otherwise grow forever.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def record_day(self, day: int, days_kept: int) -> None:
-        """Note how far the home has come on this day."""
+        """Record the current row ids as the cutoff for `day`, keeping `days_kept` older cutoffs."""
         self._db.write(
             f"INSERT OR IGNORE INTO age SELECT ?, {NEXT_ITEM_ID_SQL} - 1, {NEXT_PAGE_ID_SQL} - 1",
             day,
@@ -54,14 +57,14 @@ class RetentionStore:
         self._db.write("DELETE FROM age WHERE day < ?", day - days_kept)
 
     def get_cutoff(self, day: int) -> AgeCutoff:
-        """What existed on that day already; nothing before the first."""
+        """Return the highest row ids that existed when the home was `day` days old."""
         row = self._db.read_one("SELECT item, page FROM age WHERE day <= ? ORDER BY day DESC", day)
         return EMPTY_CUTOFF if row is None else AgeCutoff(*row)
 
-    # ---------------------------------------------------------------------------- what I wrote
+    # Outgoing pages.
 
     def list_overdue_pages(self, cutoff: AgeCutoff) -> list[PageRef]:
-        """Messages' pages of that age which no receipt covers."""
+        """Return the unacknowledged direct pages older than a cutoff that have no own deadline."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page"
             " WHERE n <= ? AND covered_at IS NULL AND audience <> 'all' AND due_ms IS NULL"
@@ -71,45 +74,56 @@ class RetentionStore:
         return [PageRef(*row) for row in rows]
 
     def list_withdrawn_pages(self, cutoff: AgeCutoff) -> list[PageRef]:
-        """Messages' pages of that age whose items went elsewhere; some may still be placed."""
+        """Return the direct pages older than a cutoff whose items were moved to other pages.
+
+        Their files may still be in the shared folder.
+        """
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page"
             " WHERE n <= ? AND covered_at = ? AND audience <> 'all' ORDER BY n",
-            *(cutoff.page, WITHDRAWN),
+            cutoff.page,
+            WITHDRAWN,
         )
         return [PageRef(*row) for row in rows]
 
     def expire_messages(self, cutoff: AgeCutoff, now_ms: int) -> dict[str, int]:
-        """Messages of that age which nobody received are offered no more: how many, to whom.
+        """Mark the unacknowledged messages older than a cutoff as expired.
 
-        What waits again, and has no place, was in a page; its new page has an age of its own.
+        A requeued message is exempt, because its new page has its own age.
+
+        Returns:
+            The number of expired messages, by recipient.
         """
-        open_ = (
+        in_old_page = (
             "EXISTS (SELECT 1 FROM own_page WHERE covered_at IS NULL AND n <= ?2"
             " AND own_page.due_ms IS NULL"
             " AND (epoch, audience, seq) = (item.epoch, item.audience, item.seq))"
         )
-        which = (
+        condition = (
             "mine = 1 AND audience <> 'all'"
             " AND ((state = 'waiting' AND place IS NOT NULL AND n <= ?1 AND due_ms IS NULL)"
-            f" OR (state = 'paged' AND {open_}))"
+            f" OR (state = 'paged' AND {in_old_page}))"
         )
-        told = self._db.read(
-            f"SELECT audience, {COUNT_NON_RELAY_SQL} FROM item WHERE {which} GROUP BY audience",
+        counts = self._db.read(
+            f"SELECT audience, {COUNT_NON_RELAY_SQL} FROM item WHERE {condition} GROUP BY audience",
             *cutoff,
         )
-        if told:
+        if counts:
             self._db.write(
-                f"UPDATE item SET state = 'expired', expired_at = ?3 WHERE {which}",
-                *(*cutoff, now_ms),
+                f"UPDATE item SET state = 'expired', expired_at = ?3 WHERE {condition}",
+                *cutoff,
+                now_ms,
             )
-        return {audience: count for audience, count in told if count}
+        return {audience: count for audience, count in counts if count}
 
     def collect_acknowledged_pages(self, cutoff: AgeCutoff, due_before_ms: int) -> list[int]:
-        """Messages' pages of that age which a receipt covers, or whose items went elsewhere.
+        """Return the row ids of old acknowledged or withdrawn direct pages, which can be deleted.
 
-        Of those with a term of their own only such as were due by then. Their items remember when
-        they were received.
+        The time of acknowledgement is first copied to their items.
+
+        Args:
+            cutoff: Only pages at least this old are returned.
+            due_before_ms: A page with its own deadline must have been due by this home age.
         """
         self._db.write(
             "UPDATE item SET processed_at = (SELECT covered_at FROM own_page WHERE"
@@ -121,21 +135,30 @@ class RetentionStore:
         rows = self._db.read(
             "SELECT n FROM own_page WHERE n <= ? AND covered_at IS NOT NULL AND audience <> 'all'"
             " AND (due_ms IS NULL OR due_ms <= ?)",
-            *(cutoff.page, due_before_ms),
+            cutoff.page,
+            due_before_ms,
         )
         return [row[0] for row in rows]
 
     def requeue_old_pages(self, recipient: str, max_page_id: int, epoch: str) -> None:
-        """What is open to a reader up to this page, or below a floor, waits for a page again.
+        """Move the items of old unacknowledged pages back to the queue for new pages.
 
-        It lost what it had received. As it stands it would expire soon, or nobody waits for it.
+        The recipient lost them. The old pages would soon expire, or are below the floor and would
+        not be read.
+
+        Args:
+            recipient: The recipient's full address.
+            max_page_id: Pages up to this row id count as old, as do all pages below their floor.
+            epoch: The current local epoch.
         """
-        which = (
+        condition = (
             "audience = ?1 AND covered_at IS NULL AND (n <= ?2 OR seq < (SELECT floor FROM"
             " own_stream AS line WHERE line.epoch = own_page.epoch AND line.audience = ?1))"
         )
         rows = self._db.read(
-            f"SELECT n, epoch, audience, seq FROM own_page WHERE {which}", recipient, max_page_id
+            f"SELECT n, epoch, audience, seq FROM own_page WHERE {condition}",
+            recipient,
+            max_page_id,
         )
         pages = [PageRef(*row) for row in rows]
         if not pages:
@@ -143,22 +166,26 @@ class RetentionStore:
         self._db.write(
             "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
             " WHERE mine = 1 AND state = 'paged' AND audience = ?1 AND EXISTS"
-            f" (SELECT 1 FROM own_page WHERE epoch = item.epoch AND seq = item.seq AND {which})",
-            *(recipient, max_page_id),
+            " (SELECT 1 FROM own_page"
+            f" WHERE epoch = item.epoch AND seq = item.seq AND {condition})",
+            recipient,
+            max_page_id,
         )
         self._db.write_many(
-            "UPDATE own_page SET covered_at = ? WHERE n = ?", [(WITHDRAWN, p.row_id) for p in pages]
+            "UPDATE own_page SET covered_at = ? WHERE n = ?",
+            [(WITHDRAWN, page.row_id) for page in pages],
         )
         self.skip_pages(pages, epoch)
 
     def list_expired_feed_pages(self, cutoff: AgeCutoff, max_pages: int) -> list[PageRef]:
-        """Published pages of that age, and all but the newest ones; never the newest one."""
+        """Return the feed pages older than a cutoff or beyond `max_pages`, except the newest."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all'"
             " AND n < (SELECT max(n) FROM own_page WHERE audience = 'all')"
             " AND (n <= ? OR n NOT IN"
             " (SELECT n FROM own_page WHERE audience = 'all' ORDER BY n DESC LIMIT ?)) ORDER BY n",
-            *(cutoff.page, max_pages),
+            cutoff.page,
+            max_pages,
         )
         return [PageRef(*row) for row in rows]
 
@@ -172,9 +199,11 @@ class RetentionStore:
         return [PageRef(*row) for row in rows]
 
     def delete_pages(self, row_ids: list[int]) -> None:
-        """Own pages are kept no more; the floors of their streams rise."""
+        """Delete outgoing pages, and raise their streams' floors accordingly."""
         for table in ("own_page", "own_page_data"):
-            self._db.write_many(f"DELETE FROM {table} WHERE n = ?", [(n,) for n in row_ids])
+            self._db.write_many(
+                f"DELETE FROM {table} WHERE n = ?", [(row_id,) for row_id in row_ids]
+            )
         self._db.write(
             "UPDATE own_stream SET floor = max(floor, coalesce((SELECT min(seq) FROM own_page WHERE"
             " (own_page.epoch, own_page.audience) = (own_stream.epoch, own_stream.audience)),"
@@ -182,9 +211,10 @@ class RetentionStore:
         )
 
     def skip_pages(self, pages: list[PageRef], epoch: str) -> None:
-        """These pages are offered no more: floors rise beyond them, whatever is kept below them.
+        """Stop offering some pages, and raise their streams' floors past them where possible.
 
-        Readers may hold later pages of the streams of this epoch, and wait for those that are gone.
+        In `epoch`, the current one, a recipient may hold later pages and wait for the skipped ones,
+        so the new floor must be announced.
         """
         self._db.write_many(
             "UPDATE own_stream SET gone = max(gone, ?1),"
@@ -194,13 +224,13 @@ class RetentionStore:
         self.raise_floors(epoch)
 
     def has_lagging_floor(self) -> bool:
-        """Whether a floor is still below what is gone, because something below that is open."""
+        """Return whether an unacknowledged page is keeping a stream's floor below skipped pages."""
         return bool(self._db.read_cached("SELECT 1 FROM own_stream WHERE gone >= floor LIMIT 1"))
 
     def raise_floors(self, epoch: str) -> None:
-        """Floors never rise beyond a page that is still offered and that nobody has received.
+        """Raise stream floors past skipped pages, but never past an unacknowledged page.
 
-        Who holds pages of this epoch beyond what is gone has to hear of it.
+        In `epoch`, the current one, a floor that has later pages above it must be announced.
         """
         floor = (
             "min(gone + 1, coalesce((SELECT min(seq) FROM own_page WHERE covered_at IS NULL AND"
@@ -214,12 +244,15 @@ class RetentionStore:
             epoch,
         )
 
-    # ---------------------------------------------------------------------------- what I read
+    # Received pages, items and their dependent rows.
 
     def prune_received_pages(self, max_pages: int, ended_day: int) -> None:
-        """Of each stream only the newest pages are known one by one.
+        """Delete the old page headers of incoming streams.
 
-        What was announced of feeds whose epochs ended by that day is waited for no more.
+        Args:
+            max_pages: The number of latest headers to keep per stream.
+            ended_day: Feeds whose epoch ended by this home age are no longer polled for announced
+                pages.
         """
         self._db.write(
             "UPDATE stream SET announced = received WHERE audience = 'all'"
@@ -236,23 +269,26 @@ class RetentionStore:
             )
 
     def prune_items(self, cutoff: AgeCutoff) -> int:
-        """Items of that age that are done with go; returns how many messages nobody had read."""
-        which = (
+        """Delete finished items older than a cutoff, and return how many were unread messages."""
+        condition = (
             "n <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
             " 'set-aside', 'erased')"
         )
         row = self._db.read_one(
-            f"SELECT count(*) FROM item WHERE {which} AND mine = 0 AND read_at IS NULL"
+            f"SELECT count(*) FROM item WHERE {condition} AND mine = 0 AND read_at IS NULL"
             " AND audience <> 'all'",
             cutoff.item,
         )
-        self._db.write(f"DELETE FROM item WHERE {which}", cutoff.item)
+        self._db.write(f"DELETE FROM item WHERE {condition}", cutoff.item)
         return 0 if row is None else int(row[0])
 
     def cancel_item(self, item_id: str, now_ms: int) -> bool:
-        """What an own item said that waits, or that expired, is forgotten; whether there was one.
+        """Cancel an unsent or expired outgoing item, and delete its content.
 
-        Its row stays, in no page, to tell that it was there.
+        Its row remains as a record that it existed.
+
+        Returns:
+            Whether there was such an item.
         """
         from peer.storage import knowledge, mail_index
 
@@ -263,19 +299,27 @@ class RetentionStore:
         )
         if row is None:
             return False
-        n, data = row
+        row_id, data = row
         self._db.write(
             "UPDATE item SET state = 'cancelled', cancelled_at = ?, data = ?, understood = 0,"
             " epoch = NULL, seq = NULL, place = NULL WHERE n = ?",
-            *(now_ms, strip_content(data), n),
+            now_ms,
+            strip_content(data),
+            row_id,
         )
         self._db.write("DELETE FROM encrypted WHERE item = ?", item_id)
-        mail_index.remove_from_index(self._db, n)
+        mail_index.remove_from_index(self._db, row_id)
         knowledge.remove_node(self._db, item_id)
         return True
 
     def prune_stale_rows(self, before_ms: int, tick: int) -> None:
-        """What hangs on rows that are gone, or says only what once was the case."""
+        """Delete the rows that refer to deleted items, and other outdated bookkeeping.
+
+        Args:
+            before_ms: Notices resolved before this wall-clock time are deleted, and older notices
+                about items are resolved.
+            tick: Records of possibly incomplete files from before this tick are deleted.
+        """
         for table in ("ask", "ask_told", "matter"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
@@ -295,7 +339,7 @@ class RetentionStore:
             " WHERE newer.reader = receipt.reader AND newer.at > receipt.at) >= ?",
             MAX_EPOCHS_PER_PEER,
         )
-        # What was announced, and nothing ever came of it: of each author only the newest ones.
+        # Keep only an author's newest streams among those that never delivered a page.
         self._db.write(
             "DELETE FROM stream WHERE received = 0 AND frozen IS NULL"
             " AND n NOT IN (SELECT stream FROM page)"

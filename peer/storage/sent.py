@@ -1,7 +1,7 @@
-"""What this identity wrote: items waiting for a page, and pages formed.
+"""Store outgoing items and the signed pages built from them.
 
-Rules: a formed page is never formed again, only placed again; its bytes stand here until they are
-retired. A page is open until the reader's receipt covers it.
+A page is built once and then only rewritten; its bytes are kept until retention deletes them. A
+page is *open* until a receipt from its recipient acknowledges it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class WaitingItem(NamedTuple):
-    """An item that is in no page yet; `due_ms`: see `terms`."""
+    """An outgoing item that awaits a page. `due_ms` is the home's age at which it expires."""
 
     row_id: int
     data: bytes
@@ -25,10 +25,19 @@ class WaitingItem(NamedTuple):
 
 
 class OutgoingStream(NamedTuple):
-    """Where a stream of mine stands: its last page, how many are open, whether items wait.
+    """The sending state of the local peer's stream to one audience.
 
-    `floor` is the lowest seq that is still offered, `told` that which the last page names; `owes`:
-    pages expired that its reader may wait for.
+    Attributes:
+        epoch: The local epoch.
+        audience: The recipient's full address, or `all` for the feed.
+        seq: The sequence number of the latest page, or 0.
+        digest: The digest of that page.
+        stopped: The reason why no more pages may be built, if any.
+        floor: The lowest sequence number that is still offered.
+        announced_floor: The floor stated in the latest page.
+        must_announce_floor: Whether the recipient may be waiting for pages that have expired.
+        open_pages: The number of unacknowledged pages to this audience.
+        has_waiting: Whether any item awaits a page.
     """
 
     epoch: str
@@ -44,7 +53,7 @@ class OutgoingStream(NamedTuple):
 
 
 class SentPage(NamedTuple):
-    """A page I formed; `placed_at` None: never put in the shared folder so far."""
+    """A signed outgoing page. `placed_at` is when it was written, or None if that is pending."""
 
     row_id: int
     epoch: str
@@ -55,7 +64,7 @@ class SentPage(NamedTuple):
     placed_at: int | None
 
 
-WITHDRAWN = 0  # covered_at of a page whose items were put into another one
+WITHDRAWN = 0  # The `covered_at` of a page whose items were moved to another page.
 _STREAM_TABLES = ("own_stream", "own_page", "item")
 _SELECT_PAGES = (
     "SELECT n, epoch, audience, seq, digest, data, placed_at"
@@ -64,7 +73,10 @@ _SELECT_PAGES = (
 
 
 class SentStore:
-    """Own rows of `item`, and `own_stream`, `own_page`. Writers are in a transaction."""
+    """Outgoing items, streams and pages, in the tables `item`, `own_stream` and `own_page`.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -79,52 +91,58 @@ class SentStore:
         due_ms: int | None = None,
         state: str = "waiting",
     ) -> None:
-        """Keep items that are to be sent: in a page, in this order, or waiting for one.
+        """Store new outgoing items.
 
-        `state` is `asked` where they wait for a steward's yes first.
+        Args:
+            items: The items, in sending order.
+            audience: The recipient's full address, or `all`.
+            now_ms: The wall-clock time.
+            page: The page that contains them, or None if they have none yet.
+            due_ms: The home's age at which they expire, or None for the default.
+            state: The state of items without a page: `waiting`, or `asked` if they need approval.
         """
         if not items:
             return
-        where = (None, None, state) if page is None else (page.epoch, page.seq, "paged")
-        first = self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
+        location = (None, None, state) if page is None else (page.epoch, page.seq, "paged")
+        first_row_id = self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
         self._db.write_many(
             "INSERT INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
             " understood, data, epoch, seq, state, place, stored_at, priority, due_ms)"
             " VALUES (?, ?, 1, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?, ?, ?, ?)",
             [
                 (
-                    first + place,
+                    first_row_id + position,
                     item.id,
                     item.head.author,
                     audience,
                     item.head.kind,
                     item.head.thread or item.id,
-                    int(item.head.auto),  # sqlite3 looks for an adapter for each bool
+                    int(item.head.auto),  # Faster than a bool, which needs an adapter lookup.
                     item.head.depth,
                     item.data,
-                    *where,
-                    place,
+                    *location,
+                    position,
                     now_ms,
                     item.head.priority,
                     due_ms,
                 )
-                for place, item in enumerate(items)
+                for position, item in enumerate(items)
             ],
         )
 
     def assign_to_page(self, page: SentPage, row_ids: list[int]) -> None:
-        """Waiting items stand in a page now, in this order."""
+        """Record that waiting items are now in a page, in the given order."""
         self._db.write_many(
             "UPDATE item SET state = 'paged', epoch = ?, seq = ?, place = ? WHERE n = ?",
-            [(page.epoch, page.seq, place, n) for place, n in enumerate(row_ids)],
+            [(page.epoch, page.seq, position, row_id) for position, row_id in enumerate(row_ids)],
         )
 
     def count_automatic(self, audience: str, since_ms: int) -> int:
-        """How many automatic items to an audience were written after `since`.
+        """Count the automatic messages sent to an audience after a time, for rate limiting.
 
-        Relays and what is said of tasks have bounds of their own.
+        Relays and task messages are excluded, because they have their own limits.
         """
-        # Left to choose an index by the value of `since`, SQLite compiles this at every call.
+        # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
         row = self._db.read_one(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND mine = 1"
@@ -135,22 +153,23 @@ class SentStore:
         return 0 if row is None else int(row[0])
 
     def is_local(self, item_id: str) -> bool:
-        """Whether I wrote an item."""
+        """Return whether the local peer wrote an item."""
         return (
             self._db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id) is not None
         )
 
     def get_automatic_question(self, item_id: str, audience: str) -> bytes | None:
-        """A question that I asked somebody by myself."""
+        """Return the encoded question that a local handler sent to an audience, or None."""
         row = self._db.read_one(
             "SELECT data FROM item WHERE id = ? AND audience = ? AND mine = 1 AND auto = 1"
             " AND kind = 'question'",
-            *(item_id, audience),
+            item_id,
+            audience,
         )
         return None if row is None else bytes(row[0])
 
     def count_automatic_questions(self, thread: str) -> int:
-        """How many questions I asked by myself in a conversation; so counts what is encrypted."""
+        """Count the questions that local handlers sent in a thread, including encrypted items."""
         row = self._db.read_one(
             "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND mine = 1 AND auto = 1"
             " AND kind IN ('question', 'encrypted')",
@@ -159,7 +178,7 @@ class SentStore:
         return 0 if row is None else int(row[0])
 
     def list_pending_audiences(self) -> list[str]:
-        """Whoever I have something for: waiting items, open pages or a floor; ascending."""
+        """Return the sorted audiences with waiting items, open pages or an unannounced floor."""
         rows = self._db.read_cached(
             "SELECT audience FROM item WHERE state = 'waiting' UNION"
             " SELECT audience FROM own_page WHERE covered_at IS NULL AND audience <> 'all'"
@@ -168,22 +187,22 @@ class SentStore:
         return [row[0] for row in rows]
 
     def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
-        """The oldest waiting items of an audience."""
+        """Return the oldest items for an audience that await a page."""
         rows = self._db.read(
             "SELECT n, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
             " ORDER BY n LIMIT ?",
-            *(audience, max_items),
+            audience,
+            max_items,
         )
         return [WaitingItem(*row) for row in rows]
 
     def get_stream(self, epoch: str, audience: str) -> OutgoingStream:
-        """Where a stream of mine stands."""
+        """Return the sending state of a local stream, which need not have any page yet."""
         if self._cached_stream is not None:
-            stamp, last = self._cached_stream
-            if last[:2] == (epoch, audience) and stamp == self._db.get_change_stamp(
-                *_STREAM_TABLES
-            ):
-                return last
+            stamp, cached = self._cached_stream
+            is_same_stream = cached[:2] == (epoch, audience)
+            if is_same_stream and stamp == self._db.get_change_stamp(*_STREAM_TABLES):
+                return cached
         rows = self._db.read_cached(
             "SELECT own_stream.seq, own_stream.digest, own_stream.stopped, floor, told, owes,"
             " (SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL),"
@@ -192,26 +211,36 @@ class SentStore:
             audience,
             epoch,
         )
-        seq, digest, stopped, floor, told, owes, open_count, waiting = rows[0]
+        seq, digest, stopped, floor, announced_floor, must_announce_floor, open_count, waiting = (
+            rows[0]
+        )
         return OutgoingStream(
-            *(epoch, audience, seq or 0, digest, stopped, floor or 1, told or 1),
-            *(bool(owes), open_count, bool(waiting)),
+            epoch,
+            audience,
+            seq or 0,
+            digest,
+            stopped,
+            floor or 1,
+            announced_floor or 1,
+            bool(must_announce_floor),
+            open_count,
+            bool(waiting),
         )
 
     def cache_stream(self, stream: OutgoingStream) -> None:
-        """A stream stands so after what was just written: the next message need not ask."""
-        if not stream.must_announce_floor:  # whether it still does, only the table knows
+        """Cache a stream's state after a write, so that the next message needs no query."""
+        if not stream.must_announce_floor:  # Only the table knows whether that flag was cleared.
             self._cached_stream = self._db.get_change_stamp(*_STREAM_TABLES), stream
 
     def get_last_seq(self, epoch: str, audience: str) -> int:
-        """The seq of the last page formed in a stream; 0 before the first."""
+        """Return the sequence number of the latest page built in a stream, or 0."""
         rows = self._db.read_cached(
             "SELECT seq FROM own_stream WHERE epoch = ? AND audience = ?", epoch, audience
         )
         return int(rows[0][0]) if rows else 0
 
     def get_feed_head(self) -> tuple[str, int, str, int] | None:
-        """(epoch, seq, digest, floor) of the newest page I published, in whatever epoch."""
+        """Return (epoch, seq, digest, floor) of the latest feed page of any epoch, or None."""
         rows = self._db.read_cached(
             "SELECT epoch, own_page.seq, own_page.digest, floor FROM own_page"
             " JOIN own_stream USING (epoch, audience) WHERE audience = 'all'"
@@ -220,47 +249,78 @@ class SentStore:
         return tuple(rows[0]) if rows else None
 
     def is_acknowledged(self, epoch8: str, audience: str, seq: int) -> bool | None:
-        """Whether the page that a file name stands for may go; None: this home does not know it."""
+        """Return whether a page was acknowledged or withdrawn, or None if it is unknown.
+
+        Args:
+            epoch8: The first eight characters of its epoch, as in its file name.
+            audience: The recipient's full address.
+            seq: Its sequence number.
+        """
         row = self._db.read_one(
             "SELECT covered_at FROM own_page WHERE substr(epoch, 1, 8) = ? AND audience = ?"
             " AND seq = ?",
-            *(epoch8, audience, seq),
+            epoch8,
+            audience,
+            seq,
         )
         return None if row is None else row[0] is not None
 
     def add_page(
         self, stream: OutgoingStream, header: PageHeader, digest: str, data: bytes
     ) -> SentPage:
-        """Keep a formed page and move the stream's counter.
+        """Store a newly signed page, and advance its stream.
 
-        It counts as placed from now on, which spares a transaction; `mark_unplaced` where that
-        turns out to be wrong. What is really in the shared folder is only ever told by a listing.
+        The page is assumed to be written, which saves a transaction; call `mark_unwritten` if that
+        fails. Only a listing shows what is really in the shared folder.
+
+        Args:
+            stream: The stream before this page.
+            header: The page's header.
+            digest: The page's digest.
+            data: The signed page.
         """
         self._db.write(
             "INSERT INTO own_stream (epoch, audience, seq, digest, told) VALUES (?, ?, ?, ?, ?)"
             " ON CONFLICT (epoch, audience)"
             " DO UPDATE SET seq = excluded.seq, digest = excluded.digest, told = excluded.told,"
             " owes = owes AND gone >= excluded.told",
-            *(stream.epoch, stream.audience, header.seq, digest, header.floor),
+            stream.epoch,
+            stream.audience,
+            header.seq,
+            digest,
+            header.floor,
         )
-        n = self._db.insert(
+        row_id = self._db.insert(
             "INSERT INTO own_page (n, epoch, audience, seq, digest, formed_at, placed_at)"
             f" VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
-            *(stream.epoch, stream.audience, header.seq, digest, header.at, header.at),
+            stream.epoch,
+            stream.audience,
+            header.seq,
+            digest,
+            header.at,
+            header.at,
         )
-        self._db.insert("INSERT INTO own_page_data VALUES (?, ?)", n, data)
-        return SentPage(n, stream.epoch, stream.audience, header.seq, digest, data, header.at)
+        self._db.insert("INSERT INTO own_page_data VALUES (?, ?)", row_id, data)
+        return SentPage(row_id, stream.epoch, stream.audience, header.seq, digest, data, header.at)
 
     def stop_stream(self, epoch: str, audience: str, reason: str) -> None:
-        """Form nothing more in a stream: its reader claims to hold what I never wrote."""
+        """Stop building pages in a stream whose recipient acknowledged pages that never existed.
+
+        Args:
+            epoch: The local epoch.
+            audience: The recipient's full address.
+            reason: The explanation shown to the user.
+        """
         self._db.write(
             "INSERT INTO own_stream (epoch, audience, seq, digest, stopped) VALUES (?, ?, 0, '', ?)"
             " ON CONFLICT (epoch, audience) DO UPDATE SET stopped = excluded.stopped",
-            *(epoch, audience, reason),
+            epoch,
+            audience,
+            reason,
         )
 
     def list_open_pages(self, audience: str) -> list[SentPage]:
-        """Pages that no receipt covers, oldest first."""
+        """Return the unacknowledged pages for an audience, oldest first."""
         rows = self._db.read(
             f"{_SELECT_PAGES} WHERE audience = ? AND covered_at IS NULL ORDER BY n",
             audience,
@@ -268,22 +328,27 @@ class SentStore:
         return [SentPage(*row) for row in rows]
 
     def count_open_pages(self, audience: str) -> int:
-        """How many pages no receipt covers."""
+        """Count the unacknowledged pages for an audience."""
         row = self._db.read_one(
             "SELECT count(*) FROM own_page WHERE audience = ? AND covered_at IS NULL", audience
         )
         return 0 if row is None else int(row[0])
 
     def get_page(self, epoch: str, audience: str, seq: int) -> SentPage | None:
-        """One page by its position."""
+        """Return the outgoing page at a stream position, or None.
+
+        Args:
+            epoch: The local epoch.
+            audience: The recipient's full address, or `all`.
+            seq: The sequence number.
+        """
         row = self._db.read_one(
-            f"{_SELECT_PAGES} WHERE epoch = ? AND audience = ? AND seq = ?",
-            *(epoch, audience, seq),
+            f"{_SELECT_PAGES} WHERE epoch = ? AND audience = ? AND seq = ?", epoch, audience, seq
         )
         return None if row is None else SentPage(*row)
 
     def get_page_sizes(self, audience: str) -> dict[tuple[str, int], int]:
-        """(epoch, seq) → bytes of every page kept for an audience; −1: known to be unreadable."""
+        """Return each stored page's size in bytes by (epoch, seq), or -1 if it needs writing."""
         rows = self._db.read_cached(
             "SELECT epoch, seq, CASE WHEN placed_at IS NULL THEN -1 ELSE length(data) END"
             " FROM own_page JOIN own_page_data USING (n) WHERE audience = ? ORDER BY n",
@@ -292,26 +357,27 @@ class SentStore:
         return {(row[0], row[1]): row[2] for row in rows}
 
     def mark_written(self, row_ids: list[int], now_ms: int) -> None:
-        """Pages were placed (again)."""
+        """Record that pages were written to the shared folder."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = ? WHERE n = ?", [(now_ms, n) for n in row_ids]
+            "UPDATE own_page SET placed_at = ? WHERE n = ?",
+            [(now_ms, row_id) for row_id in row_ids],
         )
 
     def mark_pulled(self, row_ids: list[int], now_ms: int) -> None:
-        """Pages lie in my own outbox, to be fetched there."""
+        """Record that pages were written to the local outbox, for their recipient to pull."""
         self._db.write_many(
             "UPDATE own_page SET placed_at = ?, pulled = 1 WHERE n = ?",
-            [(now_ms, n) for n in row_ids],
+            [(now_ms, row_id) for row_id in row_ids],
         )
 
     def mark_unwritten(self, row_ids: list[int]) -> None:
-        """Pages did not reach the shared folder after all."""
+        """Record that pages did not reach the shared folder."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = NULL WHERE n = ?", [(n,) for n in row_ids]
+            "UPDATE own_page SET placed_at = NULL WHERE n = ?", [(row_id,) for row_id in row_ids]
         )
 
     def list_pull_recipients(self) -> list[str]:
-        """Whom I keep messages for in my own outbox, ascending."""
+        """Return the sorted recipients that have unacknowledged pages in the local outbox."""
         rows = self._db.read_cached(
             "SELECT DISTINCT audience FROM own_page WHERE covered_at IS NULL AND pulled = 1"
             " ORDER BY 1"
@@ -319,14 +385,14 @@ class SentStore:
         return [row[0] for row in rows]
 
     def end_streams(self) -> None:
-        """My epoch is over: nobody waits for anything in its streams."""
+        """Cancel all pending floor announcements, because the local epoch has ended."""
         self._db.write("UPDATE own_stream SET owes = 0")
 
     def requeue_published(self, after: int) -> int:
-        """Published items beyond this row wait for a page of a new epoch; how many.
+        """Requeue the published items above a row id for a new epoch, and return how many.
 
-        Nobody tells which pages of a feed it has. Who read the feed of another life of mine holds
-        another page at the same place, and never looks at that one again.
+        Feeds are not acknowledged. A peer that read a clone's page at the same position would never
+        read the local one.
         """
         return self._db.write(
             "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
@@ -335,40 +401,52 @@ class SentStore:
         )
 
     def requeue_ended_epochs(self, epochs: Iterable[str], audience: str | None = None) -> int:
-        """Open pages of epochs that are over are withdrawn; their items wait for a new page."""
+        """Withdraw the open or rejected direct pages of ended epochs, and requeue their items.
+
+        Args:
+            epochs: The ended local epochs.
+            audience: If given, only this recipient's pages are affected.
+
+        Returns:
+            The number of requeued items.
+        """
         count = 0
         for epoch in epochs:
             pages = self._db.read(
                 "SELECT n, audience, seq FROM own_page WHERE epoch = ?1 AND audience <> 'all'"
                 " AND (audience = ?2 OR ?2 IS NULL)"
                 " AND (covered_at IS NULL OR (refused IS NOT NULL AND covered_at <> ?3))",
-                *(epoch, audience, WITHDRAWN),
+                epoch,
+                audience,
+                WITHDRAWN,
             )
-            for n, reader, seq in pages:
+            for row_id, recipient, seq in pages:
                 count += self._db.write(
                     "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
                     " WHERE mine = 1 AND epoch = ? AND audience = ? AND seq = ?",
-                    *(epoch, reader, seq),
+                    epoch,
+                    recipient,
+                    seq,
                 )
-                self._db.write("UPDATE own_page SET covered_at = ? WHERE n = ?", WITHDRAWN, n)
+                self._db.write("UPDATE own_page SET covered_at = ? WHERE n = ?", WITHDRAWN, row_id)
         return count
 
 
 class UnsentMonitor:
-    """What should be placed and is not, as far as the home knows: others may have left it."""
+    """A cheap check for outgoing work that other processes left in the home."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
         self._version: int | None = None
 
     def has_external_write(self) -> bool:
-        """Whether another process has written since the last call; cheap enough to ask often."""
-        before = self._version
+        """Return whether another process has written to the database since the last call."""
+        previous = self._version
         self._version = self._db.get_data_version()
-        return before is not None and before != self._version
+        return previous is not None and previous != self._version
 
     def has_unsent(self) -> bool:
-        """Items in no page yet, or pages of mine that did not reach the shared folder."""
+        """Return whether any item awaits a page, or any page has not been written."""
         row = self._db.read_one(
             "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting')"
             " OR EXISTS (SELECT 1 FROM own_page WHERE placed_at IS NULL AND covered_at IS NULL)"

@@ -1,12 +1,12 @@
-"""Counting what a home holds, without reading it: for metrics and for one screen.
+"""Cheap counts over a home's database, for metrics and status output.
 
-Totals are counters of ticks in the table `self`; they never go back while the home lives.
+Cumulative counters are kept in the key-value table. They never decrease while the home exists.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.key_value import KeyValueStore
@@ -14,59 +14,77 @@ from soma_protocol import DAY_MS
 
 _COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"
-LEASE_EXPIRED_MARKER = "was not heard of"  # why a task was taken from its peer
-SESSION_KEY = "session"  # in a home's state: what the last hook said, and when
-_SESSION_TIMEOUT_MS = 15 * 60_000  # no hook tells that a window was closed
+# The reason code in `session.state` for a remote attempt whose assignee stopped renewing its lease.
+LEASE_EXPIRED: Final = "lease-expired"
+# Earlier versions stored no code, only a reason that contains this text.
+_LEGACY_LEASE_EXPIRED_TEXT = "was not heard of"
+SESSION_KEY = "session"  # The key for the state and time that an agent hook last reported.
+_SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
 
 def has_unfinished_tasks(db: Database) -> bool:
-    """Whether a task is not over: most ticks need to know no more of tasks."""
-    if db.read_one(_ANY_TASK) is None:  # compiling the next question costs more than its answer
+    """Return whether any task is unfinished, without loading the task store."""
+    if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.
         return False
     states = ("open", "running", "waiting", "scheduled")
-    one = " UNION ALL ".join(f"SELECT 1 FROM task WHERE state = '{state}'" for state in states)
-    return db.read_one(f"{one} LIMIT 1") is not None
+    query = " UNION ALL ".join(f"SELECT 1 FROM task WHERE state = '{state}'" for state in states)
+    return db.read_one(f"{query} LIMIT 1") is not None
 
 
 def has_any_task(db: Database) -> bool:
-    """Whether any task is here, over or not."""
+    """Return whether the home has any task, finished or not."""
     return bool(db.read_cached(_ANY_TASK))
 
 
 def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int]]:
-    """(number, who, when) of tasks that were taken from somebody silent since then."""
+    """Return the five latest remote task attempts whose lease expired at or after `since_ms`.
+
+    Returns:
+        Tuples of the task's row id, the assignee's address and the expiry time in milliseconds.
+    """
+    # The condition on `began` lets the query use an index.
     return db.read(
         "SELECT task, engine, ended FROM session WHERE began >= ? AND ended >= ?"
-        " AND instr(why, ?) AND task IN (SELECT n FROM task) ORDER BY n DESC LIMIT 5",
-        *(since_ms - 7 * DAY_MS, since_ms, LEASE_EXPIRED_MARKER),  # `began` has an index
+        " AND (state = ? OR instr(why, ?))"
+        " AND task IN (SELECT n FROM task) ORDER BY n DESC LIMIT 5",
+        since_ms - 7 * DAY_MS,
+        since_ms,
+        LEASE_EXPIRED,
+        _LEGACY_LEASE_EXPIRED_TEXT,
     )
 
 
 def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> str:
-    """That of the busiest session here: of tasks, or one that a person opened and hooks tell of."""
-    last = "(SELECT state FROM session WHERE session.task = task.n ORDER BY n DESC LIMIT 1)"
+    """Return the most active state among local agent sessions: busy, warm, paused or idle.
+
+    Args:
+        db: The home's database, for the sessions that run tasks.
+        state: The key-value table, for the interactive session that hooks report on.
+        now_ms: The wall-clock time.
+    """
+    latest_state = "(SELECT state FROM session WHERE session.task = task.n ORDER BY n DESC LIMIT 1)"
     rows = db.read_cached(
-        f"SELECT iif({last} = 'warm', 'warm', 'busy') FROM task"
+        f"SELECT iif({latest_state} = 'warm', 'warm', 'busy') FROM task"
         " WHERE state = 'running' AND worker IS NULL UNION ALL"
-        f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {last} = 'paused'"
+        f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {latest_state} = 'paused'"
     )
-    word, _, at = (state.get_text(SESSION_KEY) or "idle 0").partition(" ")
-    found = [
+    hook_state, _, reported_ms = (state.get_text(SESSION_KEY) or "idle 0").partition(" ")
+    states = [
         *(str(row[0]) for row in rows),
-        word if 0 <= now_ms - int(at) < _SESSION_TIMEOUT_MS else "idle",
+        hook_state if 0 <= now_ms - int(reported_ms) < _SESSION_TIMEOUT_MS else "idle",
     ]
-    return min(found, key=("busy", "warm", "paused", "idle").index)
+    return min(states, key=("busy", "warm", "paused", "idle").index)
 
 
 def has_any_vote(db: Database) -> bool:
-    """Whether anything was ever voted or agreed on: most ticks need to know no more of votes."""
+    """Return whether any ballot or certificate is stored, without loading the vote store."""
     return any(
         db.read_cached(f"SELECT 1 FROM {table} LIMIT 1") for table in ("ballot", "certificate")
     )
 
 
 def count_unacknowledged_messages(db: Database) -> dict[str, int]:
-    """My messages that no receipt covers: how many are `queued`, `delivered` and `expired`."""
+    """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
     waiting = _query_count(
         db,
         "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
@@ -74,7 +92,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     )
     paged: dict[int, int] = dict(
         db.read(
-            # CROSS: from the few open pages to their items, never the other way about.
+            # CROSS JOIN makes SQLite start from the few open pages.
             "SELECT placed_at IS NOT NULL, count(*) FROM own_page CROSS JOIN item"
             " ON item.mine = 1 AND item.epoch = own_page.epoch"
             " AND item.audience = own_page.audience AND item.seq = own_page.seq"
@@ -94,7 +112,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
 
 
 def get_item_position(db: Database, row_id: int) -> tuple[str, int] | None:
-    """(epoch, seq) of the page in which the item of a row stands; None while it is in none."""
+    """Return the (epoch, seq) of the page that contains an item, or None if it has no page."""
     row = db.read_one(
         "SELECT coalesce(item.epoch, stream.epoch), item.seq FROM item"
         " LEFT JOIN stream ON stream.n = item.stream WHERE item.n = ?",
@@ -104,14 +122,19 @@ def get_item_position(db: Database, row_id: int) -> tuple[str, int] | None:
 
 
 class OpenPagePosition(NamedTuple):
-    """Where the page of a message stands among those that no receipt covers; `rank` from 1."""
+    """The position of a message's page in the queue of unacknowledged pages.
+
+    Attributes:
+        rank: The position, starting at 1 for the oldest page.
+        pulled: Whether the page is in the local outbox, for the recipient to pull.
+    """
 
     rank: int
     pulled: bool
 
 
 def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePosition]:
-    """The rows of messages to somebody that stand in pages no receipt covers."""
+    """Return the queue position of each unacknowledged message to a recipient, by row id."""
     rows = db.read(
         "SELECT item.n, page.rank, page.pulled FROM"
         " (SELECT epoch, audience, seq, pulled, row_number() OVER (ORDER BY n) AS rank"
@@ -120,34 +143,34 @@ def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePo
         " AND item.audience = page.audience AND item.seq = page.seq",
         audience,
     )
-    return {n: OpenPagePosition(rank, bool(pulled)) for n, rank, pulled in rows}
+    return {row_id: OpenPagePosition(rank, bool(pulled)) for row_id, rank, pulled in rows}
 
 
 def count_built_pages(db: Database) -> dict[str, int]:
-    """How many pages I ever formed: of `messages` and of the `feed`."""
+    """Count all pages that the local peer ever built, as `messages` and `feed`."""
     rows = db.read("SELECT audience = 'all', sum(seq) FROM own_stream GROUP BY 1")
     pages: dict[int, int] = dict(rows)
     return {"messages": pages.get(0, 0), "feed": pages.get(1, 0)}
 
 
 def count_unprocessed_items(db: Database) -> int:
-    """How many received items are journalled and not processed."""
+    """Count the received items that are stored but not yet processed."""
     return _query_count(db, "SELECT count(*) FROM item WHERE state = 'new'")
 
 
 def increment_counters(state: KeyValueStore, increments: Mapping[str, int]) -> None:
-    """Let counters grow; inside a transaction."""
+    """Add to named cumulative counters. Must be called inside a transaction."""
     state.put_all(
         {
-            _COUNTER_PREFIX + name: get_counter(state, name) + by
-            for name, by in increments.items()
-            if by
+            _COUNTER_PREFIX + name: get_counter(state, name) + amount
+            for name, amount in increments.items()
+            if amount
         }
     )
 
 
 def get_counter(state: KeyValueStore, name: str) -> int:
-    """What a counter has come to; 0 before its first tick."""
+    """Return the value of a cumulative counter, or 0 if it was never incremented."""
     return state.get_int(_COUNTER_PREFIX + name)
 
 

@@ -1,4 +1,4 @@
-"""How a task is to be done: what its author asked for beside the text, kept as JSON."""
+"""The options of a task, which are stored with it as JSON."""
 
 from __future__ import annotations
 
@@ -13,17 +13,32 @@ Json = dict[str, Any]
 
 @record(kw_only=True)
 class TaskOptions:
-    """How a task is to be done; what is empty is as usual.
+    """The settings that control how and where a task runs. Empty values mean the default.
 
-    `repo`: the folder of a git repository; `check`: a command that must accept what was made;
-    `review`: a person must; `files`: their names; `budget`: millionths of a dollar; `every`: a
-    schedule as cron has it; `question`: the id of the message that its result answers, which also
-    means that it may do little. `on`, `squad`: who else may do it; `keeper`: who gave it to me
-    (full address) and waits for its result, at most `lease` ms without hearing of it.
+    The field names are keys in stored JSON and must not change.
 
-    `no_sandbox`: the user wants this local task to run unconfined. `by_agent`: an agent created
-    the task, so it always runs in the sandbox. `submitter_checks`: the peer that submitted the task
-    will run a check on its result.
+    Attributes:
+        engine: The agent engine to use.
+        model: The model to use.
+        level: The capability level from which an engine and model are chosen.
+        repo: The path of the git repository to work in.
+        check: A command that must succeed on the result.
+        review: Whether the user must accept the result.
+        risky: Whether the brain marked the task as needing a steward's approval.
+        labels: Free-form labels.
+        files: The names of the attached files.
+        budget: The spending limit, in millionths of a US dollar.
+        every: The cron expression of a recurring task.
+        question: The id of the message that the result answers. Such a task has restricted
+            permissions.
+        on: The peer that should run the task.
+        squad: The squad of which one member should run the task.
+        keeper: For a received task, the full address of its coordinator.
+        lease: For a received task, the lease duration in milliseconds.
+        tokens: For a received task, the token limit that its coordinator set.
+        no_sandbox: Whether the user wants this local task to run unconfined.
+        by_agent: Whether an agent created the task, so that it always runs in the sandbox.
+        submitter_checks: Whether the peer that submitted the task will run a check on its result.
     """
 
     engine: str = ""
@@ -32,7 +47,7 @@ class TaskOptions:
     repo: str = ""
     check: str = ""
     review: bool = False
-    risky: bool = False  # says the brain: then it needs a steward's yes
+    risky: bool = False
     labels: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     budget: int = 0
@@ -42,40 +57,40 @@ class TaskOptions:
     squad: str = ""
     keeper: str = ""
     lease: int = 0
-    tokens: int = 0  # that its keeper lets it use up
+    tokens: int = 0
     no_sandbox: bool = False
     by_agent: bool = False
     submitter_checks: bool = False
 
     @property
     def is_remote(self) -> bool:
-        """Whether somebody else is to do it."""
+        """Whether the task is to be assigned to another peer."""
         return bool(self.on or self.squad)
 
     @property
     def needs_postprocessing(self) -> bool:
-        """Whether a result is yet to be committed, checked, packed or unpacked before it counts."""
+        """Whether the result must be committed, checked, packed or unpacked before it counts."""
         return bool(self.repo or self.check or self.keeper or self.is_remote)
 
     def to_json_text(self) -> str:
-        """What differs from the defaults, as JSON."""
+        """Return the options that differ from the defaults, as JSON."""
         if self is DEFAULT_TASK_OPTIONS:
             return "{}"
-        said = {name: getattr(self, name) for name in field_names(TaskOptions)}
+        fields = {name: getattr(self, name) for name in field_names(TaskOptions)}
         changed = {
             name: value
-            for name, value in said.items()
+            for name, value in fields.items()
             if value != getattr(DEFAULT_TASK_OPTIONS, name)
         }
         return canonical.encode(changed).decode() if changed else "{}"
 
     @classmethod
     def from_json_text(cls, text: str) -> TaskOptions:
-        """What `as_text` said."""
+        """Parse options from the output of `to_json_text`."""
         if text == "{}":
             return DEFAULT_TASK_OPTIONS
-        said: Json = canonical.decode(text.encode())
-        return cls(**{name: _list_to_tuple(value) for name, value in said.items()})
+        fields: Json = canonical.decode(text.encode())
+        return cls(**{name: _list_to_tuple(value) for name, value in fields.items()})
 
 
 def _list_to_tuple(value: Any) -> Any:

@@ -1,7 +1,7 @@
-"""Words of items and words that people type: what both indices of this home go by.
+"""Split search queries into words, and extract searchable text, for both full-text indexes.
 
-Languages that write no spaces are found by their characters. Whatever is typed are plain words,
-never a query language.
+A query is plain words, never a query language. Languages written without spaces are matched by
+character.
 """
 
 from __future__ import annotations
@@ -19,33 +19,37 @@ _LEADING_CHARS = 40
 
 
 def tokenize_query(text: str) -> list[str]:
-    """What was typed, as words to look for; UsageError where there are none, or too many."""
-    words = [word for word in re.findall(r"\w+", text) if any(c.isalnum() for c in word)]
+    """Split a search query into words.
+
+    Raises:
+        UsageError: The query has no words or is too long.
+    """
+    words = [word for word in re.findall(r"\w+", text) if any(char.isalnum() for char in word)]
     if not words:
-        raise UsageError("there is no word to look for; give letters or digits")
+        raise UsageError("the search query has no words; use letters or digits")
     if len(words) > MAX_QUERY_WORDS or len(text) > MAX_QUERY_CHARS:
-        raise UsageError(f"too much to look for; give at most {MAX_QUERY_WORDS} words")
+        raise UsageError(f"the search query is too long; use at most {MAX_QUERY_WORDS} words")
     return words
 
 
 def make_snippet(text: str, words: list[str]) -> str:
-    """One line of a text, from around the first of these words that stands in it as typed."""
+    """Return a one-line excerpt of a text around the first literal match of any word."""
     line = " ".join(text.split())
-    found = [line.casefold().find(word.casefold()) for word in words]
-    at = max(min((place for place in found if place >= 0), default=0) - _LEADING_CHARS, 0)
-    part = line[at : at + _SNIPPET_CHARS]
-    return f"{'… ' if at else ''}{part}{' …' if at + _SNIPPET_CHARS < len(line) else ''}"
+    offsets = [line.casefold().find(word.casefold()) for word in words]
+    start = max(min((offset for offset in offsets if offset >= 0), default=0) - _LEADING_CHARS, 0)
+    excerpt = line[start : start + _SNIPPET_CHARS]
+    return f"{'… ' if start else ''}{excerpt}{' …' if start + _SNIPPET_CHARS < len(line) else ''}"
 
 
 def extract_body_text(body: Any) -> str:
-    """The words of an item's body: its text, topics and evidence."""
+    """Return the searchable text of an item's body: its text, reason, topics and evidence."""
     return " ".join(_iter_text_fields(body)) if isinstance(body, dict) else ""
 
 
 def _iter_text_fields(body: dict[str, Any]) -> Iterator[str]:
-    for member in ("text", "because", "topics", "evidence"):
-        value = body.get(member)
+    for field in ("text", "because", "topics", "evidence"):
+        value = body.get(field)
         if isinstance(value, str):
             yield value
         elif isinstance(value, list):
-            yield from (one for one in value if isinstance(one, str))
+            yield from (element for element in value if isinstance(element, str))

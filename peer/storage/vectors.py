@@ -1,9 +1,11 @@
-"""What known things mean, as vectors: their codes in rows of many, each whole one in its own row.
+"""Store the embedding vectors of knowledge nodes, for semantic search.
 
-Rules: whoever folds pays nothing, whoever recalls by meaning brings this up to date (outside of
-ticks). What is done is kept as ranges of numbers, so that nothing is looked for where nothing is
-new. A vector goes with its node. Not here: how vectors are made (`peer.knowledge.embedding`), and
-compared.
+Each node has a full embedding in its own row, and a compact code that is packed with many others
+for fast scanning. Vectors are computed lazily before a semantic search, outside ticks, so storing
+an item costs nothing. Progress is kept as ranges of row ids, so nothing is scanned twice. A vector
+is deleted with its node.
+
+`peer.knowledge.embedding` computes and compares the vectors.
 """
 
 from __future__ import annotations
@@ -16,8 +18,8 @@ from peer.storage.database import Database
 from peer.storage.knowledge_index import SEARCHABLE_KINDS
 
 CODE_BYTES = 48
-_CODES_PER_ROW = 1_024  # codes in one row: few rows to read, and little to write for a new one
-_BATCH = 500  # values in one question
+_CODES_PER_ROW = 1_024  # Balances few rows to read against little to rewrite for a new code.
+_BATCH = 500  # Bound values per query.
 _TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector'"
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
 _TABLES = (
@@ -26,11 +28,11 @@ _TABLES = (
     "CREATE TABLE IF NOT EXISTS vector_done (low INTEGER PRIMARY KEY, high INTEGER NOT NULL)",
 )
 
-RowRange = tuple[int, int]  # of numbers of nodes, both ends in it
+RowRange = tuple[int, int]  # An inclusive range of node row ids.
 
 
 class NodeVector(NamedTuple):
-    """Of the node `n`: its code, 48 bytes, and its vector in whole."""
+    """The embedding of a knowledge node, in full and as a compact 48-byte code."""
 
     row_id: int
     code: bytes
@@ -38,28 +40,35 @@ class NodeVector(NamedTuple):
 
 
 class VectorStore:
-    """The tables `vector`, `vector_code` and `vector_done`, made when they are first needed."""
+    """Node embeddings, in the lazily created tables `vector`, `vector_code` and `vector_done`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def list_unembedded(self, max_nodes: int) -> tuple[list[tuple[int, bytes]], RowRange | None]:
-        """(number, data) of the newest nodes without a vector, and the range they stand for.
+        """Return the next batch of nodes that need an embedding, newest first.
 
-        The range is None where nothing is left to do.
+        Returns:
+            The (row id, encoded item) pairs, and the range to pass to `put`. The range is None if
+            all nodes are embedded.
         """
         for low, high in self._find_gaps():
             rows = self._db.read(
                 f"SELECT n, data FROM node WHERE n BETWEEN ? AND ? AND kind IN ({_KINDS})"
                 " ORDER BY n DESC LIMIT ?",
-                *(low, high, max_nodes),
+                low,
+                high,
+                max_nodes,
             )
-            whole = len(rows) < max_nodes
-            return [(n, data) for n, data in rows], (low if whole else rows[-1][0], high)
+            covers_gap = len(rows) < max_nodes
+            return [(row_id, data) for row_id, data in rows], (
+                low if covers_gap else rows[-1][0],
+                high,
+            )
         return [], None
 
     def count_unembedded(self) -> int:
-        """How many nodes have no vector yet."""
+        """Count the searchable nodes that have no embedding yet."""
         counts = [
             self._db.read(
                 f"SELECT count(*) FROM node WHERE n BETWEEN ? AND ? AND kind IN ({_KINDS})", *gap
@@ -69,24 +78,29 @@ class VectorStore:
         return sum(counts)
 
     def put(self, vectors: Sequence[NodeVector], covered: RowRange) -> None:
-        """Keep the vectors of all nodes in a range; of nodes that went meanwhile nothing stays."""
+        """Store the vectors of a range of nodes, skipping any node that was deleted meanwhile."""
         self._create_tables()
         with self._db.atomic():
-            here = self._filter_existing([one.row_id for one in vectors])
-            kept = [one for one in vectors if one.row_id in here]
+            existing = self._filter_existing([vector.row_id for vector in vectors])
+            current = [vector for vector in vectors if vector.row_id in existing]
             self._db.write_many(
                 "INSERT OR REPLACE INTO vector VALUES (?, ?)",
-                [(one.row_id, one.embedding) for one in kept],
+                [(vector.row_id, vector.embedding) for vector in current],
             )
             chunks: dict[int, list[NodeVector]] = defaultdict(list)
-            for one in kept:
-                chunks[one.row_id // _CODES_PER_ROW].append(one)
-            for chunk, several in chunks.items():
-                _set_codes(self._db, chunk, [(one.row_id, one.code) for one in several])
+            for vector in current:
+                chunks[vector.row_id // _CODES_PER_ROW].append(vector)
+            for chunk, chunk_vectors in chunks.items():
+                _set_codes(
+                    self._db, chunk, [(vector.row_id, vector.code) for vector in chunk_vectors]
+                )
             self._mark_covered(*covered)
 
     def load_codes(self) -> tuple[list[int], bytes]:
-        """The numbers at which rows of codes begin, and all codes; of no node a code of zeros."""
+        """Return the first row id of each chunk, and all compact codes concatenated.
+
+        A row id without a vector has a code of zeros.
+        """
         if self._db.read_one(_TABLES_EXIST) is None:
             return [], b""
         rows = self._db.read("SELECT chunk, codes FROM vector_code ORDER BY chunk")
@@ -94,76 +108,87 @@ class VectorStore:
 
     @staticmethod
     def position_to_row_id(chunk_starts: Sequence[int], position: int) -> int:
-        """The number of the node whose code stands at a place of `codes`."""
+        """Convert an index into the codes from `load_codes` to a node's row id."""
         return chunk_starts[position // _CODES_PER_ROW] + position % _CODES_PER_ROW
 
     def load_embeddings(
         self, row_ids: Sequence[int], where: str = "", *values: object
     ) -> dict[int, bytes]:
-        """Vectors by the numbers of their nodes, of those nodes that fit a condition."""
-        found: dict[int, bytes] = {}
+        """Return the full embeddings of some nodes, by row id.
+
+        Args:
+            row_ids: The nodes' row ids.
+            where: A further SQL condition on `node`, starting with AND, such as `NodeFilter.sql`.
+            *values: The parameters of that condition.
+        """
+        embeddings: dict[int, bytes] = {}
         for start in range(0, len(row_ids), _BATCH):
-            part = row_ids[start : start + _BATCH]
-            found |= {
+            batch = row_ids[start : start + _BATCH]
+            embeddings |= {
                 row[0]: row[1]
                 for row in self._db.read(
                     "SELECT vector.n, vector.whole FROM vector JOIN node ON node.n = vector.n"
-                    f" WHERE vector.n IN ({', '.join('?' * len(part))}){where}",
-                    *(*part, *values),
+                    f" WHERE vector.n IN ({', '.join('?' * len(batch))}){where}",
+                    *batch,
+                    *values,
                 )
             }
-        return found
+        return embeddings
 
     def _filter_existing(self, row_ids: Sequence[int]) -> set[int]:
-        marks = ", ".join("?" * len(row_ids))
+        placeholders = ", ".join("?" * len(row_ids))
         return {
-            row[0] for row in self._db.read(f"SELECT n FROM node WHERE n IN ({marks})", *row_ids)
+            row[0]
+            for row in self._db.read(f"SELECT n FROM node WHERE n IN ({placeholders})", *row_ids)
         }
 
     def _find_gaps(self) -> list[RowRange]:
-        """Ranges of numbers that are not done, the newest first."""
+        """Return the ranges of row ids that have not been embedded, newest first."""
         row = self._db.read_one("SELECT max(n) FROM node")
         top = 0 if row is None or row[0] is None else int(row[0])
-        done = []
+        covered = []
         if self._db.read_one(_TABLES_EXIST) is not None:
-            done = self._db.read("SELECT low, high FROM vector_done ORDER BY low DESC")
-        found = []
-        for low, high in done:
+            covered = self._db.read("SELECT low, high FROM vector_done ORDER BY low DESC")
+        gaps = []
+        for low, high in covered:
             if high < top:
-                found.append((high + 1, top))
+                gaps.append((high + 1, top))
             top = low - 1
-        return [*found, (1, top)] if top > 0 else found
+        return [*gaps, (1, top)] if top > 0 else gaps
 
     def _mark_covered(self, low: int, high: int) -> None:
-        """A range is done; it grows together with those that it touches."""
-        touched = self._db.read(
+        """Record a range as embedded, merging it with adjacent ranges."""
+        adjacent = self._db.read(
             "SELECT low, high FROM vector_done WHERE low <= ? + 1 AND high >= ? - 1", high, low
         )
-        self._db.write_many("DELETE FROM vector_done WHERE low = ?", [(row[0],) for row in touched])
+        self._db.write_many(
+            "DELETE FROM vector_done WHERE low = ?", [(row[0],) for row in adjacent]
+        )
         self._db.write(
             "INSERT INTO vector_done VALUES (?, ?)",
-            *(min([low, *(row[0] for row in touched)]), max([high, *(row[1] for row in touched)])),
+            min([low, *(row[0] for row in adjacent)]),
+            max([high, *(row[1] for row in adjacent)]),
         )
 
     def _create_tables(self) -> None:
         if self._db.read_one(_TABLES_EXIST) is None:
             with self._db.atomic():
-                for table in reversed(_TABLES):  # the first one says that all are there
+                for table in reversed(_TABLES):  # `vector` is last, since it marks all as created.
                     self._db.write(table)
 
 
 def delete_vector(db: Database, row_id: int) -> None:
-    """A node has no vector any more; inside a transaction."""
-    if db.read_one(_TABLES_EXIST) is not None and db.write(
-        "DELETE FROM vector WHERE n = ?", row_id
-    ):
+    """Delete a node's vector, if it has one. Must be called inside a transaction."""
+    if db.read_one(_TABLES_EXIST) is None:
+        return
+    if db.write("DELETE FROM vector WHERE n = ?", row_id):
         _set_codes(db, row_id // _CODES_PER_ROW, [(row_id, bytes(CODE_BYTES))])
 
 
 def _set_codes(db: Database, chunk: int, codes: Sequence[tuple[int, bytes]]) -> None:
     row = db.read_one("SELECT codes FROM vector_code WHERE chunk = ?", chunk)
-    changed = bytearray(_CODES_PER_ROW * CODE_BYTES) if row is None else bytearray(row[0])
-    for n, code in codes:
-        start = n % _CODES_PER_ROW * CODE_BYTES
-        changed[start : start + CODE_BYTES] = code
-    db.write("INSERT OR REPLACE INTO vector_code VALUES (?, ?)", chunk, bytes(changed))
+    packed = bytearray(_CODES_PER_ROW * CODE_BYTES) if row is None else bytearray(row[0])
+    for row_id, code in codes:
+        start = row_id % _CODES_PER_ROW * CODE_BYTES
+        packed[start : start + CODE_BYTES] = code
+    db.write("INSERT OR REPLACE INTO vector_code VALUES (?, ?)", chunk, bytes(packed))

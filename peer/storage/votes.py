@@ -1,8 +1,8 @@
-"""Votes as they came: proposals, ballots, certificates, as far as their signatures hold.
+"""Store proposals, ballots and the certificates that prove an agreed value.
 
-Rules: everything that verifies is kept, whether it counts or not: who decides, and on what, stands
-in documents that may come later. Writers stand inside a transaction. Not here: who may vote, and
-what holds (`peer.voting.tally`).
+Everything with a valid signature is stored, even if it does not count yet, because the documents
+that define the voters may arrive later. `peer.voting.tally` decides who may vote and what was
+agreed.
 """
 
 from __future__ import annotations
@@ -18,11 +18,23 @@ if TYPE_CHECKING:
     from peer.core.context import Context
     from peer.storage.database import Database
 
-MAX_CERTIFICATE_BODIES = 3  # certificates of each key whose bytes are kept, the newest
+MAX_CERTIFICATE_BODIES = 3  # Per key; older certificates lose their body.
 
 
 class StoredProposal(NamedTuple):
-    """A proposal; `author` is a full address, `at` its wall clock in ms."""
+    """A proposal to set a shared key to a value.
+
+    Attributes:
+        hash: The hash of the proposal item.
+        id: The id of the proposal item.
+        author: The proposer's full address.
+        key: The key to set.
+        roster: The number of the roster whose members vote.
+        version: The version of the key that this value would be.
+        value: The proposed value.
+        reason: The proposer's justification.
+        timestamp_ms: The time of the proposal, by the proposer's clock.
+    """
 
     hash: str
     id: str
@@ -36,14 +48,20 @@ class StoredProposal(NamedTuple):
 
     @property
     def choice(self) -> Choice:
-        """What a ballot for or against it names."""
-        from soma_protocol.voting import Choice
-
+        """The proposal as a ballot identifies it."""
         return Choice(self.hash, self.value)
 
 
 class StoredCertificate(NamedTuple):
-    """A certificate that was verified, and the item that brought it; `data`: its body's bytes."""
+    """A verified proof that a quorum agreed on a value.
+
+    Attributes:
+        item: The id of the item that contained it.
+        slot: The key, roster and version that were voted on.
+        choice: The winning proposal.
+        data: The certificate's encoded body, or None for an old one.
+        day: The home's age in days when it was last published.
+    """
 
     item: str
     slot: Slot
@@ -59,45 +77,49 @@ _MATCH_SLOT = "key = ? AND roster = ? AND members = ? AND version = ?"
 
 
 class VoteStore:
-    """The tables `proposal`, `ballot` and `certificate`."""
+    """Voting data, in the tables `proposal`, `ballot` and `certificate`.
+
+    Writes require a transaction.
+    """
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    # ------------------------------------------------------------------------------- proposals
+    # Proposals.
 
     def add_proposal(self, proposal: StoredProposal) -> None:
-        """Keep a proposal."""
+        """Store a proposal unless it is already known."""
         self._db.write(
             "INSERT OR IGNORE INTO proposal VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", *proposal
         )
 
     def list_proposals(self) -> list[StoredProposal]:
-        """All proposals by key, roster, version and hash."""
+        """Return all proposals, sorted by key, roster, version and hash."""
         rows = self._db.read_cached(f"{_SELECT_PROPOSALS} ORDER BY key, roster, version, hash")
         return [StoredProposal(*row) for row in rows]
 
     def get_proposal(self, hash_or_id: str) -> StoredProposal | None:
-        """The proposal that an item makes."""
+        """Return the proposal with this item hash or item id, or None."""
         row = self._db.read_one(
             f"{_SELECT_PROPOSALS} WHERE hash = ? OR id = ?", hash_or_id, hash_or_id
         )
         return None if row is None else StoredProposal(*row)
 
-    # --------------------------------------------------------------------------------- ballots
+    # Ballots.
 
     def add_ballots(self, ballots: Iterable[SignedBallot], item_id: str) -> None:
-        """Keep ballots that verified; of equal ones the first."""
+        """Store verified ballots with the id of their item, ignoring duplicates."""
         self._db.write_many(
             "INSERT OR IGNORE INTO ballot (key, roster, members, version, proposal, value, yes,"
             " voter, sig, item) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            [(*b.slot, *b.choice, b.yes, b.voter, b.sig, item_id) for b in ballots],
+            [
+                (*ballot.slot, *ballot.choice, ballot.yes, ballot.voter, ballot.sig, item_id)
+                for ballot in ballots
+            ],
         )
 
     def list_ballots(self, slot: Slot) -> list[SignedBallot]:
-        """What was said in a slot, by whomever."""
-        from soma_protocol.voting import Choice, SignedBallot
-
+        """Return all ballots cast in a slot, whether or not their voters are eligible."""
         rows = self._db.read_cached(
             f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}", *slot
         )
@@ -107,45 +129,72 @@ class VoteStore:
         ]
 
     def get_ballot_item_id(self, ballot: SignedBallot) -> str | None:
-        """The item that brought a ballot."""
+        """Return the id of the item in which a ballot first arrived, or None."""
         row = self._db.read_one(
-            f"SELECT item FROM ballot WHERE {_MATCH_SLOT} AND voter = ? AND proposal = ? AND value = ?"
+            f"SELECT item FROM ballot WHERE {_MATCH_SLOT} AND voter = ?"
+            " AND proposal = ? AND value = ?"
             " AND yes = ?",
-            *(*ballot.slot, ballot.voter, *ballot.choice, ballot.yes),
+            *ballot.slot,
+            ballot.voter,
+            *ballot.choice,
+            ballot.yes,
         )
         return None if row is None else str(row[0])
 
     def list_versions(self, key: str, roster: int, members: str) -> list[int]:
-        """The versions of a key in which a ballot was cast, ascending."""
+        """Return the sorted versions of a key for which ballots were cast.
+
+        Args:
+            key: The key voted on.
+            roster: The roster's number.
+            members: The digest of the voters, as in `Slot`.
+        """
         rows = self._db.read_cached(
             "SELECT DISTINCT version FROM ballot WHERE key = ? AND roster = ? AND members = ?"
             " ORDER BY version",
-            *(key, roster, members),
+            key,
+            roster,
+            members,
         )
         return [row[0] for row in rows]
 
-    # ---------------------------------------------------------------------------- certificates
+    # Certificates.
 
     def add_unverified_certificate(
         self, item_id: str, slot: Slot, choice: Choice, day: int
     ) -> None:
-        """An item claims that something was agreed on; that is to be verified."""
+        """Queue a certificate item for verification.
+
+        Args:
+            item_id: The item that contains the certificate.
+            slot: The slot that it claims was decided.
+            choice: The proposal that it claims won.
+            day: The home's age in days.
+        """
         self._db.write(
             "INSERT OR IGNORE INTO certificate VALUES (?, 0, ?, ?, ?, ?, ?, ?, NULL, ?)",
-            *(item_id, *slot, *choice, day),
+            item_id,
+            *slot,
+            *choice,
+            day,
         )
 
     def _touch_certificate(self, slot: Slot, choice: Choice, day: int) -> int:
         return self._db.write(
             f"UPDATE certificate SET day = ? WHERE taken AND {_MATCH_SLOT} AND proposal = ?"
             " AND value = ?",
-            *(day, *slot, *choice),
+            day,
+            *slot,
+            *choice,
         )
 
     def list_unverified_certificates(
         self, key: str, rosters: Collection[int]
     ) -> list[tuple[str, int]]:
-        """(item, roster) of what is claimed of a key and not verified yet, oldest version first."""
+        """Return (item id, roster) for a key's unverified certificates, oldest version first.
+
+        Only certificates for one of `rosters` are returned.
+        """
         rows = self._db.read_cached(
             "SELECT item, roster FROM certificate WHERE NOT taken AND key = ?"
             " ORDER BY roster, version, item",
@@ -154,19 +203,31 @@ class VoteStore:
         return [(item, roster) for item, roster in rows if roster in rosters]
 
     def delete_unverified_certificate(self, item_id: str) -> None:
-        """What an item claims was looked at, and needs no other look."""
+        """Remove a certificate from the verification queue."""
         self._db.write("DELETE FROM certificate WHERE item = ? AND NOT taken", item_id)
 
     def accept_certificate(
         self, item_id: str, slot: Slot, choice: Choice, data: bytes, day: int
     ) -> None:
-        """A certificate holds. Ballots of slots before are needed no more."""
+        """Store a verified certificate, and delete the ballots for earlier versions of its key.
+
+        Args:
+            item_id: The item that contains the certificate.
+            slot: The slot that was decided.
+            choice: The winning proposal.
+            data: The certificate's encoded body.
+            day: The home's age in days.
+        """
         self.delete_unverified_certificate(item_id)
         if self._touch_certificate(slot, choice, day):
             return
         self._db.write(
             "INSERT INTO certificate VALUES (?, 1, ?, ?, ?, ?, ?, ?, ?, ?)",
-            *(item_id, *slot, *choice, data, day),
+            item_id,
+            *slot,
+            *choice,
+            data,
+            day,
         )
         self._db.write(
             "DELETE FROM ballot WHERE key = ? AND roster = ? AND members = ? AND version < ?",
@@ -176,13 +237,12 @@ class VoteStore:
             "UPDATE certificate SET data = NULL WHERE taken AND key = ?1 AND item NOT IN"
             " (SELECT item FROM certificate WHERE taken AND key = ?1"
             " ORDER BY roster DESC, version DESC LIMIT ?2)",
-            *(slot.key, MAX_CERTIFICATE_BODIES),
+            slot.key,
+            MAX_CERTIFICATE_BODIES,
         )
 
     def list_certificates(self) -> list[StoredCertificate]:
-        """Everything that was agreed on and verified, by slot."""
-        from soma_protocol.voting import Choice, Slot
-
+        """Return all verified certificates, sorted by slot."""
         rows = self._db.read_cached(
             "SELECT item, key, roster, members, version, proposal, value, data, day"
             " FROM certificate WHERE taken ORDER BY key, roster, members, version, proposal, value"
@@ -192,31 +252,31 @@ class VoteStore:
         ]
 
     def mark_republished(self, item_id: str, day: int) -> None:
-        """A certificate was offered again on this day."""
+        """Record the home's age in days at which a certificate was published again."""
         self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item_id)
 
 
 def find_vote_error(peer: Context, item: Item) -> str | None:
-    """Why an item says nothing in a vote, or None."""
+    """Return the reason why an item is not a valid proposal, vote or certificate, or None."""
     if isinstance(item.body, Vote):
         try:
             verify_vote(item.body, peer.identity.network)
         except RuleError as error:
             return str(error)
     elif not isinstance(item.body, Proposal | Certificate):
-        return "it neither proposes nor votes"
+        return "the item is not a proposal, vote or certificate"
     return None
 
 
 def store_vote(peer: Context, item: Item) -> None:
-    """Keep what an item without a fault says; saying it again changes nothing."""
+    """Store a proposal, vote or certificate that passed `find_vote_error`. This is idempotent."""
     votes = peer.home.votes
     body = item.body
     if isinstance(body, Proposal):
-        what = (body.key, body.roster, body.version, body.value, body.because)
+        fields = (body.key, body.roster, body.version, body.value, body.because)
         head = item.head
         votes.add_proposal(
-            StoredProposal(item_hash(item.data), item.id, head.author, *what, head.at)
+            StoredProposal(item_hash(item.data), item.id, head.author, *fields, head.at)
         )
     elif isinstance(body, Vote):
         votes.add_ballots([verify_vote(body, peer.identity.network)], item.id)

@@ -1,14 +1,18 @@
--- The database of one identity: everything it knows, in one file that never leaves its machine.
+-- The database of one identity. It is a single file that never leaves its machine.
+--
+-- Wall-clock times are milliseconds since 1970. The home's *age* is the monotonic time for which it
+-- has existed (the key `lived_ms`); columns named `day` hold it in days. Column names are stored
+-- data, so the Python records that read them often use clearer names.
 
--- What this identity knows of itself: epoch, counters, times of the last tick.
+-- The key-value table: the epoch, counters, flags and the times of the last tick.
 CREATE TABLE self (
     name  TEXT PRIMARY KEY,
     value NOT NULL
 ) WITHOUT ROWID;
 
--- Steward documents that verified, and stay in force whatever happens to the share. `keys`: whose
--- signatures it carries, ascending, joined by blanks; what is in force is asked anew whenever
--- somebody's right to sign changes.
+-- Verified steward documents, which stay effective whatever happens to the shared folder. `keys`:
+-- the sorted, space-separated signers, with which validity is recomputed when signing rights
+-- change.
 CREATE TABLE document (
     digest TEXT PRIMARY KEY,
     type   TEXT NOT NULL,
@@ -19,7 +23,7 @@ CREATE TABLE document (
     keys   TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 
--- Signed heads that name a document neither home nor share holds: somebody hides it.
+-- Withheld documents: signed heads whose document is in neither the home nor the shared folder.
 CREATE TABLE hidden (
     digest TEXT PRIMARY KEY,
     type   TEXT NOT NULL,
@@ -29,12 +33,14 @@ CREATE TABLE hidden (
     at     INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Every item I wrote or received. `stream`, `seq` and `place` say where it stands once it is in a
--- page. state: of mine `asked` (a steward has to say yes), `waiting` (for a page) and `paged`, or
--- `expired`, `dropped`, `cancelled`; of others `new`, `processed`, `set-aside`; `erased` where its
--- author took it back. `due_ms`: how long this home will have lived (its state `lived_ms`) when it
--- is offered no more; null: after the usual days. `priority`: 0 is most urgent. `cancelled_at`:
--- when I took it back, or put it away after it had expired.
+-- Every sent (`mine` = 1) or received item. `stream`, `seq` and `place` locate it in a page.
+--
+-- `state` of a sent item: `asked` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
+-- `dropped` or `cancelled`. Of a received item: `new`, `processed` or `set-aside` (quarantined).
+-- Either can be `erased` by its author.
+--
+-- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
+-- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired.
 CREATE TABLE item (
     n          INTEGER PRIMARY KEY,
     id         TEXT NOT NULL UNIQUE,
@@ -68,17 +74,16 @@ CREATE INDEX item_reply ON item (thread) WHERE thread <> id;
 CREATE INDEX item_auto ON item (audience, stored_at) WHERE mine = 1 AND auto = 1;
 CREATE INDEX item_due ON item (due_ms)
     WHERE due_ms IS NOT NULL AND state IN ('waiting', 'paged');
--- What waits is counted after every tick: without these that would read every message of a year.
+-- Pending messages are counted after every tick, which would otherwise scan a year of messages.
 CREATE INDEX item_page ON item (epoch, audience, seq) WHERE mine = 1;
 CREATE INDEX item_expired ON item (n) WHERE mine = 1 AND state = 'expired';
--- Budgets count what was written lately. The condition keeps it from being used for anything else.
+-- For rate limits on recently written items. The condition keeps other queries from using it.
 CREATE INDEX item_written ON item (stored_at) WHERE mine = 1 AND stored_at > 0;
 
--- My own streams of the current and earlier epochs: the counters that must never go back. `floor`:
--- the lowest seq that I still offer; `told`: the floor that the newest page names; `owes`: a reader
--- may wait for what expired, and must be told; `gone`: the highest seq that is offered no more
--- although it was not received: the floor rises to it as soon as all below it is received, or
--- offered no more itself.
+-- Outgoing streams of the current and earlier epochs. Their counters must never decrease. `floor`:
+-- the lowest seq still offered. `told`: the floor stated in the latest page. `owes`: the recipient
+-- may be waiting for expired pages, so the floor must be announced. `gone`: the highest seq that
+-- expired unacknowledged; the floor rises past it once all lower pages are acknowledged or expired.
 CREATE TABLE own_stream (
     epoch    TEXT NOT NULL,
     audience TEXT NOT NULL,
@@ -92,8 +97,8 @@ CREATE TABLE own_stream (
     PRIMARY KEY (epoch, audience)
 ) WITHOUT ROWID;
 
--- Pages I formed; `placed_at`: put on the share, `covered_at`: a receipt covered it, `due_ms`: as
--- that of its last item.
+-- Outgoing pages. `placed_at`: when it was written to the shared folder. `covered_at`: when a
+-- receipt acknowledged it. `due_ms`: the latest deadline of its items.
 CREATE TABLE own_page (
     n          INTEGER PRIMARY KEY,
     epoch      TEXT NOT NULL,
@@ -114,13 +119,14 @@ CREATE INDEX own_page_unprocessed ON own_page (epoch, audience, seq)
     WHERE processed_at IS NULL AND covered_at IS NOT NULL;
 CREATE INDEX own_page_due ON own_page (due_ms) WHERE due_ms IS NOT NULL AND covered_at IS NULL;
 
--- Their bytes, up to 512 KB each: apart, or every receipt would have them written anew.
+-- The bytes of outgoing pages, up to 512 KB each. They are separate so that an acknowledgement does
+-- not rewrite them.
 CREATE TABLE own_page_data (
     n    INTEGER PRIMARY KEY,
     data BLOB NOT NULL
 );
 
--- The furthest receipt of each reader and epoch of the reader.
+-- The latest receipt from each recipient (`reader`) and each of its epochs.
 CREATE TABLE receipt (
     reader TEXT NOT NULL,
     epoch  TEXT NOT NULL,
@@ -131,10 +137,9 @@ CREATE TABLE receipt (
     PRIMARY KEY (reader, epoch)
 ) WITHOUT ROWID;
 
--- Streams of others. `received`: highest seq without a hole; `frozen`: the rule that stopped it;
--- `over`: the day of this home's life, from 1, by which its epoch had ended; `kept`: pages below it
--- were received and are known no more; `announced`: the newest page of a feed by its author's
--- heartbeat.
+-- Incoming streams. `received`: the highest seq without a gap. `frozen`: the rule that stopped the
+-- stream. `over`: the home's age in days, counted from 1, when its epoch ended. `kept`: pages below
+-- this seq were received and pruned. `announced`: a feed's latest page, according to heartbeats.
 CREATE TABLE stream (
     n        INTEGER PRIMARY KEY,
     author   TEXT NOT NULL,
@@ -155,7 +160,7 @@ CREATE TABLE stream (
 CREATE INDEX stream_ahead ON stream (author)
     WHERE audience = 'all' AND announced > received AND frozen IS NULL;
 
--- Pages of others that were journalled: `bare` is the signed header, enough for a proof.
+-- Received pages. `bare` is the signed header, which suffices as proof of a fork.
 CREATE TABLE page (
     stream  INTEGER NOT NULL,
     seq     INTEGER NOT NULL,
@@ -167,7 +172,7 @@ CREATE TABLE page (
 ) WITHOUT ROWID;
 CREATE INDEX page_refused ON page (stream, seq) WHERE refused IS NOT NULL;
 
--- Pages that I cannot read although a file stands at their name in their author's own folder.
+-- Pages whose file in the author's own folder is unreadable.
 CREATE TABLE damage (
     author   TEXT NOT NULL,
     epoch8   TEXT NOT NULL,
@@ -176,7 +181,7 @@ CREATE TABLE damage (
     PRIMARY KEY (author, epoch8, audience, seq)
 ) WITHOUT ROWID;
 
--- Receipts I owe or wrote, one for each author; `placed`: the digest of the newest on the share.
+-- The local peer's receipts, one per author. `placed`: the digest of the latest published one.
 CREATE TABLE own_receipt (
     author TEXT PRIMARY KEY,
     n      INTEGER NOT NULL DEFAULT 0,
@@ -184,8 +189,8 @@ CREATE TABLE own_receipt (
     placed BLOB
 ) WITHOUT ROWID;
 
--- Neighbours as their newest heartbeat, whose bytes have this digest, shows them, and when I first
--- saw it. The heartbeats themselves stay on the share: 1,000 homes need not keep 1,000 each.
+-- Each neighbour's latest heartbeat, and when it was first seen. Only a digest of the file is kept,
+-- so that 1,000 homes do not store 1,000 heartbeats each.
 CREATE TABLE neighbour (
     name        TEXT PRIMARY KEY,
     digest      BLOB NOT NULL,
@@ -203,14 +208,14 @@ CREATE TABLE neighbour (
     state       TEXT NOT NULL
 ) WITHOUT ROWID;
 
--- Files that did not parse when first seen; the same bytes at a later tick go to quarantine.
+-- Files that did not parse and may be incomplete. The same bytes on a later tick are quarantined.
 CREATE TABLE unripe (
     file   TEXT PRIMARY KEY,
     digest TEXT NOT NULL,
     tick   INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Other people's bad bytes and my own poisoned items, with the rule that each broke.
+-- Invalid files from other peers and items whose processing failed, with the rule that each broke.
 CREATE TABLE quarantine (
     n      INTEGER PRIMARY KEY,
     file   TEXT NOT NULL,
@@ -226,8 +231,8 @@ CREATE TABLE quarantine (
     UNIQUE (file, digest, rule)
 );
 
--- What status and escalations show; `key` makes each say itself once. `item`: whose words it says,
--- NULL where there is none.
+-- Notices for the user, shown by `peer status` and escalations. `key` prevents duplicates. `mend`:
+-- the suggested fix. `item`: the item that the text quotes, if any.
 CREATE TABLE concern (
     key      TEXT PRIMARY KEY,
     level    TEXT NOT NULL,
@@ -238,8 +243,8 @@ CREATE TABLE concern (
     item     TEXT
 ) WITHOUT ROWID;
 
--- Proofs of double use and of false heads. They fade by days that this home has lived: a clock that
--- is set forgives nobody.
+-- Proofs of misbehaviour by the peer `about` with the key `by`. They fade with the home's age, so
+-- changing the clock forgives nothing.
 CREATE TABLE evidence (
     about TEXT NOT NULL,
     kind  TEXT NOT NULL,
@@ -250,15 +255,15 @@ CREATE TABLE evidence (
     PRIMARY KEY (about, kind, by)
 ) WITHOUT ROWID;
 
--- How old rows are, in days that this home has lived: by its own clock while that ran on, so that
--- no wrong clock ages anything. `item`, `page`: the newest rows of `item`, `own_page` on that day.
+-- The highest row ids of `item` and `own_page` on each day of the home's age. Retention uses these,
+-- so that a wrong clock never makes rows look old.
 CREATE TABLE age (
     day  INTEGER PRIMARY KEY,
     item INTEGER NOT NULL,
     page INTEGER NOT NULL
 );
 
--- Items whose authors took them back, by the hash that their pages list; `day` of this home's life.
+-- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased (
     author TEXT NOT NULL,
     hash   TEXT NOT NULL,
@@ -266,8 +271,8 @@ CREATE TABLE erased (
     PRIMARY KEY (author, hash)
 ) WITHOUT ROWID;
 
--- Files that items name; their bytes stand in `blobs/` beside the database. Of what I wrote,
--- `open`: 1 while the file may have to lie on the share, 2 where it is to be written there anew.
+-- The attachments of items. Their content is in `blobs/`, beside the database. `open`, for an
+-- outgoing file: 1 while it may be needed in the shared folder, 2 if it must be uploaded again.
 CREATE TABLE attachment (
     item   TEXT NOT NULL,
     sha256 TEXT NOT NULL,
@@ -279,27 +284,27 @@ CREATE TABLE attachment (
 CREATE INDEX attachment_file ON attachment (sha256);
 CREATE INDEX attachment_open ON attachment (open) WHERE open > 0;
 
--- A reader lost what it had received: the files have to lie there again.
+-- When a recipient loses acknowledged pages, their attachments must be published again.
 CREATE TRIGGER attachment_reopened AFTER UPDATE OF covered_at ON own_page
 WHEN OLD.covered_at IS NOT NULL AND NEW.covered_at IS NULL
 BEGIN
     UPDATE attachment SET open = 1 WHERE mine = 1 AND open = 0;
 END;
 
--- It waits for a page of another epoch, which will name them again.
+-- A requeued item needs its attachments again.
 CREATE TRIGGER attachment_waiting AFTER UPDATE OF state ON item
 WHEN OLD.state <> 'waiting' AND NEW.state = 'waiting'
 BEGIN
     UPDATE attachment SET open = 1 WHERE item = NEW.id AND mine = 1 AND open = 0;
 END;
 
--- What I wrote and encrypted, as it was before: only its reader can open the item itself.
+-- The plaintext of outgoing encrypted items, which only their recipient can decrypt.
 CREATE TABLE encrypted (
     item  TEXT PRIMARY KEY,
     plain BLOB NOT NULL
 ) WITHOUT ROWID;
 
--- What was proposed, by the hash of its item `id`.
+-- Proposals, by the hash of their item. `because`: the proposer's reason.
 CREATE TABLE proposal (
     hash    TEXT PRIMARY KEY,
     id      TEXT NOT NULL,
@@ -312,8 +317,8 @@ CREATE TABLE proposal (
     at      INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Ballots whose signatures verified, and the item that brought each first. Who may vote is asked
--- when they are counted.
+-- Ballots with valid signatures, and the item in which each first arrived. The voter's eligibility
+-- is checked when they are counted.
 CREATE TABLE ballot (
     key      TEXT NOT NULL,
     roster   INTEGER NOT NULL,
@@ -328,9 +333,8 @@ CREATE TABLE ballot (
     PRIMARY KEY (key, roster, members, version, voter, proposal, value, yes)
 ) WITHOUT ROWID;
 
--- What was agreed on, or is said to be: `taken` 0 until it was verified. `data`: the body of the
--- item, of the newest of each key that were taken; `day`: the day of this home's life on which it
--- was last offered.
+-- Certificates of agreed values. `taken`: 0 until verified. `data`: the item's body, kept for the
+-- latest verified certificates of each key. `day`: when it was last published.
 CREATE TABLE certificate (
     item     TEXT PRIMARY KEY,
     taken    INTEGER NOT NULL,
@@ -344,10 +348,10 @@ CREATE TABLE certificate (
     day      INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Items of mine (of state `asked`) that wait for a steward's yes. `hash`: what a decision must
--- name; `cause`: what wanted it, so that nothing is asked for twice; `until`: by the clock, as told
--- to stewards; `due_ms`: what this home will have lived when it lapses. state: open, approved,
--- denied, lapsed, forbidden, withdrawn.
+-- Approval requests for outgoing items in the state `asked`. `hash`: the value that a decision must
+-- name. `cause`: the trigger, which prevents duplicate requests. `until`: the wall-clock deadline
+-- shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open, approved,
+-- denied, lapsed, forbidden or withdrawn.
 CREATE TABLE ask (
     item     TEXT PRIMARY KEY,
     hash     TEXT NOT NULL UNIQUE,
@@ -365,14 +369,14 @@ CREATE TABLE ask (
 ) WITHOUT ROWID;
 CREATE INDEX ask_left ON ask (state) WHERE state IN ('open', 'approved');
 
--- Which mailboxes have been asked.
+-- The stewards' mailboxes to which each approval request was sent.
 CREATE TABLE ask_told (
     item    TEXT NOT NULL,
     mailbox TEXT NOT NULL,
     PRIMARY KEY (item, mailbox)
 ) WITHOUT ROWID;
 
--- What was done with notice, or refused, since the last digest: how often.
+-- Counts of the reportable and forbidden actions since the last digest.
 CREATE TABLE deed (
     verdict TEXT NOT NULL,
     effect  TEXT NOT NULL,
@@ -381,7 +385,7 @@ CREATE TABLE deed (
     PRIMARY KEY (verdict, effect, kind)
 ) WITHOUT ROWID;
 
--- Concerns that a steward's mailbox was told of; `last_ms`: what this home had lived then.
+-- Notices that were escalated to a steward's mailbox. `last_ms`: the home's age at that time.
 CREATE TABLE reported (
     key     TEXT NOT NULL,
     mailbox TEXT NOT NULL,
@@ -391,7 +395,7 @@ CREATE TABLE reported (
     PRIMARY KEY (key, mailbox)
 ) WITHOUT ROWID;
 
--- In a steward's mailbox: the newest item of each author about one matter; `over`: it is mended.
+-- In a steward's mailbox: each author's latest item per escalation topic. `over`: it is resolved.
 CREATE TABLE matter (
     author TEXT NOT NULL,
     name   TEXT NOT NULL,
@@ -401,9 +405,9 @@ CREATE TABLE matter (
 ) WITHOUT ROWID;
 CREATE INDEX matter_item ON matter (item);
 
--- What is known: items as nodes, what they say of each other as edges. `seen`: the day of this
--- home's life on which it came; `supporters`: how many others vouch for it. Numbers are never given
--- twice: indices of words and vectors go by them.
+-- The nodes of the knowledge graph. `seen`: the home's age in days on arrival. `supporters`: the
+-- number of other peers that endorsed it. Row ids are never reused, because the full-text and
+-- vector indexes refer to them.
 CREATE TABLE node (
     n        INTEGER PRIMARY KEY AUTOINCREMENT,
     id       TEXT NOT NULL UNIQUE,
@@ -417,7 +421,7 @@ CREATE TABLE node (
 );
 CREATE INDEX node_kind ON node (kind, n) WHERE kind <> 'insight';
 CREATE INDEX node_author ON node (author, n);
--- What I said of others is asked for with every claim that is weighed.
+-- The local peer's opinions are read whenever a claim is evaluated.
 CREATE INDEX node_opinion ON node (author, n) WHERE kind IN ('dispute', 'endorsement');
 CREATE INDEX node_supported ON node (supporters, n) WHERE supporters > 0;
 
@@ -428,7 +432,7 @@ CREATE TABLE about (
 ) WITHOUT ROWID;
 CREATE INDEX about_node ON about (node);
 
--- `target` is an id: what is spoken of may come later, or never.
+-- `target` is an item id, because the referenced item may arrive later or never.
 CREATE TABLE edge (
     target TEXT NOT NULL,
     link   TEXT NOT NULL,
@@ -437,17 +441,16 @@ CREATE TABLE edge (
 ) WITHOUT ROWID;
 CREATE INDEX edge_source ON edge (source);
 
--- Who vouches for what: what many stand for must be found whatever else is said, without counting
--- opinions each time.
+-- Endorsements, so that widely endorsed items can be found without counting opinions each time.
 CREATE TABLE support (
     target TEXT NOT NULL,
     author TEXT NOT NULL,
     PRIMARY KEY (target, author)
 ) WITHOUT ROWID;
 
--- Who guides whom: a row for each other peer (full address) that I asked to be my mentor, or that
--- asked me (then it is a mentee). `since_ms`: what this home had lived when it came to `state`.
--- `item`: of my mentors the message with which they offered, of others the last message between us.
+-- Mentoring relations: one row per peer (full address) that was asked to be a mentor, or that asked
+-- for one. `since_ms`: the home's age when it entered `state`. `item`: a mentor's offer, or
+-- otherwise the latest message between the two.
 CREATE TABLE mentoring (
     peer     TEXT NOT NULL,
     role     TEXT NOT NULL,
@@ -457,9 +460,9 @@ CREATE TABLE mentoring (
     PRIMARY KEY (peer, role)
 ) WITHOUT ROWID;
 
--- My own troubles that last. Times are ms that this home has lived. `severity`, `text`, `mend`: as
--- last found; `alert`: the first item that told of it, NULL: nobody could be told yet; `worst`,
--- `told`, `times`: the severity that others know, when they were told last, and how often.
+-- Ongoing health issues of the local peer. Times are the home's age in ms. `severity`, `text` and
+-- `mend` (the fix) are as last detected. `alert`: the first alert item, or NULL if none was sent.
+-- `worst`, `told`, `times`: the severity and time of the latest alert, and the number of alerts.
 CREATE TABLE trouble (
     key      TEXT PRIMARY KEY,
     severity TEXT NOT NULL,
@@ -473,9 +476,9 @@ CREATE TABLE trouble (
     times    INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 
--- What came from other clusters: the item, the key that signed it there, the relay that brought it
--- (empty or `gone`: its carrier took it back), whose feed that is in, from which cluster it came
--- last, and on which day of this home's life.
+-- Items forwarded from other clusters. `relay`: the relay that contained the item, or '' or 'gone'
+-- if it was withdrawn. `by`: the bridge. `source`: the cluster that it came from last. `key`: the
+-- key with which its author signed it.
 CREATE TABLE carried (
     id    TEXT NOT NULL,
     relay TEXT NOT NULL,
@@ -488,9 +491,9 @@ CREATE TABLE carried (
 CREATE INDEX carried_relay ON carried (relay);
 CREATE INDEX carried_day ON carried (by, day);
 
--- Of a member of two clusters: what its home in cluster `source` knows and this cluster may still
--- be brought. `since_ms`, `due_ms`: what this home had lived when it was found, and will have when it
--- is looked at again; `why`: what it waits for.
+-- For a bridge: the items in its cluster `source` that may still be forwarded into this one.
+-- `since_ms`, `due_ms`: the home's age when the item was found and when it is next considered.
+-- `why`: the reason for waiting.
 CREATE TABLE crossing (
     source   TEXT NOT NULL,
     id       TEXT NOT NULL,

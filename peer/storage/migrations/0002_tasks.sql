@@ -1,10 +1,12 @@
--- What is to be done here, by which method, and how it ended. `key`: what its author gave, so that
--- nothing is added twice; `options`: how, as JSON (`Options`); `waits`: for how many other tasks;
--- `held`: until a steward says yes; `not_before`, `since`: by the clock, when its time comes, and
--- when it came to its state; `attempt`: how often somebody began; `tries`: how many of these
--- failed; `cuts`: how many ended with their worker; `slot`: of the worker that is at it; `cause`:
--- the task or item that made it, and how `depth` that chain is; `result` while it runs: handed in
--- by its agent; `day` of this home's life when it was seen to be over. state: see `protocol.tasks`.
+-- The task queue. `soma_protocol.tasks` defines the states.
+--
+-- `key`: an idempotency key. `options`: `TaskOptions` as JSON. `waits`: the number of unfinished
+-- dependencies. `held`: it awaits a steward's approval. `not_before`, `since`: the wall-clock times
+-- at which it may start and at which it entered its state. `attempt`: attempts started. `tries`:
+-- attempts that failed. `cuts`: attempts whose worker was lost. `slot`: the worker that runs it.
+-- `cause`: the task or item that created it. `depth`: the length of that chain. `result`: may be
+-- submitted while it is still running. `made`: the result's metadata. `day`: the home's age when it
+-- was seen to be finished.
 CREATE TABLE task (
     n          INTEGER PRIMARY KEY,
     id         TEXT NOT NULL UNIQUE,
@@ -38,7 +40,7 @@ CREATE INDEX task_cause ON task (cause) WHERE cause IS NOT NULL;
 CREATE INDEX task_running ON task (slot) WHERE state = 'running';
 CREATE INDEX task_over ON task (since) WHERE state IN ('done', 'failed', 'cancelled');
 
--- `task` waits for `before` (both `n`).
+-- Dependencies: `task` waits for `before`. Both are row ids of `task`.
 CREATE TABLE task_after (
     before INTEGER NOT NULL,
     task   INTEGER NOT NULL,
@@ -46,7 +48,7 @@ CREATE TABLE task_after (
 ) WITHOUT ROWID;
 CREATE INDEX task_after_task ON task_after (task);
 
--- What was said to whoever does a task; `told`: its agent has it.
+-- Notes for the agent that runs a task. `told`: the agent has received the note.
 CREATE TABLE task_note (
     n      INTEGER PRIMARY KEY,
     task   INTEGER NOT NULL,
@@ -57,8 +59,8 @@ CREATE TABLE task_note (
 );
 CREATE INDEX task_note_task ON task_note (task, told);
 
--- What an agent was at: `handle` is what its engine calls the session, and `micros` its cost in
--- millionths of a dollar. Where it was interrupted `ended` is NULL, and it can go on.
+-- Agent sessions. `handle`: the engine's own session id. `micros`: the cost in millionths of a US
+-- dollar. `ended` is NULL if the session was interrupted and can be resumed.
 CREATE TABLE session (
     n       INTEGER PRIMARY KEY,
     task    INTEGER NOT NULL,

@@ -1,4 +1,4 @@
--- `worker`: who does a task for me (full address); empty: nobody yet, NULL: this home does it.
+-- A task's assignee (full address). It is '' if the task awaits one, and NULL if it runs locally.
 ALTER TABLE task ADD COLUMN worker TEXT;
--- What a neighbour's heartbeat says of tasks, as JSON (`protocol.self_signed.Work`), or nothing.
+-- A neighbour's advertised task capacity as JSON (`soma_protocol.peer_documents.Capacity`), or ''.
 ALTER TABLE neighbour ADD COLUMN work TEXT NOT NULL DEFAULT '';

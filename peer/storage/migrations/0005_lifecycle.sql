@@ -1,2 +1,3 @@
--- What its last event made of an agent (`protocol.tasks.Lifecycle`).
+-- The agent's latest `soma_protocol.tasks.Lifecycle` state, or 'lease-expired' for a remote
+-- attempt.
 ALTER TABLE session ADD COLUMN state TEXT NOT NULL DEFAULT 'idle';
