@@ -1,4 +1,7 @@
-"""My card: written when I join, and again by a version that has more to say on it."""
+"""Build and publish the local peer's card, which announces its name and public keys.
+
+The card is written on joining, and once more after an upgrade that adds fields to it.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,22 @@ from soma_protocol.signing import Signer
 from soma_registry import peer_folder
 from soma_registry.interface import Share
 
-CARD_VERSION = 1  # what the home notes once its card says all that this version has to say
+CARD_VERSION = 1  # Stored once the published card has all current fields.
 
 
 def publish_card(
     identity: Identity, share: Share, signer: Signer, clock: Clock, next_signer: Signer | None
 ) -> None:
-    """Write the own card: for the key that signs, or for the one `asked` for, as its successor."""
+    """Sign the local peer's card and write it to the shared folder.
+
+    Args:
+        identity: The local identity.
+        share: The shared folder.
+        signer: The key that currently signs.
+        clock: The source of the card's timestamp.
+        next_signer: A requested replacement key. If given, the card is for that key, and `signer`
+            endorses it as its successor.
+    """
     card = build_card(identity, next_signer or signer, clock, signer if next_signer else None)
     peer_folder.write_card(share, identity.name, card)
 
@@ -26,7 +38,14 @@ def publish_card(
 def build_card(
     identity: Identity, signer: Signer, clock: Clock, previous_signer: Signer | None
 ) -> bytes:
-    """The card of an identity for a key, which takes over from the one `before`, if there is."""
+    """Return the signed card of an identity.
+
+    Args:
+        identity: The identity that the card describes.
+        signer: The key that the card announces and is signed with.
+        clock: The source of the card's timestamp.
+        previous_signer: The key that `signer` replaces, which signs the succession, or None.
+    """
     from soma_protocol.encryption import derive_decryption_key
 
     card = Card(
@@ -43,11 +62,13 @@ def build_card(
 
 
 def upgrade_card(peer: Context, authorization: Authorization) -> None:
-    """Write the card again, once, where the roster has no encryption key of mine."""
+    """Republish the card, once, if the roster has no encryption key for the local peer."""
     if authorization.member is None or peer.home.state.get_int("card") >= CARD_VERSION:
         return
-    known = {key.encryption for key in authorization.member.keys if key.key == peer.signer.key}
-    if known == {None}:
+    encryption_keys = {
+        key.encryption for key in authorization.member.keys if key.key == peer.signer.key
+    }
+    if encryption_keys == {None}:
         publish_card(peer.identity, peer.share, peer.signer, peer.clock, peer.next_signer)
     with peer.home.transaction(durable=False):
         peer.home.state.put("card", CARD_VERSION)

@@ -1,6 +1,11 @@
-"""My own folders in the shared folder: what crowds them without being a document goes, and is told.
+"""Remove junk and forged pages from the local peer's folders in the shared folder.
 
-Only its owner may clear a folder, and it must: every listing of it pays for each name in it.
+Only the owner of a folder may clean it, and it has to: every reader lists and reads the junk again
+on every tick.
+
+A page that the local key signed for its exact location is kept even if this home does not know it,
+because it was written in an epoch that was lost when a backup was restored. Any other file with a
+page's name is quarantined before it is removed, and every removal is reported.
 """
 
 from __future__ import annotations
@@ -9,8 +14,25 @@ from collections.abc import Callable
 
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
-from soma_protocol.errors import ShareError
-from soma_registry import peer_folder
+from peer.governance.authorization import get_authorization
+from soma_protocol.errors import (
+    MissingError,
+    OversizedError,
+    RuleError,
+    ShareError,
+    SpecialFileError,
+)
+from soma_protocol.page import (
+    ALL,
+    Page,
+    PageHeader,
+    erase_items,
+    list_erased_hashes,
+    verify_page,
+    verify_page_allowing_erasures,
+)
+from soma_registry import outbox, peer_folder
+from soma_registry.layout import PageName
 
 
 def remove_junk_files(
@@ -20,23 +42,115 @@ def remove_junk_files(
     is_valid_name: Callable[[str], bool],
     report: TickReport,
 ) -> None:
-    """Clear some of the names that are not ours, where a listing of the folder met many of them."""
+    """Remove a batch of invalidly named files from a folder that contains too many.
+
+    Args:
+        peer: The local peer.
+        folder: One of the local peer's folders, relative to the shared folder.
+        junk_count: The number of invalid names in the latest listing.
+        is_valid_name: Returns whether a file name belongs in the folder.
+        report: Receives a description of the problem.
+    """
     state = peer.home.state
     key = f"junk:{folder}"
-    seen = state.get_bytes(key)
+    pending_hashes = state.get_bytes(key)
     if junk_count <= peer_folder.JUNK_THRESHOLD:
-        if seen is not None:
+        if pending_hashes is not None:
             with peer.home.transaction(durable=False):
                 state.delete(key)
         return
     try:
-        cleared = peer_folder.remove_junk(peer.share, folder, is_valid_name, seen or b"")
+        result = peer_folder.remove_junk(peer.share, folder, is_valid_name, pending_hashes or b"")
     except ShareError as error:
-        report.problems.append(f"{folder} is crowded with {junk_count} odd names: {error}")
+        report.problems.append(f"cannot remove {junk_count} junk files from {folder}: {error}")
         return
     with peer.home.transaction(durable=False):
-        state.put(key, cleared.pending_hashes)
+        state.put(key, result.pending_hashes)
     report.problems.append(
-        f"{folder} is crowded with {junk_count} names that are none of the network's;"
-        f" {cleared.removed_count} of them are cleared away, more at the next tick"
+        f"{folder} contains {junk_count} junk files; removed {result.removed_count}, and will "
+        "continue on the next tick"
     )
+
+
+def remove_if_foreign_page(
+    peer: Context, recipient: str | None, name: PageName, report: TickReport
+) -> bool | None:
+    """Quarantine and remove a file in the local outbox unless the local peer signed it.
+
+    Args:
+        peer: The local peer.
+        recipient: The short name of the recipient, or None for the feed.
+        name: The file's name.
+        report: Receives the quarantine count and any problems.
+
+    Returns:
+        True if the file is a genuine local page and was kept, False if it is gone, or None if it
+        must be checked again.
+    """
+    path = outbox.page_path(recipient, name)
+    data = b""
+    try:
+        data = outbox.read_page(peer.share, recipient, name)
+        # In the feed, a null item is one that was erased in another local epoch.
+        verify = verify_page_allowing_erasures if recipient is None else verify_page
+        page = verify(data, peer.identity.network)
+        _verify_own_page(peer, recipient, name, page.header)
+        if recipient is None:
+            _apply_own_erasures(peer, name, page, data)
+        return True
+    except MissingError:
+        return False
+    except (OversizedError, SpecialFileError) as error:
+        violation = RuleError("PAGE-13", str(error))
+    except ShareError:
+        return None  # An unreadable file may be genuine.
+    except RuleError as error:
+        violation = error
+    with peer.home.transaction(durable=False):
+        tick = peer.home.state.get_int("tick")
+        quarantine = peer.home.quarantine
+        now_ms = peer.clock.wall_ms()
+        if (
+            quarantine.add_unless_incomplete(path, data, violation, tick, now_ms, peer.address)
+            is None
+        ):
+            return None
+    report.quarantined += 1
+    report.problems.append(f"removing {path}, which this peer did not write: {violation}")
+    try:
+        outbox.remove_page(peer.share, recipient, name)
+    except ShareError as error:
+        report.problems.append(f"cannot remove {path}: {error}")
+        return None
+    return False
+
+
+def _apply_own_erasures(peer: Context, name: PageName, page: Page, data: bytes) -> None:
+    """Apply the erasures in a page from a lost local epoch, and redact that page."""
+    erasures = peer.home.erasures
+    if new_hashes := set(list_erased_hashes(page)) - erasures.get_erased_hashes(peer.address):
+        with peer.home.transaction():
+            erasures.erase(peer.address, new_hashes, peer.home.state.age_days, is_local=True)
+    erased = erasures.get_erased_hashes(peer.address).intersection(page.header.items)
+    if erased and (redacted := erase_items(data, peer.address, erased)) != data:
+        outbox.publish_page(peer.share, None, name, redacted)
+
+
+def _verify_own_page(
+    peer: Context, recipient: str | None, name: PageName, header: PageHeader
+) -> None:
+    """Raise RuleError unless a page has a valid local key and is stored under its own name."""
+    audience = ALL if recipient is None else peer.full_address(recipient)
+    location = (header.author, header.epoch[:8], header.seq, header.audience)
+    if location != (peer.address, name.epoch8, name.seq, audience):
+        raise RuleError(
+            "PAGE-10", f"page {header.seq} from {header.author} has the wrong file name"
+        )
+    member = get_authorization(peer).member
+    state = None if member is None else member.get_key_state(header.key)
+    if state is None:
+        raise RuleError("PAGE-11", f"the signing key is not in the roster entry of {header.author}")
+    if state == "compromised":
+        raise RuleError(
+            "PAGE-12", "the page is signed with an earlier key of this peer that was revoked"
+        )

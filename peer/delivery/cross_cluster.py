@@ -1,13 +1,15 @@
-"""Messages between clusters, as their author and their reader see them.
+"""Send and receive messages between clusters, from the author's and the recipient's side.
 
-What is for somebody in another cluster stands in a page like anything else, in a stream of its own.
-A member who belongs to two clusters gets that page in an ordinary message, and so does the reader's
-receipt on its way back. That receipt alone ends the duty: without it the page is given to the next
-such member, and more and more rarely, until the message's term ends.
+A message for another cluster goes into a page in its own stream, like any other message. That page
+is wrapped in a `Relay` and sent to a *bridge*, a member that belongs to two clusters. The
+recipient's receipt comes back the same way.
 
-Rules: a message or a receipt from another cluster counts under a key that the stewards there
-signed; any other is refused, and comes again if it was true. Not here: how it crosses
-(`peer.gossip.routing`), and who says who belongs there (`peer.governance.remote_members`).
+Only that receipt ends the retries. Without it, the page is given to the next bridge, with
+exponential backoff, until the message's time to live ends.
+
+A remote message or receipt is accepted only under a key that the stewards of its cluster signed.
+Anything else is rejected; if it was genuine, it will be sent again. Forwarding is in
+`peer.gossip.routing`, and remote rosters are in `peer.governance.remote_members`.
 """
 
 from __future__ import annotations
@@ -19,7 +21,11 @@ from typing import Any
 from peer.core import keys
 from peer.core.context import Context
 from peer.core.validation import MAX_DURATION_DAYS
+from peer.delivery import remote_epochs
 from peer.delivery.card import build_card
+from peer.delivery.read_receipts import apply_receipt
+from peer.delivery.send import build_pages, send_messages
+from peer.delivery.verify_pages import store_page
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import fetch_remote_roster, get_remote_member, get_remote_roster
 from peer.storage.remote_peers import ROUTE_PREFIX, RemotePeer, load_remote_peer, save_remote_peer
@@ -37,29 +43,42 @@ from soma_protocol.relay import (
     verify_mail_relay,
 )
 
-RECEIPT_TIMEOUT_TICKS = 2  # of mine that a receipt may take before the next member is tried
+RECEIPT_TIMEOUT_TICKS = 2  # Local ticks to wait for a receipt before trying the next bridge.
 
 
 def rank_bridges(
     peer: Context, destination: str, visited: Collection[str] = (), seed: str = ""
 ) -> list[str]:
-    """The members who may bring a message closer to `to` (full addresses), the best first.
+    """Return the members that can forward a message towards another cluster, best first.
 
-    None leads to a cluster where it has `been`. Who seems dead comes later; of equal ones each
-    `turn` has another one first.
+    Bridges that appear to be dead are ranked after live ones.
+
+    Args:
+        peer: The local peer.
+        destination: The full address of the final recipient.
+        visited: The clusters that the message has passed through. Links to them are excluded.
+        seed: Breaks ties, so that different senders prefer different bridges.
+
+    Returns:
+        The full addresses of the bridges.
     """
-    holds = get_authorization(peer)
-    heard = peer.home.neighbours.all()
-    found = []
-    for member in holds.roster.members if holds.roster else ():
-        is_dead = member.name in heard and heard[member.name].state == "dead"
-        chance = sha256(f"{seed} {member.name}".encode()).digest()
+    authorization = get_authorization(peer)
+    neighbours = peer.home.neighbours.all()
+    candidates = []
+    for member in authorization.roster.members if authorization.roster else ():
+        is_dead = member.name in neighbours and neighbours[member.name].state == "dead"
+        tie_breaker = sha256(f"{seed} {member.name}".encode()).digest()
         for link in linked_clusters(member.roles) if member.active else ():
             if link not in visited:
                 kind, length = route_sort_key(link, cluster_of(destination), peer.identity.cluster)
-                found.append((kind, is_dead, length, chance, peer.full_address(member.name)))
-    closest = min((kind for kind, *_ in found), default=0)  # others would only lead it astray
-    return list(dict.fromkeys(one[-1] for one in sorted(found) if one[0] == closest))
+                candidates.append(
+                    (kind, is_dead, length, tie_breaker, peer.full_address(member.name))
+                )
+    # Any less direct kind of route would lead away from the destination.
+    closest = min((kind for kind, *_ in candidates), default=0)
+    return list(
+        dict.fromkeys(candidate[-1] for candidate in sorted(candidates) if candidate[0] == closest)
+    )
 
 
 def queue_relay(
@@ -73,162 +92,213 @@ def queue_relay(
     thread: str | None = None,
     ttl_ms: int | None = None,
 ) -> None:
-    """Write a member that it may carry, or read, a page or receipt; inside a transaction.
+    """Wrap a signed page or receipt in a relay and queue it for a bridge or final recipient.
 
-    `card`: that of its author, where it is not mine. What I carry myself waits in my home for my
-    other identity.
+    If the local peer is itself the bridge, the relay stays in this home until its identity in the
+    other cluster picks it up. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        recipient: The full address of the next hop.
+        page: The signed page or receipt, decoded.
+        path: The clusters that it has passed through.
+        card: The author's card. Defaults to the local peer's.
+        files: The attachments that travel with it.
+        thread: The thread in which to file the relay.
+        ttl_ms: The relay's time to live, or None for the default.
     """
-    now = peer.clock.wall_ms()
-    ttl_ms = ttl_ms and min(ttl_ms, MAX_DURATION_DAYS * DAY_MS)  # others may have chosen it
+    now_ms = peer.clock.wall_ms()
+    # Another peer may have chosen the time to live, so it is capped.
+    ttl_ms = ttl_ms and min(ttl_ms, MAX_DURATION_DAYS * DAY_MS)
     head = ItemHead(
         author=peer.address,
         kind=Relay.kind,
         salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
-        at=now,
+        at=now_ms,
         auto=True,
         thread=thread,
-        expires=None if ttl_ms is None else now + ttl_ms,
+        expires=None if ttl_ms is None else now_ms + ttl_ms,
         attachments=files,
     )
     relay = build_item(head, Relay(page=page, path=path, card=card or _build_local_card(peer)))
     state = "processed" if recipient == peer.address else "waiting"
     due_ms = peer.expiry_age_ms(peer.resolve_ttl_ms(ttl_ms))
-    peer.home.sent.add([relay], recipient, now, due_ms=due_ms, state=state)
+    peer.home.sent.add([relay], recipient, now_ms, due_ms=due_ms, state=state)
     if files:
         peer.home.attachments.add([relay], is_local=True)
 
 
 def _build_local_card(peer: Context) -> dict[str, Any]:
-    """Who reads me elsewhere learns my keys from it, also that one follows the other."""
-    before = None if peer.folder is None else keys.load_previous_key(peer.folder)
+    """Return the card from which remote recipients learn the local keys and their succession."""
+    previous_signer = None if peer.folder is None else keys.load_previous_key(peer.folder)
     card: dict[str, Any] = canonical.decode(
-        build_card(peer.identity, peer.signer, peer.clock, before)
+        build_card(peer.identity, peer.signer, peer.clock, previous_signer)
     )
     return card
 
 
 def send_via_bridge(peer: Context, audience: str) -> int:
-    """Give what waits for somebody abroad to a member who brings it there; counts pages."""
-    from peer.delivery.send import build_pages, send_messages
-
+    """Send the pending pages for a remote address through a bridge, and return how many."""
     with peer.home.transaction():
         build_pages(peer, audience)
-        to, pages = _select_bridge_and_pages(peer, audience)
+        bridge, pages = _select_bridge_and_pages(peer, audience)
         for page in pages:
-            _queue_page_relay(peer, to, canonical.decode(page.data))
-    if pages and to != peer.address:
-        send_messages(peer, to)
+            _queue_page_relay(peer, bridge, canonical.decode(page.data))
+    if pages and bridge != peer.address:
+        send_messages(peer, bridge)
     return len(pages)
 
 
 def _select_bridge_and_pages(peer: Context, audience: str) -> tuple[str, list[SentPage]]:
-    """Which member gets which pages now: new ones at once, all that are open once it was too slow.
+    """Choose a bridge and the pages to give it now.
 
-    Noted is how many members were tried, when the next one is, and what was given to one already.
+    New pages go out at once. If the receipt is late, all unacknowledged pages go to the next
+    bridge. The stored route state is the attempt count, the retry time and the last page sent.
     """
     state = peer.home.state
-    name = ROUTE_PREFIX + audience
+    route_key = ROUTE_PREFIX + audience
     pages = peer.home.sent.list_open_pages(audience)
-    known = rank_bridges(peer, audience, seed=peer.address)
-    if not pages or not known:
+    bridges = rank_bridges(peer, audience, seed=peer.address)
+    if not pages or not bridges:
         return "", []
-    tries, due_ms, last = map(int, (state.get_text(name) or "0 0 0").split())
-    waits = pages[0].row_id <= last
+    attempts, due_ms, last_row_id = map(int, (state.get_text(route_key) or "0 0 0").split())
+    awaits_receipt = pages[0].row_id <= last_row_id
     is_late = peer.age_ms >= due_ms
-    if not waits:
-        tries %= len(known)  # who brought the last one
+    if not awaits_receipt:
+        attempts %= len(bridges)  # Keep using the bridge that delivered the last page.
     elif is_late:
-        tries = tries + 1
-        last = 0
-    if not waits or is_late:
-        due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_beat_ms * 2 ** (
-            tries // len(known)
-        )
-    new = [page for page in pages if page.row_id > last]
-    if new:
-        state.put(name, f"{tries} {due_ms} {new[-1].row_id}")
-    return known[tries % len(known)], new
+        attempts += 1
+        last_row_id = 0
+    if not awaits_receipt or is_late:
+        backoff = 2 ** (attempts // len(bridges))
+        due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_beat_ms * backoff
+    unsent = [page for page in pages if page.row_id > last_row_id]
+    if unsent:
+        state.put(route_key, f"{attempts} {due_ms} {unsent[-1].row_id}")
+    return bridges[attempts % len(bridges)], unsent
 
 
 def _queue_page_relay(peer: Context, bridge: str, page: dict[str, Any]) -> None:
-    """A page for another cluster has one item, or none."""
+    """Queue the relay for a cross-cluster page, which contains at most one item."""
     for value in page["items"]:
         item = load_stored_item(canonical.encode(value), understood=False)
-        ends = item.head.expires
-        left = None if ends is None else max(ends - peer.clock.wall_ms(), 1)
+        expires_ms = item.head.expires
+        remaining_ms = None if expires_ms is None else max(expires_ms - peer.clock.wall_ms(), 1)
         files = item.head.attachments
-        queue_relay(peer, bridge, page, files=files, thread=item.id, ttl_ms=left)
+        queue_relay(peer, bridge, page, files=files, thread=item.id, ttl_ms=remaining_ms)
     if not page["items"]:
         queue_relay(peer, bridge, page)
 
 
 def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | None:
-    """Give my receipt for somebody abroad to who brought its message; inside a transaction.
+    """Queue a receipt for a remote author, preferring the bridge that its message came through.
 
-    Returns who that is; None: nobody leads there any more.
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        author: The full address of the remote author.
+        receipt: The signed receipt.
+
+    Returns:
+        The address of the chosen bridge, or None if no bridge leads to that cluster.
     """
-    lead = rank_bridges(peer, author)
-    seen = load_remote_peer(peer.home.state, author)
-    to = seen.bridge if seen is not None and seen.bridge in lead else next(iter(lead), None)
-    if to is not None:
-        queue_relay(peer, to, canonical.decode(receipt))
-    return to
+    bridges = rank_bridges(peer, author)
+    remote = load_remote_peer(peer.home.state, author)
+    bridge = (
+        remote.bridge
+        if remote is not None and remote.bridge in bridges
+        else next(iter(bridges), None)
+    )
+    if bridge is not None:
+        queue_relay(peer, bridge, canonical.decode(receipt))
+    return bridge
 
 
 def open_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
-    """What a relay holds that came to me as a message, signed with `key`; RuleError: nothing."""
+    """Verify a relay that arrived as a direct message, and return the mail inside it.
+
+    Args:
+        peer: The local peer.
+        relay: The relay item.
+        key: The key that signed the page containing the relay.
+
+    Raises:
+        RuleError: The relay or its content is invalid.
+    """
     assert isinstance(relay.body, Relay)
-    by = get_authorization(peer).find_member(peer.short_name(relay.head.author))
-    return verify_mail_relay(relay.body, relay.head.author, key, by.roles if by else ())
+    sender = get_authorization(peer).find_member(peer.short_name(relay.head.author))
+    return verify_mail_relay(relay.body, relay.head.author, key, sender.roles if sender else ())
 
 
 def receive_relay(peer: Context, relay: Item, key: str) -> None:
-    """Take what a member brought to me; inside a transaction.
+    """Handle a relay that arrived as a direct message.
 
-    What is for others my other identity takes on. RuleError where it does not count.
+    Mail for the local peer is stored. Mail for any other peer is left for this bridge's identity in
+    the other cluster. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        relay: The relay item.
+        key: The key that signed the page containing the relay.
+
+    Raises:
+        RuleError: The relay is invalid, or needs forwarding although the local peer is not a
+            bridge.
     """
     mail = open_relayed_mail(peer, relay, key)
     if mail.to == peer.address:
         ingest_remote_mail(peer, mail, relay, relay.head.author)
     elif not get_authorization(peer).linked_clusters:
-        raise RuleError("LINK-13", f"it is for {mail.to}, and I carry nothing")
-    else:  # those to whom it is carried want to know, too
+        raise RuleError("LINK-13", f"the message is for {mail.to}, but this peer is not a bridge")
+    else:  # The next hop will need the author's roster to verify the mail.
         fetch_remote_roster(peer, cluster_of(mail.author), relay.head.author)
 
 
 def ingest_remote_mail(peer: Context, mail: RelayedMail, relay: Item, bridge: str) -> None:
-    """Take a message from abroad, or a receipt for mine, that `by` leads to; in a transaction."""
-    from peer.delivery import remote_epochs
-    from peer.delivery.read_receipts import apply_receipt
-    from peer.delivery.verify_pages import store_page
+    """Store a page, or apply a receipt, that a bridge forwarded from another cluster.
 
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        mail: The verified content of the relay.
+        relay: The relay item that contained it.
+        bridge: The full address of the local member that leads back to the author.
+
+    Raises:
+        RuleError: The author's cluster did not admit the signing key.
+    """
     assert isinstance(relay.body, Relay)
-    said = mail.document
+    document = mail.document
     card = mail.card
     day = peer.home.state.age_days
     is_active = _verify_remote_key(peer, mail, bridge)
-    with peer.home.db.savepoint():  # what showed a key to be stolen stays, whatever is refused
+    # A roster that revealed a stolen key must be kept even if the mail is rejected.
+    with peer.home.db.savepoint():
         save_remote_peer(
             peer.home.state,
             mail.author,
             RemotePeer(mail.key, card.network, card.encryption or "", bridge),
         )
-        if isinstance(said, Page):
-            store_page(peer, said)
-            ids = [item.id for item in said.items if isinstance(item, Item)]
+        if isinstance(document, Page):
+            store_page(peer, document)
+            ids = [item.id for item in document.items if isinstance(item, Item)]
             peer.home.relays.record_forwarded(ids, mail.key, relay.id, relay.head.author, "", day)
-        elif is_active and said.reader_epoch not in remote_epochs.get_ended_epochs(
+        elif is_active and document.reader_epoch not in remote_epochs.get_ended_epochs(
             peer, mail.author
         ):
-            apply_receipt(peer, said, canonical.encode(relay.body.page))
+            apply_receipt(peer, document, canonical.encode(relay.body.page))
 
 
 def _verify_remote_key(peer: Context, mail: RelayedMail, bridge: str) -> bool:
-    """Whether the key is its author's active one; RuleError where it is not known as its own."""
+    """Return whether the mail is signed with its author's active key; raise if it is unknown."""
     address = mail.author
     cluster = cluster_of(mail.author)
     if cluster == peer.identity.cluster:
-        raise RuleError("LINK-13", f"{address} is of this cluster, and is carried by nobody")
+        raise RuleError(
+            "LINK-13", f"{address} is in this cluster, so its messages must not be forwarded"
+        )
     fetch_remote_roster(peer, cluster, bridge)
     member = get_remote_member(peer, address)
     states = [
@@ -237,21 +307,26 @@ def _verify_remote_key(peer: Context, mail: RelayedMail, bridge: str) -> bool:
         if member and key
     ]
     if next(filter(None, states), None) not in ("active", "retired"):
-        mend = describe_missing_root(peer, bridge) or "ask its owner"
-        raise RuleError("LINK-14", f"this key is not known as that of {address}; {mend}")
+        fix = describe_missing_root(peer, bridge) or "ask that peer's owner to check its key"
+        raise RuleError("LINK-14", f"the signing key is not a known key of {address}; {fix}")
     return states[0] == "active"
 
 
 def refresh_remote_roster(peer: Context, address: str) -> None:
-    """Look who belongs to the cluster of somebody by now."""
-    for way in rank_bridges(peer, address):
-        fetch_remote_roster(peer, cluster_of(address), way)
+    """Fetch the latest roster of a remote address's cluster from every bridge that leads there."""
+    for bridge in rank_bridges(peer, address):
+        fetch_remote_roster(peer, cluster_of(address), bridge)
 
 
 def describe_unknown_address(peer: Context, address: str, *, refresh: bool) -> str | None:
-    """Why an address may be mistyped; no more than that, for what is known here may be old.
+    """Return a warning if a remote address looks mistyped, or None if it is plausible.
 
-    `look`: the shared folder can be asked.
+    This is only a warning because the locally known rosters may be out of date.
+
+    Args:
+        peer: The local peer.
+        address: A full address in another cluster.
+        refresh: Whether to check the shared folder for a newer roster first.
     """
     if get_remote_member(peer, address) is not None:
         return None
@@ -259,30 +334,36 @@ def describe_unknown_address(peer: Context, address: str, *, refresh: bool) -> s
         refresh_remote_roster(peer, address)
     name, _, cluster = address.partition("@")
     if (roster := get_remote_roster(peer, cluster)) is not None:
-        return None if roster.get_member(name) else f"no peer {name} is known in {cluster}"
-    own = get_authorization(peer).roster
-    links = {link for one in (own.members if own else ()) for link in linked_clusters(one.roles)}
+        return (
+            None if roster.get_member(name) else f"cluster {cluster} has no known peer named {name}"
+        )
+    local_roster = get_authorization(peer).roster
+    links = {
+        link
+        for member in (local_roster.members if local_roster else ())
+        for link in linked_clusters(member.roles)
+    }
     if cluster in links:
         return None
-    return f"no cluster {cluster} is known here (it may lie behind {', '.join(sorted(links))})"
+    return f"unknown cluster {cluster} (it may be reachable through {', '.join(sorted(links))})"
 
 
 def describe_missing_root(peer: Context, bridge: str) -> str | None:
-    """What to ask for where no steward named the root of a cluster from which `way` carries."""
+    """Return a suggested fix if the roster lacks the root key of a cluster that a bridge links."""
     roster = get_authorization(peer).roster
     member = roster.get_member(peer.short_name(bridge)) if roster else None
     for link in linked_clusters(member.roles if member else ()):
         if roster and roster.get_linked_root(link) is None:
             return (
-                f"ask a steward for `peer admit {peer.short_name(bridge)} --link {link} --root ROOT`, with"
-                f" the root that `peer network show` prints in {link}"
+                f"ask a steward to run `peer admit {peer.short_name(bridge)} --link {link} --root "
+                f"ROOT`, with the root that `peer network show` prints in {link}"
             )
     return None
 
 
 def describe_missing_encryption_key(peer: Context, address: str) -> str:
-    """That nothing can be encrypted for somebody abroad, and what to ask for."""
-    mend = describe_missing_root(peer, next(iter(rank_bridges(peer, address)), "")) or (
-        "check the name, and send something without --encrypt first: the receipt brings it"
+    """Return the error text for a remote recipient whose encryption key is unknown."""
+    fix = describe_missing_root(peer, next(iter(rank_bridges(peer, address)), "")) or (
+        "check the name, and first send a message without --encrypt; its receipt includes the key"
     )
-    return f"no key of {address} that its stewards signed is known here; {mend}"
+    return f"no steward-signed encryption key is known for {address}; {fix}"

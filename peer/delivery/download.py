@@ -1,10 +1,12 @@
-"""Fetching attachments: what messages wait for, a part at a time, into the home.
+"""Download the attachments of incoming messages into the home, in resumable chunks.
 
-Rules: nothing is read whose size is not what the message says, and nothing is kept whose SHA-256
-differs; such a file is named `damaged`, so that its author writes it anew. What is begun goes on at
-the next tick where this one ended, and has its room. Every author has the same share of a tick's
-bytes, and of the room that a person gives to attachments half of what the others leave: who floods,
-floods itself. Where room is short, what no message names any more goes first.
+A file is not read if its size differs from the message, and not kept if its SHA-256 differs. In
+that case the receipt lists the page as damaged, so that the author uploads the file again. A
+partial download resumes on the next tick and keeps its reserved space.
+
+Every author gets an equal part of a tick's byte budget, and at most half of the attachment storage
+that other authors leave free. An author that floods therefore delays only itself. When space is
+short, files that no message references are deleted first.
 """
 
 from __future__ import annotations
@@ -25,15 +27,22 @@ MAX_TICK_BYTES = 256 * 1024 * 1024
 MAX_TICK_MS = 120_000
 MAX_TICK_FILES = 1_000
 CHUNK_BYTES = 4 * 1024 * 1024
-GRACE_TICKS = 3  # a sync tool may bring a message before its files
+GRACE_TICKS = 3  # A sync tool may deliver a message before its files.
 _MIB = 1024 * 1024
 
 
 @record(frozen=False)
 class _AuthorBudget:
-    """What one author may still have in this tick, and what lies in its folder.
+    """The download allowance of one author in the current tick.
 
-    `room`: bytes that it may still bring into this home, beside what is `begun`.
+    Attributes:
+        remaining_bytes: The bytes that may still be read in this tick.
+        free_bytes: The disk space still available to the author, beyond that reserved for
+            `started`.
+        remote_sizes: The sizes of the files in the author's folder, by hash.
+        started: The hashes of the files for which space is reserved.
+        remaining_files: The number of files that may still be opened in this tick.
+        blocked_reason: The reason why the author's downloads cannot finish, if any.
     """
 
     remaining_bytes: int
@@ -44,7 +53,7 @@ class _AuthorBudget:
     blocked_reason: str | None = None
 
     def reserve(self, name: str, size: int) -> bool:
-        """Whether there is room for a file, which is its own from now on."""
+        """Reserve disk space for a file, and return whether there was enough."""
         if name not in self.started:
             if size > self.free_bytes:
                 return False
@@ -55,7 +64,12 @@ class _AuthorBudget:
 
 @record(frozen=False)
 class DownloadResult:
-    """`complete` messages can be journalled now; `stuck`: files that cannot be had, by author."""
+    """The outcome of one tick's attachment downloads.
+
+    Attributes:
+        complete: The pages whose attachments are all present, so that they can be stored.
+        blocked: The reason why an author's files cannot be downloaded, by address.
+    """
 
     complete: list[PendingPage] = field(default_factory=list)
     blocked: dict[str, str] = field(default_factory=dict)
@@ -64,118 +78,150 @@ class DownloadResult:
 def download_attachments(
     peer: Context, pending: list[PendingPage], report: TickReport
 ) -> list[PendingPage]:
-    """Fetch what messages wait for; returns the messages of which everything is here now."""
-    found = DownloadResult()
+    """Download the attachments of pending pages, within the limits of one tick.
+
+    Args:
+        peer: The local peer.
+        pending: The pages that are waiting for attachments.
+        report: Receives the download counters and any problems.
+
+    Returns:
+        The pages whose attachments are now all present.
+    """
+    result = DownloadResult()
     if pending:
-        _download_by_author(peer, pending, report, found)
-    report.fetching = len(pending) - len(found.complete)
-    if peer.should_continue():  # else not all of them had their turn
-        _update_blocked_notices(peer, found.blocked)
-    return found.complete
+        _download_by_author(peer, pending, report, result)
+    report.fetching = len(pending) - len(result.complete)
+    if peer.should_continue():  # After an interruption, some authors have not been checked.
+        _update_blocked_notices(peer, result.blocked)
+    return result.complete
 
 
 def download_attachment(peer: Context, author: str, name: str, size: int) -> bool:
-    """Fetch a file of `author` (a bare name) at once: whether it is what it is said to be.
+    """Download one attachment immediately, and return whether its hash matches.
 
-    ShareError where it cannot be had.
+    Args:
+        peer: The local peer.
+        author: The short name of the peer that published the file.
+        name: The file's SHA-256, in hex.
+        size: The expected size in bytes.
+
+    Raises:
+        ShareError: The file is missing, has another size or cannot be read.
     """
-    there = blobs.get_blob_sizes(peer.share, author, {name})
-    if there.get(name) != size:
+    remote_sizes = blobs.get_blob_sizes(peer.share, author, {name})
+    if remote_sizes.get(name) != size:
         raise MissingError(
-            f"{blobs.blob_path(author, name)} is not there as it should be; ask {author}"
+            f"{blobs.blob_path(author, name)} is missing or has the wrong size; ask {author} to "
+            "send it again"
         )
-    return bool(_download_file(peer, author, name, size, _AuthorBudget(size, size, there)))
+    return bool(_download_file(peer, author, name, size, _AuthorBudget(size, size, remote_sizes)))
 
 
 def _download_by_author(
     peer: Context, pending: list[PendingPage], report: TickReport, result: DownloadResult
 ) -> None:
+    """Give each author a turn at downloading, starting with a different one on each tick."""
     by_author: dict[str, list[PendingPage]] = {}
-    for one in pending:
-        by_author.setdefault(one.stream.author, []).append(one)
-    began = peer.clock.monotonic_ms()
+    for page in pending:
+        by_author.setdefault(page.stream.author, []).append(page)
+    started_ms = peer.clock.monotonic_ms()
     authors = sorted(by_author)
     first = peer.home.state.get_int("tick") % len(authors)
-    rooms = _DiskQuotas(peer, by_author)
+    quotas = _DiskQuotas(peer, by_author)
     for author in authors[first:] + authors[:first]:
         messages = by_author[author]
-        room = rooms.get_free_bytes(author)
+        free_bytes = quotas.get_free_bytes(author)
         try:
-            there = blobs.get_blob_sizes(
+            remote_sizes = blobs.get_blob_sizes(
                 peer.share, peer.short_name(author), _collect_file_sizes(messages).keys()
             )
         except ShareError as error:
-            report.problems.append(f"attachments of {peer.short_name(author)}: {error}")
+            report.problems.append(
+                f"cannot list the attachments of {peer.short_name(author)}: {error}"
+            )
             continue
-        turn = _AuthorBudget(MAX_TICK_BYTES // len(authors), room, there, rooms.started[author])
+        budget = _AuthorBudget(
+            MAX_TICK_BYTES // len(authors), free_bytes, remote_sizes, quotas.started[author]
+        )
         for message in messages:
-            if peer.clock.monotonic_ms() - began >= MAX_TICK_MS or not peer.should_continue():
+            if peer.clock.monotonic_ms() - started_ms >= MAX_TICK_MS or not peer.should_continue():
                 break
-            left = turn.remaining_bytes
-            why = _download_message_files(peer, message, turn)
-            if turn.blocked_reason is None:
-                report.fetched += left - turn.remaining_bytes
-            if why is None:
+            bytes_before = budget.remaining_bytes
+            reason = _download_message_files(peer, message, budget)
+            if budget.blocked_reason is None:
+                report.fetched += bytes_before - budget.remaining_bytes
+            if reason is None:
                 result.complete.append(message)
             else:
-                report.problems.append(f"{message.page_file.path} waits for its attachments: {why}")
-        rooms.reserve(room - turn.free_bytes)
-        if turn.blocked_reason is not None:
-            result.blocked[author] = turn.blocked_reason
+                report.problems.append(
+                    f"{message.page_file.path} is waiting for its attachments: {reason}"
+                )
+        quotas.reserve(free_bytes - budget.free_bytes)
+        if budget.blocked_reason is not None:
+            result.blocked[author] = budget.blocked_reason
 
 
 class _DiskQuotas:
-    """How much of a home each author has, and may still have: half of what the others leave it.
+    """The attachment storage of each author, limited to half of what the others leave free.
 
-    What is begun counts as whole, as its message says; what is whole as it is, whatever others say.
+    A partial file counts with the size that its message states. A complete file counts with its
+    actual size, whatever a message states.
     """
 
     def __init__(self, peer: Context, messages: Mapping[str, Iterable[PendingPage]]) -> None:
         self._limit = peer.settings.messages.attachments_mb * _MIB
-        self._files = {author: _collect_file_sizes(some) for author, some in messages.items()}
+        self._files = {author: _collect_file_sizes(group) for author, group in messages.items()}
         self._partial_names = {
             author: {get_partial_name(name, peer.short_name(author)): name for name in files}
             for author, files in self._files.items()
         }
-        here = peer.blobs.list_sizes()
-        self._measure_usage(peer, here)
+        local_sizes = peer.blobs.list_sizes()
+        self._measure_usage(peer, local_sizes)
         if any(self._lacks_space(author) for author in messages):
-            parts = [part for some in self._partial_names.values() for part in some]
+            partial_names = [
+                partial_name for group in self._partial_names.values() for partial_name in group
+            ]
             names = [name for files in self._files.values() for name in files]
             with peer.home.transaction(durable=False):
-                delete_orphaned_blobs(peer, here, {*parts, *names})
+                delete_orphaned_blobs(peer, local_sizes, {*partial_names, *names})
             self._measure_usage(peer, peer.blobs.list_sizes())
 
     def _measure_usage(self, peer: Context, local_sizes: Mapping[str, int]) -> None:
-        mine = peer.home.attachments.filter_local(local_sizes)
-        theirs = {name: size for name, size in local_sizes.items() if name not in mine}
+        sent_names = peer.home.attachments.filter_local(local_sizes)
+        received_sizes = {
+            name: size for name, size in local_sizes.items() if name not in sent_names
+        }
         received = peer.home.attachments.sum_received_bytes()
         self.started: dict[str, set[str]] = {}
         self._used: dict[str, int] = {}
-        self._total_bytes = sum(theirs.values())
-        for author, parts in self._partial_names.items():
+        self._total_bytes = sum(received_sizes.values())
+        for author, partial_names in self._partial_names.items():
             files = self._files[author]
-            begun = {name for part, name in parts.items() if part in local_sizes}
-            to_come = sum(files[name] for name in begun)
-            self._total_bytes += to_come - sum(local_sizes.get(part, 0) for part in parts)
-            whole = sum(theirs.get(name, 0) for name in files)
-            self.started[author] = begun
-            self._used[author] = received.get(author, 0) + whole + to_come
+            started = {
+                name for partial_name, name in partial_names.items() if partial_name in local_sizes
+            }
+            reserved_bytes = sum(files[name] for name in started)
+            self._total_bytes += reserved_bytes - sum(
+                local_sizes.get(partial_name, 0) for partial_name in partial_names
+            )
+            complete_bytes = sum(received_sizes.get(name, 0) for name in files)
+            self.started[author] = started
+            self._used[author] = received.get(author, 0) + complete_bytes + reserved_bytes
 
     def _lacks_space(self, author: str) -> bool:
         files = self._files[author]
-        begun = self.started[author]
-        return sum(size for name, size in files.items() if name not in begun) > self.get_free_bytes(
-            author
-        )
+        started = self.started[author]
+        needed_bytes = sum(size for name, size in files.items() if name not in started)
+        return needed_bytes > self.get_free_bytes(author)
 
     def get_free_bytes(self, author: str) -> int:
-        """What an author may still bring."""
-        mine = self._used[author]
-        return (self._limit - max(self._total_bytes - mine, 0)) // 2 - mine
+        """Return how many more bytes of attachments an author may store here."""
+        used = self._used[author]
+        return (self._limit - max(self._total_bytes - used, 0)) // 2 - used
 
     def reserve(self, size: int) -> None:
-        """So many bytes are promised to somebody."""
+        """Add newly reserved bytes to the total usage."""
         self._total_bytes += size
 
 
@@ -186,68 +232,78 @@ def _collect_file_sizes(messages: Iterable[PendingPage]) -> dict[str, int]:
 def delete_orphaned_blobs(
     peer: Context, local_names: Iterable[str], expected: Container[str] = (), min_age_days: int = 0
 ) -> None:
-    """Of the files `here`, let go of what no message names, of those `awaited` neither.
+    """Delete attachment files that no stored message references.
 
-    They were noted so many days ago (`orphan:`), at an earlier look at least: a command that sends
-    one has it here first. It looks for it in its own transaction, so that a file cannot go in
-    between. Inside a transaction.
+    A file is first marked under `orphan:` and deleted by a later call, because a sending command
+    stores the file before its message. That command checks for the file in its own transaction, so
+    the file cannot disappear in between. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        local_names: The names of the files in the home.
+        expected: The files to keep because pending pages need them.
+        min_age_days: How long a file must have been marked before it is deleted.
     """
     state = peer.home.state
     day = state.age_days
-    known = set(state.list_suffixes("orphan:"))
+    marked = set(state.list_suffixes("orphan:"))
     orphans = {name for name in local_names if name not in expected}
     orphans -= peer.home.attachments.list_needed() if orphans else set()
-    for name in known - orphans:
+    for name in marked - orphans:
         state.delete(f"orphan:{name}")
-    state.put_all({f"orphan:{name}": day for name in orphans - known})
+    state.put_all({f"orphan:{name}": day for name in orphans - marked})
     for name in sorted(orphans):
         if min_age_days == 0 and name.endswith(TEMP_SUFFIX):
-            continue  # a command may just write it
-        at_once = min_age_days == 0 and name.endswith(
-            PARTIAL_SUFFIX
-        )  # nobody sends what is not whole
-        if at_once or (name in known and day - state.get_int(f"orphan:{name}") >= min_age_days):
-            with suppress(HomeError):  # it stays, and is tried again
+            continue  # A command may be writing it right now.
+        # A partial download cannot belong to a message that is being sent.
+        is_disposable = min_age_days == 0 and name.endswith(PARTIAL_SUFFIX)
+        if is_disposable or (
+            name in marked and day - state.get_int(f"orphan:{name}") >= min_age_days
+        ):
+            with suppress(HomeError):  # The next call tries again.
                 peer.blobs.delete(name)
 
 
 def _download_message_files(
     peer: Context, message: PendingPage, budget: _AuthorBudget
 ) -> str | None:
-    """Fetch the files of one message, up to the first that cannot be had; why it waits on."""
+    """Download a page's files until one fails, and return the reason, or None on success."""
     author = peer.short_name(message.stream.author)
     for name, size in message.files:
-        here = peer.blobs.get_size(name)
-        if here == size:
+        local_size = peer.blobs.get_size(name)
+        if local_size == size:
             continue
-        found = budget.remote_sizes.get(name) if here is None else here
-        if found is None or budget.remaining_files <= 0:
-            budget.blocked_reason = budget.blocked_reason or "they are not in the shared folder"
+        actual_size = budget.remote_sizes.get(name) if local_size is None else local_size
+        if actual_size is None or budget.remaining_files <= 0:
+            budget.blocked_reason = (
+                budget.blocked_reason or "the files are not in the shared folder"
+            )
             return f"{name[:8]} is not in the shared folder yet"
-        if found != size:
-            budget.blocked_reason = f"{name[:8]} has another size than the message says"
+        if actual_size != size:
+            budget.blocked_reason = f"the size of {name[:8]} differs from the size in the message"
             return budget.blocked_reason
         if not budget.reserve(name, size):
-            limit = peer.settings.messages.attachments_mb
+            limit_mib = peer.settings.messages.attachments_mb
             budget.blocked_reason = (
-                f"this home has room for {limit} MiB of attachments, and an author has"
-                " half of what the others leave"
+                f"not enough space: attachments are limited to {limit_mib} MiB, and one author may "
+                "use half of what the others leave free"
             )
             return budget.blocked_reason
         budget.remaining_files -= 1
         try:
-            whole = _download_file(peer, author, name, size, budget)
+            is_intact = _download_file(peer, author, name, size, budget)
         except ShareError as error:
             return str(error)
         except HomeError as error:
             budget.blocked_reason = str(error)
             return budget.blocked_reason
-        if whole is None:
-            return f"{name[:8]} goes on at the next tick"
-        if not whole:
+        if is_intact is None:
+            return f"the download of {name[:8]} continues on the next tick"
+        if not is_intact:
             _report_damaged_files(peer, message)
             budget.blocked_reason = (
-                f"{name[:8]} is damaged in the shared folder; its author is told"
+                f"{name[:8]} is damaged in the shared folder; the author will be asked to upload "
+                "it again"
             )
             return budget.blocked_reason
     return None
@@ -256,72 +312,72 @@ def _download_message_files(
 def _download_file(
     peer: Context, author: str, name: str, size: int, budget: _AuthorBudget
 ) -> bool | None:
-    """Go on with one file: whether it is sound; None: there is more to come."""
-    part = peer.blobs.open_partial(name, author)
+    """Resume one download, and return whether the file is intact, or None if it is unfinished."""
+    partial = peer.blobs.open_partial(name, author)
     try:
-        if part.size <= size:
-            for data in _read_chunks(peer, author, name, range(part.size, size), budget):
-                part.append(data)
-        if part.size < size:
-            return (
-                None if budget.remaining_bytes <= 0 or not peer.should_continue() else part.finish()
-            )
-        return part.finish()
+        if partial.size <= size:
+            for data in _read_chunks(peer, author, name, range(partial.size, size), budget):
+                partial.append(data)
+        if partial.size < size and (budget.remaining_bytes <= 0 or not peer.should_continue()):
+            return None
+        return partial.finish()
     finally:
-        part.close()
+        partial.close()
 
 
 def _read_chunks(
     peer: Context, author: str, name: str, byte_range: range, budget: _AuthorBudget
 ) -> Iterator[bytes]:
-    at = byte_range.start
-    while at < byte_range.stop and budget.remaining_bytes > 0 and peer.should_continue():
-        count = min(CHUNK_BYTES, byte_range.stop - at)
-        data = peer.share.read_range(blobs.blob_path(author, name), at, count)
+    """Yield a range of a remote file in chunks, while the budget lasts."""
+    offset = byte_range.start
+    while offset < byte_range.stop and budget.remaining_bytes > 0 and peer.should_continue():
+        count = min(CHUNK_BYTES, byte_range.stop - offset)
+        data = peer.share.read_range(blobs.blob_path(author, name), offset, count)
         if not data:
-            return  # replaced meanwhile: what is here is judged by its hash
-        at += len(data)
+            return  # The file was replaced; the hash check decides about the bytes so far.
+        offset += len(data)
         budget.remaining_bytes -= len(data)
-        peer.progress(at // _MIB, byte_range.stop // _MIB, "MiB of an attachment read")
+        peer.progress(offset // _MIB, byte_range.stop // _MIB, "MiB of an attachment read")
         yield data
 
 
 def _report_damaged_files(peer: Context, message: PendingPage) -> None:
-    """My receipt tells the author that files of this page are not what the page says."""
+    """List a page as damaged in the next receipt, so that its author uploads its files again."""
     name = message.page_file.name
-    journal = peer.home.received
+    received = peer.home.received
     author = message.stream.author
     with peer.home.transaction():
-        journal.ensure_stream(message.stream, epoch_ended=message.epoch_ended)
-        journal.set_damaged(author, name.epoch8, message.stream.audience, name.seq, True)
-        journal.schedule_receipt(author)  # also again: the author writes anew only what it hears of
+        received.ensure_stream(message.stream, epoch_ended=message.epoch_ended)
+        received.set_damaged(author, name.epoch8, message.stream.audience, name.seq, True)
+        # The author uploads again only in response to a new receipt.
+        received.schedule_receipt(author)
 
 
 def _update_blocked_notices(peer: Context, blocked: dict[str, str]) -> None:
-    """Who waits for long is told to a person, until it comes."""
+    """Warn the user about downloads that stay blocked, and resolve the warning when they resume."""
     state = peer.home.state
-    now = peer.clock.wall_ms()
-    known = state.list_suffixes("stuck:")
-    if not blocked and not known:
+    now_ms = peer.clock.wall_ms()
+    previously_blocked = state.list_suffixes("stuck:")
+    if not blocked and not previously_blocked:
         return
     tick = state.get_int("tick")
     with peer.home.transaction(durable=False):
-        for author in known:
+        for author in previously_blocked:
             if author not in blocked:
                 state.delete(f"stuck:{author}")
-                peer.home.notices.resolve(f"stuck:{author}", now)
-        for author, why in sorted(blocked.items()):
-            since = state.get_int(f"stuck:{author}") or tick
-            state.put(f"stuck:{author}", since)
-            if tick - since >= GRACE_TICKS:
-                text = f"a message of {author} waits for its attachments: {why}"
+                peer.home.notices.resolve(f"stuck:{author}", now_ms)
+        for author, reason in sorted(blocked.items()):
+            since_tick = state.get_int(f"stuck:{author}") or tick
+            state.put(f"stuck:{author}", since_tick)
+            if tick - since_tick >= GRACE_TICKS:
+                text = f"a message from {author} is waiting for its attachments: {reason}"
                 peer.home.notices.open(
-                    f"stuck:{author}", "warn", text, _describe_fix(peer, author), now
+                    f"stuck:{author}", "warn", text, _describe_fix(peer, author), now_ms
                 )
 
 
 def _describe_fix(peer: Context, author: str) -> str:
     return (
-        f"ask {peer.short_name(author)} whether the files are still there; where this home lacks room,"
-        " raise messages.attachments_mb (`peer config set`)"
+        f"ask {peer.short_name(author)} whether the files still exist; if this home is out of "
+        "space, raise messages.attachments_mb with `peer config set`"
     )

@@ -1,16 +1,17 @@
-"""My own key: which one signs now, and whether I am the only one who signs with it.
+"""Rotate the local signing key, and detect other homes that sign with it.
 
-A peer that asked for a new key (`peer.membership.join.request_new_key`) goes on under the old one until the
-roster in force calls the new one active. Then it changes, in one transaction: the new key, a new
-epoch under it, everything that no receipt covers waiting again. The database says which key that
-is; the files follow. Whoever takes a number asks again in the same transaction, for another process
-may have changed the key meanwhile: no stream and no epoch is ever of two keys.
+**Key rotation.** A peer that requested a new key (`peer.membership.join.request_new_key`) keeps the
+old one until the effective roster lists the new one as active. One transaction then switches the
+key, starts a new epoch and requeues everything that is unacknowledged. The database is
+authoritative and the key files are updated afterwards. Code that allocates a sequence number
+reloads the key in the same transaction, because another process may have rotated it. No stream or
+epoch therefore ever uses two keys.
 
-A heartbeat, feed page or message that my key signed in my current epoch, with a number this home
-never gave out, proves a restored backup or a running twin. The peer pauses before it signs anything
-more; `peer repair` begins a new epoch. The document is read first and the counters after, because
-another process of this identity may move them meanwhile. What only others say about my counters
-proves nothing here.
+**Clone detection.** A heartbeat or page that the local key signed in the current epoch, with a
+number that this home never allocated, proves a restored backup or a running clone. The peer pauses
+before it signs anything else, until `peer repair` starts a new epoch. The document is read before
+the counters, because another process of this identity may advance them in between. Other peers'
+claims about the local counters prove nothing here.
 """
 
 from __future__ import annotations
@@ -39,15 +40,20 @@ from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprin
 from soma_registry import inbox, layout, outbox, peer_folder
 from soma_registry.layout import PageName
 
-# All that a feed offers: what stands there is of the old key, and its heads are not said any more.
+# The whole feed is republished, because heartbeats stop announcing pages under the old key.
 REPUBLISH_DAYS = 90
-LINK_STARTED_PREFIX = "link-began:"  # then a cluster: my newest item before the link with it stood
-# Then a cluster, of whose network it has the root: I am to carry from there, and wait for a yes.
+# Followed by a cluster. The value is the newest local item from before the link existed.
+LINK_STARTED_PREFIX = "link-began:"
+# Followed by a cluster that this peer will link once a steward approves. The value is its root.
 PENDING_LINK_PREFIX = "linked:"
 
 
 def reload_signing_key(peer: Context) -> None:
-    """Sign with the key that the home says, whatever process changed it."""
+    """Switch to the key recorded in the database, in case another process rotated it.
+
+    Raises:
+        HomeError: That key's file is missing.
+    """
     key = peer.home.state.get_text("key")
     if key is None or key == peer.signer.key:
         return
@@ -56,53 +62,61 @@ def reload_signing_key(peer: Context) -> None:
     elif peer.folder is not None:
         _switch_signer(peer, keys.find_key(peer.folder, key))
     else:
-        raise HomeError(f"the key {key[:8]}… that this peer changed to is gone")
+        raise HomeError(f"this peer's new signing key {key[:8]}… is missing")
 
 
 def is_rotation_due(peer: Context) -> bool:
-    """Whether the stewards made the key that I asked for a member's."""
-    asked = load_pending_key(peer)
-    member = None if asked is None else get_authorization(peer).find_member(peer.name)
-    return asked is not None and member is not None and member.get_key_state(asked.key) == "active"
+    """Return whether a steward has activated the new key that the local peer requested."""
+    pending = load_pending_key(peer)
+    member = None if pending is None else get_authorization(peer).find_member(peer.name)
+    return (
+        pending is not None and member is not None and member.get_key_state(pending.key) == "active"
+    )
 
 
 def load_pending_key(peer: Context) -> Signer | None:
-    """The key to which this peer asked to change, if it did."""
+    """Return the new key that the local peer requested, or None if there is no request."""
     if peer.next_signer is None and peer.folder is not None:
-        peer.next_signer = keys.load_next_key(peer.folder)  # asked for since this process began
+        # It may have been requested after this process started.
+        peer.next_signer = keys.load_next_key(peer.folder)
     return peer.next_signer
 
 
 def format_admit_command(peer: Context) -> str:
-    """What a steward types to admit me, with the key that my card shows."""
-    shown = format_fingerprint(compute_fingerprint((load_pending_key(peer) or peer.signer).public))
+    """Return the `peer admit` command that a steward must run to admit the local peer's key."""
+    fingerprint = format_fingerprint(
+        compute_fingerprint((load_pending_key(peer) or peer.signer).public)
+    )
     links = [
         format_link_options(peer, source)
         for source in peer.home.state.list_suffixes(PENDING_LINK_PREFIX)[:1]
     ]
-    known = get_authorization(peer).find_member(peer.name)
-    again = " --rekey" if known is not None and known.active else ""
-    return f"peer admit {peer.name}{again}{''.join(links)} --fingerprint {shown}"
+    member = get_authorization(peer).find_member(peer.name)
+    rekey_option = " --rekey" if member is not None and member.active else ""
+    return f"peer admit {peer.name}{rekey_option}{''.join(links)} --fingerprint {fingerprint}"
 
 
 def format_link_options(peer: Context, source: str) -> str:
-    """What a steward adds for who is to carry from a cluster."""
+    """Return the `peer admit` options that make the local peer a bridge from cluster `source`."""
     root = peer.home.state.get_text(PENDING_LINK_PREFIX + source)
     return f" --link {source}" + (f" --root {root}" if root else "")
 
 
 def rotate_key(peer: Context) -> None:
-    """Go on under the next key, in a new epoch; whoever calls has the lock and knows it is due."""
+    """Switch to the requested key and start a new epoch.
+
+    The caller must hold the home's lock and have checked `is_rotation_due`.
+    """
     from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 
     assert peer.next_signer is not None
-    former = peer.identity
+    identity = peer.identity
     signer = peer.next_signer
-    # Of the new key nothing lies there, unless this home is a copy from before the change.
-    lives = load_epoch_history(peer.share, former, [signer.key])
+    # The new key has signed documents only if this home is a copy from before the rotation.
+    history = load_epoch_history(peer.share, identity, [signer.key])
     start_new_epoch(
         peer.home,
-        lives,
+        history,
         peer.clock,
         peer.entropy,
         key=signer.key,
@@ -112,14 +126,16 @@ def rotate_key(peer: Context) -> None:
 
 
 def try_rotate_key(peer: Context) -> bool:
-    """The same outside a tick: whether it could be done; where a tick runs, that one does it."""
+    """Perform a due key rotation outside a tick, unless a running tick holds the lock.
+
+    Returns:
+        Whether the local peer is now an active member with its current key.
+    """
     from peer.core import lock
 
-    with (
-        lock.try_acquire(peer.folder) as mine,
-        peer.home.db.pin_data_version(),
-    ):  # at what is so under the lock
-        if mine:
+    # Pinning again makes the changes committed before the lock was taken visible.
+    with lock.try_acquire(peer.folder) as has_lock, peer.home.db.pin_data_version():
+        if has_lock:
             reload_signing_key(peer)
             if is_rotation_due(peer):
                 rotate_key(peer)
@@ -127,14 +143,15 @@ def try_rotate_key(peer: Context) -> bool:
 
 
 def finish_key_rotation(peer: Context) -> None:
-    """Let the files of the home follow what the database says; whoever calls has the lock."""
+    """Update the key and identity files after a rotation. The caller must hold the home's lock."""
     if not peer.home.state.get_int("unsettled"):
         return
     if peer.folder is not None:
         keys.complete_key_rotation(peer.folder, peer.signer.key)
-        known = read_identity(peer.folder)  # it may name another place than this process uses
+        # The stored identity may name another shared folder than this process uses.
+        stored = read_identity(peer.folder)
         home = get_home_root(peer.folder)
-        save_identity(home, "peers", replace(known, key=peer.signer.key))
+        save_identity(home, "peers", replace(stored, key=peer.signer.key))
     with peer.home.transaction():
         peer.home.state.delete("unsettled")
 
@@ -146,91 +163,102 @@ def _switch_signer(peer: Context, signer: Signer) -> None:
     peer.home.documents.invalidate_derived()
 
 
-# What stands there is no document of mine; any other fault of the drive proves nothing, and is
-# raised: whoever cannot look must not sign.
+# These errors show that a path holds no local document. Any other error proves nothing and is
+# raised, because a peer that cannot check for clones must not sign.
 NOT_A_DOCUMENT_ERRORS = (MissingError, OversizedError, SpecialFileError, ShareDeniedError)
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
-_CLONE_FIX = "stop the other copy of this home if there is one, then run `peer repair`"
-_SHARED_INVITATION_FIX = (
-    "tell a steward, who runs any command that signs, then run `peer tick` again"
-)
+_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer repair`"
+_SHARED_INVITATION_FIX = "ask a steward to run any command that signs, then run `peer tick` again"
 
 
 def describe_pause_fix(home: Home) -> str:
-    """How a peer that paused itself comes back."""
+    """Return the instructions for resuming a peer that paused itself."""
     return _SHARED_INVITATION_FIX if home.state.get_int("code") else _CLONE_FIX
 
 
 def require_not_paused(peer: Context) -> None:
-    """HumanNeededError where this home paused itself earlier, has left or has moved."""
+    """Check that the local peer may sign.
+
+    Raises:
+        HumanNeededError: The peer paused itself, left the network or was exported.
+    """
     require_not_exported(peer)
-    found = peer.home.state.get_many("paused", "left")
-    if not found:
+    flags = peer.home.state.get_many("paused", "left")
+    if not flags:
         return
-    if "left" in found:
+    if "left" in flags:
         raise HumanNeededError(
-            f"{peer.name} has left the network; to come back run"
-            f" `peer join {quote(peer.identity.share)} --name {peer.name}`"
+            f"{peer.name} has left the network; to rejoin, run `peer join "
+            f"{quote(peer.identity.share)} --name {peer.name}`"
         )
-    if "paused" in found:
-        raise HumanNeededError(f"{found['paused']}; {describe_pause_fix(peer.home)}")
+    if "paused" in flags:
+        raise HumanNeededError(f"{flags['paused']}; {describe_pause_fix(peer.home)}")
 
 
 def require_not_exported(peer: Context) -> None:
-    """HumanNeededError where the peer went on elsewhere, and the key that signs is the present one.
+    """Reload the signing key, and check that the peer was not exported to another machine.
 
-    Asked again wherever a number is taken.
+    Call this in every transaction that allocates a sequence number.
+
+    Raises:
+        HumanNeededError: The peer was exported.
     """
     reload_signing_key(peer)
     if peer.home.state.get_text("moved") is not None:
         raise HumanNeededError(
-            f"{peer.name} has moved: it was exported, and goes on where that file is imported;"
-            " should the file be lost, run `peer export` again, or `peer repair` to stay here"
+            f"{peer.name} was exported and now runs wherever the export file is imported; if that "
+            "file is lost, run `peer export` again, or `peer repair` to continue here"
         )
 
 
 def detect_invitation_reuse(peer: Context) -> None:
-    """Whoever joined with a code shares its key with all who saw that: look whether one came.
+    """Pause the local peer if another peer joined with the same invitation code.
 
-    Then this home signs nothing more but a card that takes its own wish for a key back, by which a
-    steward's program sees that there are two (`peer.stewards.invitations`).
+    Everyone who saw the code has the same key. On a conflict, this home signs only one more card,
+    which withdraws its key request and so shows the conflict to `peer.stewards.invitations`.
+
+    Raises:
+        HumanNeededError: The code was used twice.
     """
     if not peer.home.state.get_int("code"):
         return
     from peer.delivery.card import publish_card
     from soma_protocol.peer_documents import find_predecessor_key, verify_card
 
-    asked = load_pending_key(peer)
-    mine = peer.signer.key
+    pending = load_pending_key(peer)
+    local_key = peer.signer.key
     try:
         data = peer_folder.fetch_card(peer.share, peer.name)
         card = verify_card(data, peer.identity.network, peer.name, peer.identity.cluster)
     except (RuleError, *NOT_A_DOCUMENT_ERRORS):
         card = None
-    if card is not None and asked is not None and card.key == asked.key:
+    if card is not None and pending is not None and card.key == pending.key:
         return
-    is_rival = card is not None and mine in (card.key, find_predecessor_key(card))
+    is_rival = card is not None and local_key in (card.key, find_predecessor_key(card))
     if is_rival:
         _pause_for_invitation_reuse(peer)
-    publish_card(peer.identity, peer.share, peer.signer, peer.clock, asked)
+    publish_card(peer.identity, peer.share, peer.signer, peer.clock, pending)
 
 
 def _pause_for_invitation_reuse(peer: Context) -> None:
+    """Withdraw the key request, pause the peer and raise HumanNeededError."""
     from peer.delivery.card import publish_card
 
     publish_card(peer.identity, peer.share, peer.signer, peer.clock, None)
-    why = f"somebody else has joined with the code of {peer.name}, too"
+    reason = f"another peer also joined with the invitation code for {peer.name}"
     with peer.home.transaction():
-        peer.home.state.put("paused", why)
-        peer.home.notices.open("paused", "human", why, _SHARED_INVITATION_FIX, peer.clock.wall_ms())
+        peer.home.state.put("paused", reason)
+        peer.home.notices.open(
+            "paused", "human", reason, _SHARED_INVITATION_FIX, peer.clock.wall_ms()
+        )
     require_not_paused(peer)
 
 
 def resume_if_invitation_revoked(peer: Context) -> None:
-    """Who paused because two came with one code goes on when that code's key counts no more.
+    """Resume a peer that paused over a reused invitation, once the code's key is revoked.
 
-    It asks for the key that nobody else has; a steward who compares fingerprints admits it.
+    The peer then requests its own key again, which a steward can admit by fingerprint.
     """
     state = peer.home.state
     if not state.get_int("code") or state.get_text("paused") is None:
@@ -247,7 +275,11 @@ def resume_if_invitation_revoked(peer: Context) -> None:
 
 
 def detect_clone_in_heartbeat(peer: Context) -> None:
-    """Compare the heartbeat in the shared folder with my counters."""
+    """Pause the peer if its published heartbeat was signed by another copy of this home.
+
+    Raises:
+        HumanNeededError: A clone was detected.
+    """
     path = layout.heartbeat_path(peer.name)
     try:
         data = peer.share.read(path, limits.document_bytes_max)
@@ -258,22 +290,26 @@ def detect_clone_in_heartbeat(peer: Context) -> None:
     from soma_protocol.peer_documents import verify_heartbeat
 
     try:
-        beat = verify_heartbeat(data, peer.identity.network, peer.address)
+        heartbeat = verify_heartbeat(data, peer.identity.network, peer.address)
     except RuleError:
-        return  # a forgery; it is overwritten by the next beat
+        return  # The next heartbeat overwrites the forgery.
     state = peer.home.state
-    if beat.key != peer.signer.key:
+    if heartbeat.key != peer.signer.key:
         return
-    if state.get_int("code") and beat.epoch not in (state.epoch, *state.earlier_epochs):
+    if state.get_int("code") and heartbeat.epoch not in (state.epoch, *state.earlier_epochs):
         _pause_for_invitation_reuse(peer)
-    newer = beat.epoch == state.epoch and beat.seq > state.get_int("beat_seq")
-    # A twin that was repaired has moved on: its epoch says that mine is over.
-    if newer or state.epoch in beat.earlier_epochs:
-        pause_for_clone(peer, f"heartbeat {beat.seq}")
+    is_ahead = heartbeat.epoch == state.epoch and heartbeat.seq > state.get_int("beat_seq")
+    # A clone that ran `peer repair` lists the local epoch as ended.
+    if is_ahead or state.epoch in heartbeat.earlier_epochs:
+        pause_for_clone(peer, f"heartbeat {heartbeat.seq}")
 
 
 def detect_clone_in_feed(peer: Context) -> None:
-    """Compare the pages in my feed with my counter."""
+    """Pause the peer if its feed has a page that another copy of this home signed.
+
+    Raises:
+        HumanNeededError: A clone was detected.
+    """
     pages = outbox.list_own_pages(
         peer.share, peer.name, None, build_current_epoch_filter(peer)
     ).sizes
@@ -281,13 +317,22 @@ def detect_clone_in_feed(peer: Context) -> None:
 
 
 def build_current_epoch_filter(peer: Context) -> Callable[[PageName], bool]:
-    """Whether a page claims to be of my present epoch: those are looked at before others."""
+    """Return a predicate that selects the page names of the current local epoch."""
     epoch8 = peer.home.state.epoch[:8]
     return lambda page: page.epoch8 == epoch8
 
 
 def detect_clone_in_inbox(peer: Context, recipient: str, names: Iterable[PageName]) -> None:
-    """Compare my messages in an inbox, as just listed, with my counter."""
+    """Pause the peer if a recipient's inbox has a page that another copy of this home signed.
+
+    Args:
+        peer: The local peer.
+        recipient: The short name of the inbox's owner.
+        names: A fresh listing of the local peer's pages in that inbox.
+
+    Raises:
+        HumanNeededError: A clone was detected.
+    """
 
     def fetch(page: PageName) -> bytes:
         return inbox.read_page(peer.share, recipient, page)
@@ -296,7 +341,16 @@ def detect_clone_in_inbox(peer: Context, recipient: str, names: Iterable[PageNam
 
 
 def detect_clone_in_outbox(peer: Context, recipient: str, names: Iterable[PageName]) -> None:
-    """Compare my messages in my own outbox, as just listed, with my counter."""
+    """Pause the peer if its outbox has a page that another copy of this home signed.
+
+    Args:
+        peer: The local peer.
+        recipient: The short name of the recipient whose outbox folder was listed.
+        names: A fresh listing of that folder.
+
+    Raises:
+        HumanNeededError: A clone was detected.
+    """
     _detect_clone_in_pages(
         peer, peer.full_address(recipient), names, _make_outbox_fetcher(peer, recipient)
     )
@@ -309,15 +363,16 @@ def _make_outbox_fetcher(peer: Context, recipient: str | None) -> PageFetcher:
 def _detect_clone_in_pages(
     peer: Context, audience: str, names: Iterable[PageName], fetch: PageFetcher
 ) -> None:
+    """Pause the peer if a page under the local key has a number that was never allocated."""
     epoch = peer.home.state.epoch
-    mine = [p for p in names if p.author == peer.name and p.epoch8 == epoch[:8]]
-    counter = peer.home.sent.get_last_seq(epoch, audience)
-    suspects = sorted(name for name in mine if name.seq > counter)
+    current = [name for name in names if name.author == peer.name and name.epoch8 == epoch[:8]]
+    last_seq = peer.home.sent.get_last_seq(epoch, audience)
+    suspects = sorted(name for name in current if name.seq > last_seq)
     for name in _sample_suspects(suspects, peer.home.state.get_int("tick")):
         try:
             header = verify_page_header(fetch(name), peer.identity.network)
         except (RuleError, *NOT_A_DOCUMENT_ERRORS):
-            continue  # whoever put it there could not sign it
+            continue  # An unsigned file proves nothing.
         if (header.key, header.epoch, header.audience) != (peer.signer.key, epoch, audience):
             continue
         if header.seq > peer.home.sent.get_last_seq(epoch, audience):
@@ -325,36 +380,47 @@ def _detect_clone_in_pages(
 
 
 def _sample_suspects(suspects: list[PageName], tick: int) -> list[PageName]:
-    """As many as are read at once: where another me went on from my counter, and some in turn.
+    """Select the pages to verify: those just above the local counter, and a rotating sample.
 
-    True ones are few, and one of them is enough; a crowd is junk.
+    A clone leaves few pages and one is enough, so a large number of suspects is junk.
     """
-    some = suspects[:MAX_SUSPECT_PAGES]
+    first = suspects[:MAX_SUSPECT_PAGES]
     rest = suspects[MAX_SUSPECT_PAGES:]
     start = tick * MAX_SUSPECT_PAGES % max(len(rest), 1)
-    return [*some, *(rest[start:] + rest[:start])[:MAX_SUSPECT_PAGES]]
+    return [*first, *(rest[start:] + rest[:start])[:MAX_SUSPECT_PAGES]]
 
 
 def pause_for_clone(peer: Context, evidence: str) -> None:
-    """Sign nothing more from this home until a person has looked; raises HumanNeededError."""
-    why = f"{evidence} is signed with this peer's key, but not by this home: a copy of it seems to run"
+    """Stop this home from signing until the user repairs it.
+
+    Args:
+        peer: The local peer.
+        evidence: A description of the document that the clone signed, such as "heartbeat 7".
+
+    Raises:
+        HumanNeededError: Always.
+    """
+    reason = (
+        f"{evidence} is signed with this peer's key but was not written by this home; another copy "
+        "of the home seems to be running"
+    )
     with peer.home.transaction():
-        peer.home.state.put("paused", why)
-        peer.home.notices.open("paused", "human", why, _CLONE_FIX, peer.clock.wall_ms())
+        peer.home.state.put("paused", reason)
+        peer.home.notices.open("paused", "human", reason, _CLONE_FIX, peer.clock.wall_ms())
     require_not_paused(peer)
 
 
 def describe_revoked_key(peer: Context) -> tuple[str, str] | None:
-    """What a person should know, and do, where the key of this home counts no more."""
-    known = get_authorization(peer).find_member(peer.name)
-    state = None if known is None else known.get_key_state(peer.signer.key)
-    if known is None or state in (None, "active"):
+    """Return (problem, fix) if the local key is retired or compromised, and None otherwise."""
+    member = get_authorization(peer).find_member(peer.name)
+    state = None if member is None else member.get_key_state(peer.signer.key)
+    if member is None or state in (None, "active"):
         return None
-    mend = (
-        f"run `peer rekey --as {peer.name}`, and a steward `peer admit {peer.name} --rekey` with"
-        " the fingerprint that it shows"
+    fix = (
+        f"run `peer rekey --as {peer.name}`, then ask a steward to run `peer admit {peer.name} "
+        "--rekey` with the fingerprint that it prints"
     )
-    if known.active:
-        said = f"the key of this home is {state}, and {peer.name} has got another one"
-        return said, f"go on with the home that has it, or {mend}"
-    return f"the key of this home is {state}, as a steward said", mend
+    if member.active:
+        problem = f"this home's key is {state}, and {peer.name} now has a different key"
+        return problem, f"use the home that has the new key, or {fix}"
+    return f"a steward marked this home's key as {state}", fix

@@ -1,9 +1,9 @@
-"""My own epochs: those that the shared folder still shows, and how a new one begins.
+"""Find the local peer's epochs in the shared folder, and start a new epoch.
 
-A lost or restored database does not know the epochs that came after it. Whoever begins a new one
-must call them over (EPOCH-4), or what is held back in them waits for ever. One trace is enough, and
-faults take traces away, so every document of one's own folder is asked. What others say about my
-epochs proves nothing and is not asked.
+A lost or restored database does not know about later epochs. A new epoch must declare all of them
+ended (EPOCH-4), or recipients would wait forever for their missing pages. One document is enough to
+reveal an epoch, but any of them may be lost, so every document in the peer's own folder is
+examined. Other peers' claims about local epochs prove nothing and are ignored.
 """
 
 from __future__ import annotations
@@ -27,7 +27,13 @@ REPUBLISH_DAYS = 30
 
 
 class EpochHistory(NamedTuple):
-    """What the shared folder tells of `author`: its epochs, and hashes of what it took back."""
+    """The past of an identity, as reconstructed from its documents in the shared folder.
+
+    Attributes:
+        author: The identity's full address.
+        epochs: The epochs that it has used.
+        erasures: The hashes of the items that it has erased.
+    """
 
     author: str
     epochs: tuple[str, ...]
@@ -35,39 +41,52 @@ class EpochHistory(NamedTuple):
 
 
 class _EpochClaim(NamedTuple):
-    """What a document says of its author's lives: those that are over, and its own."""
+    """The epoch of a signed document, and the earlier epochs that it declares ended."""
 
     earlier: tuple[str, ...]
     epoch: str
 
 
 def load_epoch_history(share: Share, identity: Identity, keys: Iterable[str] = ()) -> EpochHistory:
-    """Everything that a new epoch must know of what was signed by the key, and by these others."""
-    mine = [replace(identity, key=key) for key in dict.fromkeys([identity.key, *keys])]
-    epochs = [epoch for one in mine for epoch in find_published_epochs(share, one)]
-    erasures = [erased for one in mine for erased in find_published_erasures(share, one)]
+    """Collect an identity's past epochs and erasures from the shared folder.
+
+    Args:
+        share: The shared folder.
+        identity: The local identity.
+        keys: Further keys whose documents count, in addition to the identity's own.
+    """
+    identities = [replace(identity, key=key) for key in dict.fromkeys([identity.key, *keys])]
+    epochs = [epoch for variant in identities for epoch in find_published_epochs(share, variant)]
+    erasures = [
+        erased for variant in identities for erased in find_published_erasures(share, variant)
+    ]
     return EpochHistory(
         identity.address, tuple(dict.fromkeys(epochs)), tuple(dict.fromkeys(erasures))
     )
 
 
 def find_published_epochs(share: Share, identity: Identity) -> tuple[str, ...]:
-    """Epochs that the key has begun, each once; those that are over for longest come first."""
-    signed = _collect_epoch_claims(share, identity)
-    return tuple(dict.fromkeys(one for earlier, epoch in signed for one in (*earlier, epoch)))
+    """Return the distinct epochs in the documents signed by an identity's key, oldest first."""
+    claims = _collect_epoch_claims(share, identity)
+    return tuple(
+        dict.fromkeys(epoch_id for earlier, epoch in claims for epoch_id in (*earlier, epoch))
+    )
 
 
 def count_active_epochs(share: Share, identity: Identity) -> int:
-    """How many go on with the key: epochs that none of its heartbeats and receipts calls over."""
-    signed = _collect_epoch_claims(share, identity)
-    epochs = {epoch for _, epoch in signed}
-    going = epochs.difference(*(earlier for earlier, _ in signed))
-    return len(going or epochs)  # where each calls the other over, there are two
+    """Count the epochs of an identity's key that no heartbeat or receipt declares ended.
+
+    More than one means that several homes are using the key.
+    """
+    claims = _collect_epoch_claims(share, identity)
+    epochs = {epoch for _, epoch in claims}
+    active = epochs.difference(*(earlier for earlier, _ in claims))
+    return len(active or epochs)  # Epochs that declare each other ended are all active.
 
 
 def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]:
-    """Hashes of what the key took back, as far as its feed still says so."""
-    found: list[str] = []
+    """Return the hashes of the items that an identity's feed declares erased."""
+    hashes: list[str] = []
     try:
         pages = outbox.list_pages(share, identity.name, None)
     except ShareError:
@@ -80,8 +99,8 @@ def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]
         except (ShareError, RuleError):
             continue
         if (page.header.key, page.header.author) == (identity.key, identity.address):
-            found += list_erased_hashes(page)
-    return tuple(dict.fromkeys(found))
+            hashes += list_erased_hashes(page)
+    return tuple(dict.fromkeys(hashes))
 
 
 def start_new_epoch(
@@ -93,10 +112,18 @@ def start_new_epoch(
     key: str | None = None,
     republish_days: int = REPUBLISH_DAYS,
 ) -> tuple[str, int]:
-    """A new epoch of a sound home; those of `lives` are over: (epoch, how many items wait again).
+    """End all earlier epochs of an intact home, and requeue their undelivered items.
 
-    `key`: from now on this one signs, and no earlier epoch is of it. What was published in
-    `published_days` is published again.
+    Args:
+        home: The local home.
+        history: The epochs and erasures found in the shared folder.
+        clock: The source of the time at which notices are resolved.
+        entropy: The source of the new epoch id.
+        key: A new signing key, which no earlier epoch used, or None to keep the current key.
+        republish_days: Items published within this many days are published again.
+
+    Returns:
+        The new epoch and the number of requeued items.
     """
     with home.transaction():
         day = home.state.age_days
@@ -105,20 +132,22 @@ def start_new_epoch(
         epoch = home.state.begin_epoch(entropy.random_bytes, history.epochs)
         home.erasures.erase(history.author, history.erasures, day, is_local=True)
         home.sent.end_streams()
-        again = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
-        again += home.sent.requeue_published(home.retention.get_cutoff(day - republish_days).item)
+        requeued = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
+        requeued += home.sent.requeue_published(
+            home.retention.get_cutoff(day - republish_days).item
+        )
         home.state.put("greet", 1)
         if key is not None:
-            former = " ".join(home.state.earlier_epochs)
-            home.state.put_all({"key": key, "former_epochs": former, "unsettled": 1})
-            home.state.delete("code")  # the key that came in one signs no more
+            former_epochs = " ".join(home.state.earlier_epochs)
+            home.state.put_all({"key": key, "former_epochs": former_epochs, "unsettled": 1})
+            home.state.delete("code")  # The invitation key is no longer in use.
             home.notices.resolve("rekey", clock.wall_ms())
         for name in ("paused", "beat", "moved"):
             home.state.delete(name)
         home.notices.resolve("paused", clock.wall_ms())
         home.notices.resolve_prefix("claim:", clock.wall_ms())
         home.notices.resolve_prefix("refused:", clock.wall_ms())
-    return epoch, again
+    return epoch, requeued
 
 
 def _collect_epoch_claims(share: Share, identity: Identity) -> list[_EpochClaim]:
@@ -130,10 +159,14 @@ def _collect_epoch_claims(share: Share, identity: Identity) -> list[_EpochClaim]
 def _read_heartbeat_claims(share: Share, identity: Identity) -> list[_EpochClaim]:
     try:
         data = share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
-        beat = verify_heartbeat(data, identity.network, identity.address)
+        heartbeat = verify_heartbeat(data, identity.network, identity.address)
     except (ShareError, RuleError):
         return []
-    return [_EpochClaim(beat.earlier_epochs, beat.epoch)] if beat.key == identity.key else []
+    return (
+        [_EpochClaim(heartbeat.earlier_epochs, heartbeat.epoch)]
+        if heartbeat.key == identity.key
+        else []
+    )
 
 
 def _read_receipt_claims(share: Share, identity: Identity) -> Iterator[_EpochClaim]:
@@ -152,18 +185,20 @@ def _read_receipt_claims(share: Share, identity: Identity) -> Iterator[_EpochCla
 
 
 def _read_page_claims(share: Share, identity: Identity) -> Iterator[_EpochClaim]:
-    mail = _list_names(share, f"{layout.peer_folder(identity.name)}/outbox/mail")
-    for to in (None, *mail):
+    recipients = _list_names(share, f"{layout.peer_folder(identity.name)}/outbox/mail")
+    for recipient in (None, *recipients):
         seen: set[str] = set()
         try:
-            pages = outbox.list_pages(share, identity.name, to)
+            pages = outbox.list_pages(share, identity.name, recipient)
         except ShareError:
             continue
         for page in pages:
             if page.epoch8 in seen:
                 continue
             try:
-                header = verify_page_header(outbox.read_page(share, to, page), identity.network)
+                header = verify_page_header(
+                    outbox.read_page(share, recipient, page), identity.network
+                )
             except (ShareError, RuleError):
                 continue
             if header.key == identity.key and header.author == identity.address:

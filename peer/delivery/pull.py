@@ -1,8 +1,8 @@
-"""Reading the outboxes of others: their feeds, and messages that wait there for me.
+"""Read other peers' outboxes: their feeds, and the messages that they could not push to our inbox.
 
-Rules: no outbox costs more than a bound in one tick, whatever fills it. Pages that are awaited and
-were never found bad come first. Then come, some of each in every tick and all in turn, those which
-their author may have mended meanwhile, and those of which nothing told. What is put off is said.
+The work per outbox and tick is bounded, whatever the outbox contains. Expected pages that were
+never found damaged are read first. Then follows a rotating sample of damaged pages, which their
+author may have rewritten, and of unannounced pages. Deferred work is reported.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from soma_protocol.page import ALL
 from soma_registry import outbox
 from soma_registry.layout import PageName
 
-# Of one outbox, in one tick. A look is in vain where it brings no page that I did not have.
+# These limits apply to one outbox in one tick. A read is wasted if it yields no new page.
 MAX_OUTBOX_MS = 30_000
 MAX_READS = 2_000
-MAX_WASTED_EXPECTED_READS = 200  # among pages that are awaited
-MAX_WASTED_ROTATING_READS = 32  # in vain, among those in turn
-MAX_PENDING_PAGES = limits.stream_pages_unreceipted_max  # no author has more under way
-MAX_DAMAGED_PAGES = 2_000  # remembered of one author and audience
+MAX_WASTED_EXPECTED_READS = 200
+MAX_WASTED_ROTATING_READS = 32
+MAX_PENDING_PAGES = limits.stream_pages_unreceipted_max  # An honest author has no more in flight.
+MAX_DAMAGED_PAGES = 2_000  # Stored per author and audience.
 
 
 class _ReadBatch(NamedTuple):
-    """Pages in the order to look at them, and how many looks may be in vain."""
+    """Pages in reading order, with a limit on the reads that may yield nothing new."""
 
     pages: list[PageName]
     max_wasted_reads: int
@@ -44,121 +44,148 @@ def pull_outbox(
     recipient: str | None,
     pending: list[PendingPage],
 ) -> bool:
-    """Take what is new in somebody's outbox; whether all of it could be taken.
+    """Read and store the new pages in one of another peer's outbox folders.
 
-    What has to wait for its attachments is put into `awaiting`.
+    Args:
+        peer: The local peer.
+        authorization: The effective roster.
+        report: Receives the counters and any problems.
+        author: The short name of the outbox's owner.
+        recipient: The local peer's short name for direct messages, or None for the feed.
+        pending: Receives the pages that are waiting for attachments.
+
+    Returns:
+        Whether every page was stored, so that the folder need not be read again.
     """
     audience = ALL if recipient is None else peer.address
     folder = outbox.outbox_folder(author, recipient)
     try:
-        names = outbox.list_pages(peer.share, author, recipient)
-        is_cut = len(names) == outbox.MAX_LISTED_PAGES
-        if is_cut:
-            names = outbox.list_pages(
-                peer.share, author, recipient, build_expected_page_filter(peer, audience)
-            )
+        names, is_truncated = _list_outbox(peer, author, recipient, audience)
     except ShareError as error:
         report.problems.append(f"{folder}: {error}")
         return False
     unread = _filter_unread(peer, author, audience, names)
-    parts, noted = _plan_reads(peer, author, audience, unread)
-    looks = 0
+    batches, should_report_damage = _plan_reads(peer, author, audience, unread)
+    reads = 0
     complete = True
     unexplained = list[PageName]()
-    stuck = 0  # what waits for its attachments; opened again at every tick, so not without end
-    began = peer.clock.monotonic_ms()
+    # Pages that wait for attachments are parsed again on every tick, so their number is limited.
+    pending_count = 0
+    started_ms = peer.clock.monotonic_ms()
 
-    def may_look() -> bool:
-        late = peer.clock.monotonic_ms() - began >= MAX_OUTBOX_MS
-        return not late and looks < MAX_READS and peer.should_continue()
+    def may_read() -> bool:
+        late = peer.clock.monotonic_ms() - started_ms >= MAX_OUTBOX_MS
+        return not late and reads < MAX_READS and peer.should_continue()
 
-    known = peer.home.erasures.get_erased_hashes(peer.full_address(author))
-    for part in parts:
-        vain = 0
-        for name in part.pages:
-            if vain >= part.max_wasted_reads or stuck == MAX_PENDING_PAGES or not may_look():
+    erased_before = peer.home.erasures.get_erased_hashes(peer.full_address(author))
+    for batch in batches:
+        wasted_reads = 0
+        for name in batch.pages:
+            if (
+                wasted_reads >= batch.max_wasted_reads
+                or pending_count == MAX_PENDING_PAGES
+                or not may_read()
+            ):
                 break
-            taken = _read_page(peer, authorization, report, name, recipient, noted)
-            looks += 1
-            if taken.has_unexplained_gap:
+            result = _read_page(peer, authorization, report, name, recipient, should_report_damage)
+            reads += 1
+            if result.has_unexplained_gap:
                 unexplained.append(name)
                 continue
-            if taken.pending is None:
-                vain += not taken.new
+            if result.pending is None:
+                wasted_reads += not result.new
             else:
-                pending.append(taken.pending)
-                stuck += 1
-            complete = complete and taken.problem is None and taken.done
-    if unexplained and peer.home.erasures.get_erased_hashes(peer.full_address(author)) != known:
-        # Later pages may have explained them.
+                pending.append(result.pending)
+                pending_count += 1
+            complete = complete and result.problem is None and result.done
+    if (
+        unexplained
+        and peer.home.erasures.get_erased_hashes(peer.full_address(author)) != erased_before
+    ):
+        # A later page may have declared the missing items erased.
         unexplained = [
             name
             for name in unexplained
-            if not may_look()
-            or _read_page(peer, authorization, report, name, recipient, noted).has_unexplained_gap
+            if not may_read()
+            or _read_page(
+                peer, authorization, report, name, recipient, should_report_damage
+            ).has_unexplained_gap
         ]
     for name in unexplained:
         complete = False
         report.problems.append(
-            f"{outbox.page_path(recipient, name)}: PAGE-7: an item is missing, and its author has not said yet"
-            " that it was erased; it is looked at again"
+            f"{outbox.page_path(recipient, name)}: PAGE-7: an item is missing and its author has "
+            "not declared it erased; the page will be checked again"
         )
     if not peer.should_continue():
         return False
-    if is_cut or looks < len(unread):
+    if is_truncated or reads < len(unread):
+        deferred = f"{len(unread) - reads}{' or more' if is_truncated else ''}"
         report.problems.append(
-            f"{folder} is crowded; new pages are read before others, and"
-            f" {len(unread) - looks}{' or more' if is_cut else ''} files wait for their turn"
+            f"{folder} has too many files; expected pages are read first, and {deferred} files "
+            "are deferred"
         )
-    return complete and looks == len(unread)
+    return complete and reads == len(unread)
+
+
+def _list_outbox(
+    peer: Context, author: str, recipient: str | None, audience: str
+) -> tuple[list[PageName], bool]:
+    """Return an outbox's page names, preferring expected ones, and whether any were left out."""
+    names = outbox.list_pages(peer.share, author, recipient)
+    if len(names) != outbox.MAX_LISTED_PAGES:
+        return names, False
+    is_expected = build_expected_page_filter(peer, audience)
+    return outbox.list_pages(peer.share, author, recipient, is_expected), True
 
 
 def _plan_reads(
     peer: Context, author: str, audience: str, names: list[PageName]
 ) -> tuple[list[_ReadBatch], Callable[[PageName], bool]]:
-    """The order to read an outbox in, and of which pages their author is told when they are bad."""
+    """Return the read order, and a predicate for the pages whose damage is reported."""
     address = peer.full_address(author)
-    bad = {
+    damaged = {
         (epoch8, seq)
-        for epoch8, to, seq in peer.home.received.list_damaged(address)
-        if to == audience
+        for epoch8, page_audience, seq in peer.home.received.list_damaged(address)
+        if page_audience == audience
     }
-    if len(bad) >= MAX_DAMAGED_PAGES:  # there may be room for those that really lie there
-        bad &= {(name.epoch8, name.seq) for name in names}
+    if len(damaged) >= MAX_DAMAGED_PAGES:  # Forget damaged files that no longer exist.
+        damaged &= {(name.epoch8, name.seq) for name in names}
         with peer.home.transaction(durable=False):
-            peer.home.received.clear_damaged(address, audience, keep=bad)
-    has_room = len(bad) < MAX_DAMAGED_PAGES
+            peer.home.received.clear_damaged(address, audience, keep=damaged)
+    can_record = len(damaged) < MAX_DAMAGED_PAGES
     if len(names) <= MAX_WASTED_ROTATING_READS:
-        return [_ReadBatch(names, MAX_WASTED_ROTATING_READS)], lambda name: has_room
-    is_awaited = build_expected_page_filter(peer, audience)
-    fresh = list[PageName]()
-    again = list[PageName]()
-    others = list[PageName]()
+        return [_ReadBatch(names, MAX_WASTED_ROTATING_READS)], lambda name: can_record
+    is_expected = build_expected_page_filter(peer, audience)
+    expected = list[PageName]()
+    retries = list[PageName]()
+    unexpected = list[PageName]()
     for name in names:
-        if not is_awaited(name):
-            others.append(name)
+        if not is_expected(name):
+            unexpected.append(name)
+        elif (name.epoch8, name.seq) in damaged:
+            retries.append(name)
         else:
-            (again if (name.epoch8, name.seq) in bad else fresh).append(name)
-    row = peer.home.neighbours.all().get(author)
-    epoch8 = "" if row is None else row.epoch[:8]
-    fresh.sort(key=lambda name: (name.epoch8 != epoch8, name))
+            expected.append(name)
+    neighbour = peer.home.neighbours.all().get(author)
+    epoch8 = "" if neighbour is None else neighbour.epoch[:8]
+    expected.sort(key=lambda name: (name.epoch8 != epoch8, name))
     tick = peer.home.state.get_int("tick")
-    if not has_room:  # those that turned out to be bad cannot be told from others any more
-        fresh = _rotate_pages(fresh, tick * MAX_WASTED_EXPECTED_READS)
-    turns = [
+    # New damage is no longer recorded, so rotation keeps it from blocking other pages.
+    if not can_record:
+        expected = _rotate_pages(expected, tick * MAX_WASTED_EXPECTED_READS)
+    rotating = [
         _ReadBatch(
             _rotate_pages(pages, tick * MAX_WASTED_ROTATING_READS), MAX_WASTED_ROTATING_READS
         )
-        for pages in (again, others)
+        for pages in (retries, unexpected)
     ]
-    return [
-        _ReadBatch(fresh, MAX_WASTED_EXPECTED_READS),
-        *turns,
-    ], lambda name: has_room and is_awaited(name)
+    batches = [_ReadBatch(expected, MAX_WASTED_EXPECTED_READS), *rotating]
+    return batches, lambda name: can_record and is_expected(name)
 
 
 def _rotate_pages(pages: list[PageName], start: int) -> list[PageName]:
-    """The same going round from there, so that all have their turn in some ticks."""
+    """Rotate a list to begin at `start`, so that successive ticks reach every page."""
     start %= max(len(pages), 1)
     return pages[start:] + pages[:start]
 
@@ -171,9 +198,9 @@ def _read_page(
     recipient: str | None,
     should_report_damage: Callable[[PageName], bool],
 ) -> PageResult:
-    """Take one page of an outbox, or say why not."""
+    """Read, verify and store one outbox page, and report any problem."""
     audience = ALL if recipient is None else peer.address
-    found = PageFile(
+    page_file = PageFile(
         outbox.page_path(recipient, name),
         name,
         audience,
@@ -183,46 +210,46 @@ def _read_page(
     try:
         data = outbox.read_page(peer.share, recipient, name)
     except ShareError as error:
-        report.problems.append(f"{found.path}: {error}")
+        report.problems.append(f"{page_file.path}: {error}")
         return PageResult(done=False)
-    if peer.home.quarantine.contains(found.path, data):
+    if peer.home.quarantine.contains(page_file.path, data):
         return PageResult(done=False)
-    taken = accept_page(peer, authorization, found, data)
-    add_result_to_report(report, taken)
-    return taken
+    result = accept_page(peer, authorization, page_file, data)
+    add_result_to_report(report, result)
+    return result
 
 
 def _filter_unread(
     peer: Context, author: str, audience: str, names: list[PageName]
 ) -> list[PageName]:
-    places = [(name.epoch8, name.seq) for name in names]
-    held = peer.home.received.filter_received(peer.full_address(author), audience, places)
-    return [name for name in names if (name.epoch8, name.seq) not in held]
+    positions = [(name.epoch8, name.seq) for name in names]
+    received = peer.home.received.filter_received(peer.full_address(author), audience, positions)
+    return [name for name in names if (name.epoch8, name.seq) not in received]
 
 
 def build_expected_page_filter(peer: Context, audience: str) -> Callable[[PageName], bool]:
-    """Whether a page is one that its author may have under way now, by what I know of it.
+    """Return a predicate for the pages that their authors could have in flight now.
 
-    In a flood these are read first: whoever floods a folder can hide none of them, as long as it
-    cannot keep their own names occupied.
+    These pages are read first, so flooding a folder cannot hide them unless the attacker keeps
+    occupying their exact names.
     """
     window = 0 if audience == ALL else limits.stream_pages_unreceipted_max
-    known = {
+    ranges = {
         (peer.short_name(author), epoch8): (low, high + window)
         for author, epoch8, low, high in peer.home.received.list_stream_positions(audience)
     }
-    for row in peer.home.neighbours.all().values():
-        known.setdefault((row.name, row.epoch[:8]), (0, window))
+    for neighbour in peer.home.neighbours.all().values():
+        ranges.setdefault((neighbour.name, neighbour.epoch[:8]), (0, window))
 
-    def is_awaited(page: PageName) -> bool:
-        low, high = known.get((page.author, page.epoch8), (0, 0))
+    def is_expected(page: PageName) -> bool:
+        low, high = ranges.get((page.author, page.epoch8), (0, 0))
         return low < page.seq <= high
 
-    return is_awaited
+    return is_expected
 
 
 def add_result_to_report(report: TickReport, result: PageResult) -> None:
-    """Put into the report what became of a file."""
+    """Add the outcome of reading one page file to a tick's report."""
     report.received += result.items
     report.processed += result.processed
     if result.problem is not None:

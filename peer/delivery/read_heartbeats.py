@@ -1,7 +1,7 @@
-"""Hearing the neighbours: their heartbeats, verified where they changed.
+"""Read and verify the heartbeats of the other members of the cluster.
 
-Rules: an unchanged file costs one read and no verification. A heartbeat may be seen old: numbers
-never go back within an epoch, and epochs that are over never return.
+An unchanged file costs one read and no verification. A stale heartbeat is ignored: sequence numbers
+never decrease within an epoch, and an ended epoch never returns.
 """
 
 from __future__ import annotations
@@ -35,99 +35,117 @@ _get_heads = attrgetter("heads")
 def read_member_heartbeats(
     peer: Context, authorization: Authorization, report: TickReport
 ) -> list[str]:
-    """Read every member's heartbeat, believe signed heads; returns whose heartbeat is new."""
-    active = authorization.active_members - {peer.name}  # what others sign counts nothing
-    everybody = authorization.roster.members if authorization.roster else ()
-    members = [member for member in everybody if member.name in active]
-    rows = peer.home.neighbours.all()
-    old = [rows.get(member.name) for member in members]
-    known = [None if row is None else row.digest for row in old]
-    heard = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], known)
-    news = [new for new in zip(members, heard, old, strict=True) if new[1] is not None]
-    if not news:
+    """Read all members' heartbeats, and fetch any steward documents that they announce.
+
+    Args:
+        peer: The local peer.
+        authorization: The effective roster.
+        report: Receives the quarantine count and any problems.
+
+    Returns:
+        The short names of the members that have a new heartbeat.
+    """
+    active = authorization.active_members - {peer.name}
+    all_members = authorization.roster.members if authorization.roster else ()
+    members = [member for member in all_members if member.name in active]
+    neighbours = peer.home.neighbours.all()
+    previous_rows = [neighbours.get(member.name) for member in members]
+    digests = [None if neighbour is None else neighbour.digest for neighbour in previous_rows]
+    results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
+    updates = [
+        update
+        for update in zip(members, results, previous_rows, strict=True)
+        if update[1] is not None
+    ]
+    if not updates:
         return []
     now = read_clock(peer.clock)
-    fresh: list[Heartbeat] = []
+    heartbeats: list[Heartbeat] = []
     changed: list[Neighbour] = []
-    compared: set[bytes] = set()  # who tick in step show the same pages
+    compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
     with peer.home.transaction(durable=False):
-        for member, data, row in news:
+        for member, data, neighbour in updates:
             if isinstance(data, bytes):
-                beat = _verify_heartbeat(peer, member, data, row, report)
-                if beat is not None:
-                    fresh.append(beat)
-                    _apply_feed_head(peer, beat, data)
-                    if beat.seen is not None:
-                        _check_witnessed_page(peer, beat.seen, compared)
-                    changed.append(_build_neighbour(peer, member.name, beat, data, row, now))
+                heartbeat = _verify_heartbeat(peer, member, data, neighbour, report)
+                if heartbeat is not None:
+                    heartbeats.append(heartbeat)
+                    _apply_feed_head(peer, heartbeat, data)
+                    if heartbeat.seen is not None:
+                        _check_witnessed_page(peer, heartbeat.seen, compared)
+                    changed.append(
+                        _build_neighbour(peer, member.name, heartbeat, data, neighbour, now)
+                    )
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _report_unreadable(peer, member.name, data, report)
-        unknown = withheld.find_unknown_heads(peer, [*chain.from_iterable(map(_get_heads, fresh))])
+        unknown = withheld.find_unknown_heads(
+            peer, [*chain.from_iterable(map(_get_heads, heartbeats))]
+        )
         if not unknown:
             peer.home.neighbours.put(changed)
     if unknown:
-        # Before the beats are remembered: a tick that dies in between must hear the heads again.
-        _fetch_announced_documents(peer, unknown, fresh, report)
+        # Fetch before storing the heartbeats, so that a crash in between does not lose the heads.
+        _fetch_announced_documents(peer, unknown, heartbeats, report)
         with peer.home.transaction(durable=False):
             peer.home.neighbours.put(changed)
-    return [row.name for row in changed]
+    return [neighbour.name for neighbour in changed]
 
 
 def _verify_heartbeat(
     peer: Context, member: Member, data: bytes, previous: Neighbour | None, report: TickReport
 ) -> Heartbeat | None:
-    """The heartbeat, where it is genuine and newer; else None, with the bytes set aside."""
+    """Return a heartbeat if it is genuine and new. An invalid one is quarantined."""
     address = peer.full_address(member.name)
     try:
-        beat = verify_heartbeat(data, peer.identity.network, address)
-        state = member.get_key_state(beat.key)
+        heartbeat = verify_heartbeat(data, peer.identity.network, address)
+        state = member.get_key_state(heartbeat.key)
         if state == "retired":
-            return None  # of before it changed its key: seen old, and no fault of anybody
-        if remote_epochs.is_invitation_leftover(peer, member, beat.key, beat.epoch):
-            return None  # it has yet to hear that a steward admitted its own key
+            return None  # It predates a key rotation, so it is merely stale.
+        if remote_epochs.is_invitation_leftover(peer, member, heartbeat.key, heartbeat.epoch):
+            return None  # The member has not yet seen that its own key was admitted.
         if state != "active":
-            raise RuleError("HB-4", f"no steward admitted {address} with this key")
+            raise RuleError(
+                "HB-4", f"the signing key is not an active key of {address} in the roster"
+            )
     except RuleError as error:
         _quarantine_heartbeat(peer, member.name, data, error, report)
         return None
-    if previous is not None and previous.epoch == beat.epoch:
-        return beat if beat.seq > previous.seq else None
-    if beat.epoch in remote_epochs.get_ended_epochs(peer, address):
-        remote_epochs.record_ended_epoch_heartbeat(peer, beat)
+    if previous is not None and previous.epoch == heartbeat.epoch:
+        return heartbeat if heartbeat.seq > previous.seq else None
+    if heartbeat.epoch in remote_epochs.get_ended_epochs(peer, address):
+        remote_epochs.record_ended_epoch_heartbeat(peer, heartbeat)
         return None
     remote_epochs.clear_ended_epoch_notice(peer, address)
     if previous is not None:
-        # A lost database cannot list the epoch that it lost; its successor ends it all the same.
+        # A new epoch ends the previous one even if a lost database cannot list it.
         remote_epochs.record_ended_epochs(peer, address, (previous.epoch,))
-        peer.home.state.put(f"recheck:{address}", beat.epoch)
-    remote_epochs.record_ended_epochs(peer, address, beat.earlier_epochs)
-    return beat
+        peer.home.state.put(f"recheck:{address}", heartbeat.epoch)
+    remote_epochs.record_ended_epochs(peer, address, heartbeat.earlier_epochs)
+    return heartbeat
 
 
 def _quarantine_heartbeat(
     peer: Context, name: str, data: bytes, error: RuleError, report: TickReport
 ) -> None:
+    """Quarantine an invalid heartbeat, and report it the first time only."""
     path = layout.heartbeat_path(name)
     quarantine = peer.home.quarantine
     if quarantine.contains(path, data):
         return
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     tick = peer.home.state.get_int("tick")
-    if quarantine.add_unless_incomplete(
-        path, data, error, tick, now, peer.full_address(name)
-    ):  # told once
+    if quarantine.add_unless_incomplete(path, data, error, tick, now_ms, peer.full_address(name)):
         report.quarantined += 1
         report.problems.append(f"{path}: {error}")
 
 
 def _report_unreadable(peer: Context, name: str, error: ShareError, report: TickReport) -> None:
-    """What stands there is no heartbeat, or the drive has a fault; told at every tick."""
+    """Report a heartbeat file that is oversized, special or unreadable, on every tick."""
     path = layout.heartbeat_path(name)
-    rule = to_rule_violation(error)
-    report.problems.append(str(error) if rule is None else f"{path}: {rule}")
-    if rule is not None:
+    violation = to_rule_violation(error)
+    report.problems.append(str(error) if violation is None else f"{path}: {violation}")
+    if violation is not None:
         report.quarantined += peer.home.quarantine.add(
-            path, b"", rule, peer.clock.wall_ms(), author=peer.full_address(name)
+            path, b"", violation, peer.clock.wall_ms(), author=peer.full_address(name)
         )
 
 
@@ -139,21 +157,22 @@ def _build_neighbour(
     previous: Neighbour | None,
     now: ClockReading,
 ) -> Neighbour:
-    mean = 0 if previous is None else previous.mean_ms
+    """Build the neighbour row for a new heartbeat, updating the mean tick interval."""
+    mean_ms = 0 if previous is None else previous.mean_ms
     if (
         previous is not None
         and previous.epoch == heartbeat.epoch
         and previous.tick < heartbeat.tick
     ):
-        interval = measure_heartbeat_age_ms(previous, now) // (
-            heartbeat.tick - previous.tick
-        )  # of one tick, where some passed
-        # An outage is no sample of a life in order: from it the mean would take days to recover.
-        if classify_liveness(interval, previous.next_ms, mean) != "dead":
-            mean = update_mean_interval(mean, interval)
-    flagged = int(peer.name in heartbeat.mail)
+        interval_ms = measure_heartbeat_age_ms(previous, now) // (heartbeat.tick - previous.tick)
+        # An outage is not a normal interval, and would distort the mean for days.
+        if classify_liveness(interval_ms, previous.next_ms, mean_ms) != "dead":
+            mean_ms = update_mean_interval(mean_ms, interval_ms)
+    has_mail = int(peer.name in heartbeat.mail)
     state = previous.state if previous else "unknown"
-    work = "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
+    capacity_json = (
+        "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
+    )
     return Neighbour(
         name,
         content_digest(data),
@@ -163,37 +182,35 @@ def _build_neighbour(
         heartbeat.at,
         heartbeat.lifecycle,
         heartbeat.next_beat_ms,
-        mean,
+        mean_ms,
         now.boot_id,
         now.monotonic_ms,
         now.wall_ms,
-        flagged,
+        has_mail,
         state,
-        work,
+        capacity_json,
     )
 
 
 def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:
-    """STREAM-8: a signed head that names another page than the one I hold proves a fork."""
+    """Record an announced feed head, and freeze the feed if the stored page differs (STREAM-8)."""
     if heartbeat.feed is None:
         return
     received = peer.home.received
-    place = Stream(heartbeat.author, heartbeat.key, heartbeat.feed.epoch, ALL)
-    seq, digest_, floor = received.get_announced_head(place)
-    if (seq, digest_) == (
-        heartbeat.feed.seq,
-        heartbeat.feed.hash,
-    ) and heartbeat.feed.floor <= floor:
-        return  # nothing that was not said before
+    stream_key = Stream(heartbeat.author, heartbeat.key, heartbeat.feed.epoch, ALL)
+    seq, digest, floor = received.get_announced_head(stream_key)
+    is_same_head = (seq, digest) == (heartbeat.feed.seq, heartbeat.feed.hash)
+    if is_same_head and heartbeat.feed.floor <= floor:
+        return
     stream = received.ensure_stream(
-        place,
+        stream_key,
         epoch_ended=heartbeat.feed.epoch in remote_epochs.get_ended_epochs(peer, heartbeat.author),
     )
     received.raise_floor(stream, min(heartbeat.feed.floor, heartbeat.feed.seq))
     received.set_announced_head(stream, heartbeat.feed.seq, heartbeat.feed.hash)
-    held = received.get_page(stream.row_id, heartbeat.feed.seq)
-    if held is not None and held.digest != heartbeat.feed.hash and not stream.frozen:
-        proof = held.signed_header + b"\n" + data
+    stored = received.get_page(stream.row_id, heartbeat.feed.seq)
+    if stored is not None and stored.digest != heartbeat.feed.hash and not stream.frozen:
+        proof = stored.signed_header + b"\n" + data
         peer.home.misbehaviour.add(
             heartbeat.author, "false-head", heartbeat.key, proof, peer.clock.wall_ms()
         )
@@ -201,9 +218,10 @@ def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:
 
 
 def _check_witnessed_page(peer: Context, witnessed: dict[str, Any], compared: set[bytes]) -> None:
-    """STREAM-1: who controls the drive may show each reader another feed of the same author.
+    """Detect a forked feed by comparing a page that another peer saw with ours (STREAM-1).
 
-    Nothing is believed but the two signatures of that author.
+    An attacker who controls the drive can show each reader a different feed. Only the author's two
+    signatures are trusted, never the witness.
     """
     data = canonical.encode_unchecked(witnessed)
     if data in compared:
@@ -212,20 +230,21 @@ def _check_witnessed_page(peer: Context, witnessed: dict[str, Any], compared: se
     signed = witnessed.get("signed")
     if not isinstance(signed, dict) or not isinstance(seq := signed.get("seq"), int):
         return
-    place = Stream._make(map(str, map(signed.get, Stream._fields)))
-    held = peer.home.received.find_conflicting_page(place, seq, data)
-    if held is not None and (stream := peer.home.received.get_stream(place)):
-        with suppress(RuleError):  # what proves nothing changes nothing
-            record_fork(peer, stream, seq, held, data)
+    stream_key = Stream._make(map(str, map(signed.get, Stream._fields)))
+    stored = peer.home.received.find_conflicting_page(stream_key, seq, data)
+    if stored is not None and (stream := peer.home.received.get_stream(stream_key)):
+        with suppress(RuleError):  # An invalid proof is ignored.
+            record_fork(peer, stream, seq, stored, data)
 
 
 def measure_heartbeat_age_ms(neighbour: Neighbour, now: ClockReading) -> int:
-    """My own time since I first saw a neighbour's newest beat, ms; never below 0."""
+    """Return the local time since a neighbour's latest heartbeat was first seen, at least 0."""
     same_boot = now.boot_id == neighbour.seen_boot
-    passed = (
+    age_ms = (
         now.monotonic_ms - neighbour.seen_mono if same_boot else now.wall_ms - neighbour.seen_wall
     )
-    return passed if passed > 0 else 0  # noqa: FURB136 - a call less for each of 1,000 peers
+    # Avoiding `max` saves a call for each of 1,000 peers.
+    return age_ms if age_ms > 0 else 0  # noqa: FURB136
 
 
 def _fetch_announced_documents(
@@ -234,21 +253,28 @@ def _fetch_announced_documents(
     heartbeats: list[Heartbeat],
     report: TickReport,
 ) -> None:
-    """Heads name documents that I do not hold: they were placed since, or are hidden."""
-    report.problems += refresh.read_shared_documents(peer, [one.head for one in unknown])
-    held = peer.home.documents.get_digests()
-    missing = [one for one in unknown if one.head.hash not in held]
-    if missing and (left_out := quotas.get_over_quota_paths(peer)):
-        missing = [one for one in missing if withheld.get_document_path(one.head) not in left_out]
+    """Fetch the documents that unknown heads name, and record any that are being withheld."""
+    report.problems += refresh.read_shared_documents(peer, [verified.head for verified in unknown])
+    stored_digests = peer.home.documents.get_digests()
+    missing = [verified for verified in unknown if verified.head.hash not in stored_digests]
+    if missing and (over_quota := quotas.get_over_quota_paths(peer)):
+        missing = [
+            verified
+            for verified in missing
+            if withheld.get_document_path(verified.head) not in over_quota
+        ]
     if missing:
-        by = {one.head.hash: _find_announcer(one.head.hash, heartbeats) for one in missing}
-        report.problems += withheld.record_withheld(peer, missing, by)
+        announcers = {
+            verified.head.hash: _find_announcer(verified.head.hash, heartbeats)
+            for verified in missing
+        }
+        report.problems += withheld.record_withheld(peer, missing, announcers)
 
 
 def _find_announcer(digest: str, heartbeats: list[Heartbeat]) -> str:
-    """Whose heartbeat carries the signed head of this document."""
-    for beat in heartbeats:
-        signed = [head.get("signed") for head in beat.heads]
-        if any(isinstance(one, dict) and one.get("hash") == digest for one in signed):
-            return beat.author.partition("@")[0]
-    return "nobody"
+    """Return the short name of a peer whose heartbeat announces a document."""
+    for heartbeat in heartbeats:
+        signed = [head.get("signed") for head in heartbeat.heads]
+        if any(isinstance(fields, dict) and fields.get("hash") == digest for fields in signed):
+            return heartbeat.author.partition("@")[0]
+    return "an unknown peer"

@@ -1,8 +1,11 @@
-"""Checking the receipts of others, which end my resending. Mine are written in `own_receipts`.
+"""Verify and apply the receipts with which recipients acknowledge local pages.
 
-Rules: a receipt counts only under a key the roster knows, and only the furthest of each epoch of
-its reader; one of a new epoch opens again what it does not cover. A receipt that claims more than
-I ever wrote may be a lie: it stops that one stream and is told.
+A receipt stops the resending of the pages that it covers. It counts only under a key in the roster,
+and only if it is the latest of its epoch. A receipt from a new epoch reopens the pages that it does
+not cover. A receipt that claims pages this home never wrote may be false: it stops that one stream
+and raises a notice.
+
+The local peer's own receipts are written by `write_receipts`.
 """
 
 from __future__ import annotations
@@ -29,7 +32,15 @@ if TYPE_CHECKING:
 
 
 def read_receipt(peer: Context, recipient: str) -> bool:
-    """Take the receipt of `reader` for me, if it is new; whether anything may have changed."""
+    """Read a recipient's receipt for the local peer, and apply it if it is new and valid.
+
+    Args:
+        peer: The local peer.
+        recipient: The recipient's short name.
+
+    Returns:
+        Whether a receipt was applied.
+    """
     path = layout.receipt_path(recipient, peer.identity.cluster, peer.name)
     address = peer.full_address(recipient)
     try:
@@ -39,9 +50,9 @@ def read_receipt(peer: Context, recipient: str) -> bool:
     except (OversizedError, SpecialFileError) as error:
         from peer.storage.quarantine import to_rule_violation
 
-        rule = to_rule_violation(error)
-        assert rule is not None
-        _quarantine_receipt(peer, path, b"", rule, address)
+        violation = to_rule_violation(error)
+        assert violation is not None
+        _quarantine_receipt(peer, path, b"", violation, address)
         return False
     if data == peer.home.state.get_bytes(f"receipt:{recipient}"):
         return False
@@ -62,7 +73,7 @@ def read_receipt(peer: Context, recipient: str) -> bool:
 
 
 def _uses_retired_key(peer: Context, recipient: str, receipt: Receipt) -> bool:
-    """Whether its reader wrote it before it changed its key, and will write another one."""
+    """Return whether a receipt predates its signer's key rotation, and so will be replaced."""
     from peer.delivery import remote_epochs
 
     member = get_authorization(peer).find_member(recipient)
@@ -72,7 +83,9 @@ def _uses_retired_key(peer: Context, recipient: str, receipt: Receipt) -> bool:
         return True
     state = None if member is None else member.get_key_state(receipt.key)
     if state not in ("active", "retired"):
-        raise RuleError("RCPT-4", f"no steward admitted {receipt.reader} with this key")
+        raise RuleError(
+            "RCPT-4", f"the signing key is not a valid key of {receipt.reader} in the roster"
+        )
     return state == "retired"
 
 
@@ -86,85 +99,99 @@ def _quarantine_receipt(
 
 
 def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
-    """Take what a reader says to have; its key was checked, and its epoch is not over."""
+    """Mark pages as acknowledged, and requeue any that the recipient has lost.
+
+    Args:
+        peer: The local peer.
+        receipt: A receipt whose key was verified and whose epoch has not ended.
+        data: The receipt's bytes, saved so that an unchanged file is not verified again.
+    """
     from peer.delivery import remote_epochs
 
     sent = peer.home.sent
     receipts = peer.home.receipts
-    now = peer.clock.wall_ms()
-    with peer.home.db.atomic():  # the receipt stays in the shared folder, to be read again
-        earlier = receipts.list_epochs(receipt.reader)
+    now_ms = peer.clock.wall_ms()
+    with peer.home.db.atomic():  # This need not be durable, because the receipt can be read again.
+        known_epochs = receipts.list_epochs(receipt.reader)
         remote_epochs.record_ended_epochs(peer, receipt.reader, receipt.earlier_epochs)
-        if not receipts.save(receipt, now):
+        if not receipts.save(receipt, now_ms):
             return
-        before = sent.count_open_pages(receipt.reader)
-        anew = bool(earlier) and receipt.reader_epoch not in earlier
-        if anew:
+        open_before = sent.count_open_pages(receipt.reader)
+        is_new_epoch = bool(known_epochs) and receipt.reader_epoch not in known_epochs
+        if is_new_epoch:
             receipts.reopen_all(receipt.reader, peer.age_ms)
-        lines = (_validate_stream_receipt(peer, receipt.reader, line) for line in receipt.streams)
-        honest = [line for line in lines if line is not None]
-        covered = receipts.acknowledge_pages(receipt, honest, now, peer.age_ms)
-        for line in honest:
-            if line.audience in (receipt.reader, ALL):
-                peer.home.attachments.mark_damaged(line.epoch, line.audience, line.damaged)
-        if anew or sent.count_open_pages(receipt.reader) > before - covered:
+        checked = (
+            _validate_stream_receipt(peer, receipt.reader, entry) for entry in receipt.streams
+        )
+        valid = [entry for entry in checked if entry is not None]
+        covered = receipts.acknowledge_pages(receipt, valid, now_ms, peer.age_ms)
+        for entry in valid:
+            if entry.audience in (receipt.reader, ALL):
+                peer.home.attachments.mark_damaged(entry.epoch, entry.audience, entry.damaged)
+        if is_new_epoch or sent.count_open_pages(receipt.reader) > open_before - covered:
             requeue_lost_messages(peer, receipt.reader)
-        # What was opened again and stands in an epoch of mine that is over goes out in this one.
+        # Reopened pages of an ended local epoch must be sent in the current one.
         sent.requeue_ended_epochs(peer.home.state.earlier_epochs, receipt.reader)
-        mine = [line for line in honest if line.epoch == peer.home.state.epoch]
-        for line in mine:
-            for refused in line.refused:
+        current = [entry for entry in valid if entry.epoch == peer.home.state.epoch]
+        for entry in current:
+            for refused in entry.refused:
                 _notify_refused_page(peer, receipt.reader, refused)
         peer.home.state.put(f"receipt:{peer.short_name(receipt.reader)}", data)
-        asked = peer.home.state.get_text(f"recheck:{receipt.reader}") or ""
-        if asked.partition(" ")[0] == receipt.reader_epoch:
+        recheck = peer.home.state.get_text(f"recheck:{receipt.reader}") or ""
+        if recheck.partition(" ")[0] == receipt.reader_epoch:
             peer.home.state.delete(f"recheck:{receipt.reader}")
 
 
 def requeue_lost_messages(peer: Context, recipient: str) -> None:
-    """A reader lost what it had received: what cannot be put back as it is goes into new pages.
+    """Requeue the messages that a recipient lost and whose pages are too old to resend as they are.
 
-    Inside a transaction.
+    Must be called inside a transaction.
     """
     from peer.storage.receipts import RESEND_DAYS
 
-    past = peer.home.retention
+    retention = peer.home.retention
     state = peer.home.state
-    past.requeue_old_pages(
-        recipient, past.get_cutoff(state.age_days - RESEND_DAYS).page, state.epoch
+    retention.requeue_old_pages(
+        recipient, retention.get_cutoff(state.age_days - RESEND_DAYS).page, state.epoch
     )
 
 
 def _validate_stream_receipt(
     peer: Context, recipient: str, stream_receipt: StreamReceipt
 ) -> StreamReceipt | None:
-    """What a line tells of pages of this home; None where its reader cannot hold what it claims.
+    """Return the trustworthy part of a stream's acknowledgement, or None if it is impossible.
 
-    In the present epoch that stops the stream, and a person is told. In one that is over it proves
-    another life of mine: what that one wrote covers nothing, and only the chain below the head
-    tells which one it was.
+    In the current epoch, an impossible claim stops the stream and raises a notice. In an ended
+    epoch it shows that another copy of this home wrote pages, and acknowledges nothing. There, only
+    the hash chain up to the head identifies the copy, so ranges after a gap are ignored.
     """
     if stream_receipt.audience != recipient:
-        return stream_receipt  # a feed, where only `damaged` is said
+        return stream_receipt  # For a feed, a receipt reports only damaged pages.
     sent = peer.home.sent
     furthest = max([stream_receipt.received, *(high for _, high in stream_receipt.have)])
     head = sent.get_page(stream_receipt.epoch, recipient, stream_receipt.received)
     if furthest > sent.get_last_seq(stream_receipt.epoch, recipient):
-        why: str | None = f"{recipient} claims to hold page {furthest}, which this home never wrote"
+        reason: str | None = (
+            f"{recipient} claims to have page {furthest}, which this home never wrote"
+        )
     elif head is not None and stream_receipt.head != head.digest:
-        why = f"{recipient} holds another page {stream_receipt.received} under my key than this home wrote"
+        reason = (
+            f"{recipient} has a page {stream_receipt.received} under this peer's key that differs "
+            "from the one this home wrote"
+        )
     else:
-        why = None
+        reason = None
     if stream_receipt.epoch != peer.home.state.epoch:
-        return replace(stream_receipt, have=()) if why is None else None
-    if why is None:
+        return replace(stream_receipt, have=()) if reason is None else None
+    if reason is None:
         return stream_receipt
-    sent.stop_stream(stream_receipt.epoch, recipient, why)
+    sent.stop_stream(stream_receipt.epoch, recipient, reason)
     peer.home.notices.open(
         f"claim:{recipient}:{stream_receipt.epoch}",
         "human",
-        why,
-        "if this home was restored from a backup run `peer repair`; else the receipt is a lie",
+        reason,
+        "if this home was restored from a backup, run `peer repair`; otherwise the receipt is "
+        "false",
         peer.clock.wall_ms(),
     )
     return None
@@ -174,22 +201,28 @@ def _notify_refused_page(peer: Context, recipient: str, refused: RefusedPage) ->
     peer.home.notices.open(
         f"refused:{recipient}:{refused.seq}:{refused.rule}",
         "warn",
-        f"{recipient} refused my page {refused.seq} by {refused.rule}",
-        "run `peer repair`, which offers its messages again in a new epoch",
+        f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
+        "run `peer repair` to resend its messages in a new epoch",
         peer.clock.wall_ms(),
     )
 
 
 def is_acknowledged(peer: Context, recipient: str, name: PageName) -> bool:
-    """Whether a receipt covers a page of mine that this home does not know (any more)."""
+    """Return whether a stored receipt covers a local page that this home has no record of.
+
+    Args:
+        peer: The local peer.
+        recipient: The recipient's full address.
+        name: The page's file name.
+    """
     from soma_protocol.peer_documents import Receipt
 
     for data in peer.home.receipts.list_bodies(recipient):
-        for line in wire.trusted(Receipt, canonical.decode(data)).streams:
+        for entry in wire.trusted(Receipt, canonical.decode(data)).streams:
             if (
-                line.audience == recipient
-                and line.epoch[:8] == name.epoch8
-                and line.covers(name.seq)
+                entry.audience == recipient
+                and entry.epoch[:8] == name.epoch8
+                and entry.covers(name.seq)
             ):
                 return True
     return False

@@ -1,7 +1,8 @@
-"""Receiving: heartbeats first, then whatever they and the inbox say is new.
+"""Receive new pages from the local inbox, from other peers' outboxes and from their feeds.
 
-Rules: everything is untrusted until `accept_page` has taken it; one bad file keeps no other from
-being read; what stands at a message's name and is no message is removed, because the inbox is mine.
+Heartbeats are read beforehand, because they announce which outboxes have changed. Everything is
+untrusted until `accept_page` has verified it, and one bad file never prevents another from being
+read. The inbox belongs to the local peer, so invalid files in it are removed.
 """
 
 from __future__ import annotations
@@ -33,13 +34,14 @@ from soma_protocol.page import Page, verify_page
 from soma_registry import inbox, layout, outbox
 from soma_registry.layout import PageName
 
-MAX_INBOX_MS = 120_000  # in one tick; then others have their turn, and the rest waits
-LARGE_INBOX_PAGES = 1_000  # messages; fewer are read by author and number
+MAX_INBOX_MS = 120_000  # Per tick, so that other work is not starved.
+LARGE_INBOX_PAGES = 1_000  # A smaller inbox is read in order of author and sequence number.
 PROGRESS_INTERVAL = 500
 MAX_PREFETCH_PAGES = 32
-MAX_PREFETCH_MS = 50  # of a crowd, read before the first of them is journalled
-MAX_PREFETCH_PAGE_BYTES = 16 * 1024  # larger pages gain nothing, and take much memory once opened
-PrefetchedPage = tuple[bytes, Page | None]  # a file, and its page where that was opened
+MAX_PREFETCH_MS = 50
+# Larger pages gain nothing from prefetching, and use a lot of memory once parsed.
+MAX_PREFETCH_PAGE_BYTES = 16 * 1024
+PrefetchedPage = tuple[bytes, Page | None]  # A file's bytes, and its page if it was parsed.
 
 
 def receive_pages(
@@ -49,25 +51,31 @@ def receive_pages(
     updated_peers: list[str],
     is_ignored: Callable[[str], bool] | None = None,
 ) -> list[PageName]:
-    """Journal every page beyond what I have: messages, mail kept for me, feeds.
+    """Verify and store all new pages from the inbox, other peers' outboxes and feeds.
 
-    `fresh` are the members whose heartbeat is new in this tick; `ignores` says whether nothing is
-    to be done about messages of a kind. Returns the messages that need not lie in the inbox any
-    more, for `discard`.
+    Args:
+        peer: The local peer.
+        authorization: The effective roster.
+        report: Receives the counters and any problems.
+        updated_peers: The members that have a new heartbeat in this tick.
+        is_ignored: Returns whether items of a kind need no handler.
+
+    Returns:
+        The inbox files that are no longer needed. Pass them to `delete_inbox_pages`.
     """
-    awaiting: list[PendingPage] = []
-    done = _read_inbox(peer, authorization, report, awaiting, is_ignored)
+    pending: list[PendingPage] = []
+    done = _read_inbox(peer, authorization, report, pending, is_ignored)
     for neighbour in peer.home.neighbours.all().values():
         if (
             neighbour.mail
             and authorization.find_member(neighbour.name) is not None
             and peer.should_continue()
         ):
-            pull_outbox(peer, authorization, report, neighbour.name, peer.name, awaiting)
+            pull_outbox(peer, authorization, report, neighbour.name, peer.name, pending)
             if neighbour.name in updated_peers:
                 _schedule_receipt(peer, neighbour.name)
     _read_feeds(peer, authorization, report)
-    for message in download_attachments(peer, awaiting, report):
+    for message in download_attachments(peer, pending, report):
         if _read_completed_page(peer, authorization, report, message.page_file):
             done.append(message.page_file.name)
     return done
@@ -76,7 +84,7 @@ def receive_pages(
 def _read_completed_page(
     peer: Context, authorization: Authorization, report: TickReport, page_file: PageFile
 ) -> bool:
-    """Take a message whose files have come; whether it need not lie in my inbox any more."""
+    """Store a page whose attachments have arrived, and return whether it can leave the inbox."""
     if not page_file.in_author_folder:
         return _read_message(peer, authorization, report, page_file.name, [])
     try:
@@ -88,7 +96,7 @@ def _read_completed_page(
 
 
 def _read_feeds(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """List every feed that is ahead of me, and those of which something could not be read."""
+    """Read every feed that has new pages or could not be read completely last time."""
     state = peer.home.state
     unread = state.list_suffixes("feed:")
     for author in sorted({*peer.home.received.list_feeds_ahead(), *unread}):
@@ -97,14 +105,22 @@ def _read_feeds(peer: Context, authorization: Authorization, report: TickReport)
         complete = pull_outbox(peer, authorization, report, peer.short_name(author), None, [])
         if complete == (author in unread):
             with peer.home.transaction(durable=False):
-                state.delete(f"feed:{author}") if complete else state.put(f"feed:{author}", 1)
+                if complete:
+                    state.delete(f"feed:{author}")
+                else:
+                    state.put(f"feed:{author}", 1)
 
 
 def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport) -> None:
-    """Remove messages from my inbox.
+    """Delete stored pages from the local inbox.
 
-    After the receipts are written, so that at every moment one of the two lies in the shared
-    folder: an author restored from a backup learns from either that this number is taken.
+    Call this after writing receipts, so that the page or its receipt is always in the shared
+    folder. An author that was restored from a backup learns from either that the number is taken.
+
+    Args:
+        peer: The local peer.
+        names: The pages to delete.
+        report: Receives any problems.
     """
     for name in names:
         try:
@@ -112,11 +128,11 @@ def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport)
         except MissingError:
             continue
         except ShareError as error:
-            report.problems.append(f"{inbox.page_path(peer.name, name)} cannot be removed: {error}")
+            report.problems.append(f"cannot remove {inbox.page_path(peer.name, name)}: {error}")
 
 
 def _schedule_receipt(peer: Context, author: str) -> None:
-    """Who still keeps mail for me has not seen my receipt."""
+    """Rewrite the receipt for an author that still offers mail, since it has not seen it."""
     with peer.home.transaction(durable=False):
         peer.home.received.schedule_receipt(peer.full_address(author))
 
@@ -128,63 +144,65 @@ def _read_inbox(
     pending: list[PendingPage],
     is_ignored: Callable[[str], bool] | None,
 ) -> list[PageName]:
-    found = inbox.list_inbox(peer.share, peer.name)
-    if found.deferred_count:
-        found = inbox.list_inbox(
+    """Read the inbox within the tick's time limit, and return the files that can be deleted."""
+    listing = inbox.list_inbox(peer.share, peer.name)
+    if listing.deferred_count:
+        listing = inbox.list_inbox(
             peer.share, peer.name, build_expected_page_filter(peer, peer.address)
         )
-    elif (
-        len(found.pages) > LARGE_INBOX_PAGES
-    ):  # on a slow drive not all of them may be read in time
-        is_awaited = build_expected_page_filter(peer, peer.address)
-        found.pages.sort(key=lambda page: (not is_awaited(page), page))
-    began = peer.clock.monotonic_ms()
+    elif len(listing.pages) > LARGE_INBOX_PAGES:
+        # A slow drive may not deliver all files in time, so expected pages go first.
+        is_expected = build_expected_page_filter(peer, peer.address)
+        listing.pages.sort(key=lambda page: (not is_expected(page), page))
+    started_ms = peer.clock.monotonic_ms()
     done = list[PageName]()
-    looked = 0
-    stuck = Counter[str]()  # of each author, what waits for its attachments
-    ahead: dict[PageName, PrefetchedPage] = {}
-    for place, name in enumerate(found.pages):
-        if peer.clock.monotonic_ms() - began >= MAX_INBOX_MS or not peer.should_continue():
+    read_count = 0
+    pending_counts = Counter[str]()  # The pages waiting for attachments, by author.
+    prefetched: dict[PageName, PrefetchedPage] = {}
+    for index, name in enumerate(listing.pages):
+        if peer.clock.monotonic_ms() - started_ms >= MAX_INBOX_MS or not peer.should_continue():
             break
-        if stuck[name.author] == MAX_PENDING_PAGES:
+        if pending_counts[name.author] == MAX_PENDING_PAGES:
             continue
-        if len(found.pages) > LARGE_INBOX_PAGES and place % MAX_PREFETCH_PAGES == 0:
-            ahead = _prefetch_pages(peer, found.pages[place : place + MAX_PREFETCH_PAGES])
-        looked += 1
-        before = len(pending)
-        if _read_message(peer, authorization, report, name, pending, is_ignored, ahead.get(name)):
+        if len(listing.pages) > LARGE_INBOX_PAGES and index % MAX_PREFETCH_PAGES == 0:
+            prefetched = _prefetch_pages(peer, listing.pages[index : index + MAX_PREFETCH_PAGES])
+        read_count += 1
+        pending_before = len(pending)
+        if _read_message(
+            peer, authorization, report, name, pending, is_ignored, prefetched.get(name)
+        ):
             done.append(name)
-        stuck[name.author] += len(pending) - before
-        if looked % PROGRESS_INTERVAL == 0:
-            peer.progress(looked, len(found.pages), "messages read")
-    if put_off := found.deferred_count + len(found.pages) - looked:
+        pending_counts[name.author] += len(pending) - pending_before
+        if read_count % PROGRESS_INTERVAL == 0:
+            peer.progress(read_count, len(listing.pages), "messages read")
+    if deferred := listing.deferred_count + len(listing.pages) - read_count:
         report.problems.append(
-            f"{put_off} files in my inbox are put off to the next tick; messages of members whom"
-            " I know come first"
+            f"{deferred} inbox files are deferred to the next tick; messages from known members "
+            "are read first"
         )
     remove_junk_files(
-        peer, layout.inbox_folder(peer.name), found.junk_count, inbox.is_message_file, report
+        peer, layout.inbox_folder(peer.name), listing.junk_count, inbox.is_message_file, report
     )
     return done
 
 
 def _prefetch_pages(peer: Context, names: list[PageName]) -> dict[PageName, PrefetchedPage]:
-    """Read some files, then open them: a step is quicker while it is in the processor's cache.
+    """Read a batch of files and then verify them, which uses the CPU cache better than alternating.
 
-    Each step ends at its first fault, which `_read_message` meets again and deals with.
+    Each pass stops at its first error. `_read_message` meets that error again and handles it.
     """
-    until = peer.clock.monotonic_ms() + MAX_PREFETCH_MS
-    ahead = dict[PageName, PrefetchedPage]()
+    deadline_ms = peer.clock.monotonic_ms() + MAX_PREFETCH_MS
+    prefetched = dict[PageName, PrefetchedPage]()
     with suppress(ShareError):
         for name in names:
-            ahead[name] = inbox.read_page(peer.share, peer.name, name), None
-            if peer.clock.monotonic_ms() >= until:
+            prefetched[name] = inbox.read_page(peer.share, peer.name, name), None
+            if peer.clock.monotonic_ms() >= deadline_ms:
                 break
     with suppress(RuleError):
-        for name, (data, _) in ahead.items():
+        for name, (data, _) in prefetched.items():
             if len(data) <= MAX_PREFETCH_PAGE_BYTES:
-                ahead[name] = data, verify_page(data, peer.identity.network)
-    return ahead
+                prefetched[name] = data, verify_page(data, peer.identity.network)
+    return prefetched
 
 
 def _read_message(
@@ -196,33 +214,37 @@ def _read_message(
     is_ignored: Callable[[str], bool] | None = None,
     prefetched: PrefetchedPage | None = None,
 ) -> bool:
-    """Take one file of my inbox; whether it need not lie there any more."""
-    found = PageFile(inbox.page_path(peer.name, name), name, peer.address, in_author_folder=False)
+    """Verify and store one inbox file, and return whether it can be deleted."""
+    page_file = PageFile(
+        inbox.page_path(peer.name, name), name, peer.address, in_author_folder=False
+    )
     try:
         data, page = prefetched or (inbox.read_page(peer.share, peer.name, name), None)
-        taken = accept_page(peer, authorization, found, data, is_ignored=is_ignored, parsed=page)
+        result = accept_page(
+            peer, authorization, page_file, data, is_ignored=is_ignored, parsed=page
+        )
     except (OversizedError, SpecialFileError) as error:
-        taken = _quarantine_special_file(peer, found, error)
+        result = _quarantine_special_file(peer, page_file, error)
     except MissingError:
         return False
     except ShareError as error:
-        report.problems.append(f"{found.path}: {error}")
+        report.problems.append(f"{page_file.path}: {error}")
         return False
-    add_result_to_report(report, taken)
-    if taken.pending is not None:
-        pending.append(taken.pending)
-    return taken.done
+    add_result_to_report(report, result)
+    if result.pending is not None:
+        pending.append(result.pending)
+    return result.done
 
 
 def _quarantine_special_file(peer: Context, page_file: PageFile, error: ShareError) -> PageResult:
-    """Something that cannot be a page stands at a page's name."""
-    rule = RuleError("PAGE-13", str(error))
+    """Quarantine an oversized or special file that has a page's name."""
+    violation = RuleError("PAGE-13", str(error))
     with peer.home.transaction():
         peer.home.quarantine.add(
             page_file.path,
             b"",
-            rule,
+            violation,
             peer.clock.wall_ms(),
             author=peer.full_address(page_file.name.author),
         )
-    return PageResult(problem=f"{page_file.path}: {rule}")
+    return PageResult(problem=f"{page_file.path}: {violation}")

@@ -1,8 +1,8 @@
-"""Epochs of others that are over: what their own later documents say has ended.
+"""Track the epochs of other peers that their own later documents declare ended.
 
-Rules: an epoch that is over never comes back, so a replayed heartbeat or receipt of it is nothing.
-Somebody who goes on in one has lost its later life, and the shared folder shows it no proof of it:
-a person must hear that.
+An ended epoch never returns, so a replayed heartbeat or receipt from it is ignored. A peer that
+keeps running in an ended epoch was restored from a backup and cannot see that itself, so the user
+is notified.
 """
 
 from __future__ import annotations
@@ -16,18 +16,26 @@ MAX_HEARTBEAT_AGE_INTERVALS = 3
 
 
 def get_ended_epochs(peer: Context, address: str) -> tuple[str, ...]:
-    """The epochs of an address that are over."""
+    """Return the epochs that the peer with this full address has declared ended."""
     return tuple((peer.home.state.get_text(f"over:{address}") or "").split())
 
 
 def record_ended_epochs(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
-    """Believe a signed document that these epochs of its author are over; in a transaction."""
+    """Record that a peer's signed document declares some of its epochs ended.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        address: The full address of the document's author.
+        epochs: The ended epochs.
+    """
     known = get_ended_epochs(peer, address)
-    fresh = tuple(epoch for epoch in epochs if epoch not in known)
-    if fresh:
-        peer.home.state.put(f"over:{address}", " ".join(known + fresh))
-        peer.home.received.end_epochs(address, fresh, peer.home.state.age_days)
-        peer.home.receipts.end_epochs(address, fresh)
+    newly_ended = tuple(epoch for epoch in epochs if epoch not in known)
+    if newly_ended:
+        peer.home.state.put(f"over:{address}", " ".join(known + newly_ended))
+        peer.home.received.end_epochs(address, newly_ended, peer.home.state.age_days)
+        peer.home.receipts.end_epochs(address, newly_ended)
 
 
 def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) -> bool:
@@ -49,40 +57,43 @@ def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) 
     neighbour = peer.home.neighbours.all().get(member.name)
     if neighbour is None:
         return True
-    return epoch == neighbour.epoch or epoch in get_ended_epochs(
-        peer, peer.full_address(member.name)
-    )
+    address = peer.full_address(member.name)
+    return epoch == neighbour.epoch or epoch in get_ended_epochs(peer, address)
 
 
 def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
-    """EPOCH-9: somebody beats in an epoch that is over; in a transaction.
+    """Count a heartbeat from an ended epoch, and warn the user if more keep coming (EPOCH-9).
 
-    An old file that was put back shows one beat, of then; only who goes on shows new ones, of now.
+    A replayed file yields a single old heartbeat. Only a running peer produces several recent ones.
+    Must be called inside a transaction.
     """
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     state = peer.home.state
-    if abs(now - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_beat_ms:
+    if abs(now_ms - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_beat_ms:
         return
-    name = f"returned:{heartbeat.author}"
-    epoch, seq, looks = (state.get_text(name) or "- 0 0").split()
+    key = f"returned:{heartbeat.author}"
+    epoch, seq, previous_count = (state.get_text(key) or "- 0 0").split()
     if epoch == heartbeat.epoch and heartbeat.seq <= int(seq):
         return
-    count = int(looks) + 1 if epoch == heartbeat.epoch else 1
-    state.put(name, f"{heartbeat.epoch} {heartbeat.seq} {count}")
+    count = int(previous_count) + 1 if epoch == heartbeat.epoch else 1
+    state.put(key, f"{heartbeat.epoch} {heartbeat.seq} {count}")
     if count == MIN_STALE_HEARTBEATS:
         peer.home.notices.open(
-            name,
+            key,
             "human",
-            f"{heartbeat.author} goes on in a life that it had declared over: an old copy of its home"
-            " runs, and nothing that it signs is believed",
-            f"on its machine: run `peer repair --as {peer.short_name(heartbeat.author)}`",
-            now,
+            f"{heartbeat.author} is running in an epoch that it declared ended; an old copy of "
+            "its home is in use, and everything it signs is ignored",
+            f"on that peer's machine, run `peer repair --as {peer.short_name(heartbeat.author)}`",
+            now_ms,
         )
 
 
 def clear_ended_epoch_notice(peer: Context, address: str) -> None:
-    """Somebody beats in an epoch that is not over: all is well; in a transaction."""
-    name = f"returned:{address}"
-    if peer.home.state.get_text(name) is not None:
-        peer.home.state.delete(name)
-        peer.home.notices.resolve(name, peer.clock.wall_ms())
+    """Resolve the ended-epoch warning for a peer that has started a valid epoch.
+
+    Must be called inside a transaction.
+    """
+    key = f"returned:{address}"
+    if peer.home.state.get_text(key) is not None:
+        peer.home.state.delete(key)
+        peer.home.notices.resolve(key, peer.clock.wall_ms())

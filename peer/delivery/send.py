@@ -1,14 +1,14 @@
-"""Delivering: pages are formed, and put into inboxes or, where those cannot be written, the outbox.
+"""Build signed pages and write them to the recipient's inbox, or to the local outbox as a fallback.
 
-Rules of pages: here alone a number of a stream is taken and signed. Taking the number, signing and
-storing the bytes are one transaction; the bytes are never made again. Whoever calls has checked
-that this home is the only one of its identity. At most 100 pages to one reader are open, and few
-where its inbox is crowded; what is beyond waits, and goes out in bigger pages. Where pages that are
-open follow some that are not offered any more, and none says so, an empty one does.
+**Building.** Only this module allocates and signs a stream's sequence numbers. Allocating the
+number, signing and storing the bytes are one transaction, and a page is never built twice. The
+caller has checked that this home has no clone. At most 100 pages per recipient are unacknowledged,
+and fewer if its inbox is congested; further items wait and go out in larger pages. If earlier pages
+have expired and no later page announces that, an empty page does.
 
-Rules of delivery: what counts is what lies in the shared folder and what receipts say, not what was
-done before: each time the recipient's inbox is listed, and every page that is neither there nor
-received is placed again, byte for byte. Published pages stand in the feed in the same way.
+**Delivery.** Only the contents of the shared folder and the receipts count, not what was done
+before. Each delivery lists the recipient's inbox, and rewrites every page that is neither there nor
+acknowledged, byte for byte. The feed is repaired in the same way.
 """
 
 from __future__ import annotations
@@ -31,10 +31,11 @@ from soma_registry.layout import PageName
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
 
-# What a header, its signature and the frame around the items may take; each hash takes 67 more.
+# The space reserved for a page's header, signature and framing, and for each item's hash.
 _FRAME_BYTES = 1_200
 _HASH_BYTES = 67
-# Large folders are slow on many drives. A few pages may always lie there, whoever filled the inbox.
+# Large folders are slow on many drives. A few pages are always allowed, so that filling an inbox
+# cannot block delivery.
 LARGE_INBOX_FILES = 1_000
 MAX_PAGES_TO_LARGE_INBOX = 16
 
@@ -42,81 +43,97 @@ MAX_PAGES_TO_LARGE_INBOX = 16
 def build_pages(
     peer: Context, audience: str, items: Sequence[Item] = (), due_ms: int | None = None
 ) -> tuple[list[SentPage], bool]:
-    """Keep new items, and form every page that may go out now; inside a transaction.
+    """Store new items, and build every page that the send window allows.
 
-    `due_ms`: when the term of these items ends, if they have one. Returns the pages, and whether
-    items wait on for one.
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        audience: The recipient's full address, or `ALL` for the feed.
+        items: New items to send after those that are already waiting.
+        due_ms: The home's age at which the new items expire, or None for the default.
+
+    Returns:
+        The new pages, and whether any items are still waiting for a page.
     """
     key_state.require_not_exported(peer)
     if have_rules_changed(peer):
         from peer.governance.approval_requests import apply_decisions
 
         apply_decisions(peer)
-    outgoing = peer.home.sent
-    now = peer.clock.wall_ms()
-    line = outgoing.get_stream(peer.home.state.epoch, audience)
-    if line.has_waiting or line.stopped or not items:
-        outgoing.add(items, audience, now, due_ms=due_ms)
-        pages = [] if line.stopped else _build_waiting_pages(peer, line)
-        return pages, outgoing.get_stream(line.epoch, audience).has_waiting
+    sent = peer.home.sent
+    now_ms = peer.clock.wall_ms()
+    stream = sent.get_stream(peer.home.state.epoch, audience)
+    if stream.has_waiting or stream.stopped or not items:
+        sent.add(items, audience, now_ms, due_ms=due_ms)
+        pages = [] if stream.stopped else _build_waiting_pages(peer, stream)
+        return pages, sent.get_stream(stream.epoch, audience).has_waiting
     pages = []
-    while items and has_window_space(peer, line):
-        datas = [item.data for item in items]
-        count = _count_fitting_items(peer, datas, audience)
+    while items and has_window_space(peer, stream):
+        payloads = [item.data for item in items]
+        count = _count_fitting_items(peer, payloads, audience)
         hashes = [item.hash for item in items[:count]]
-        page, line = _build_page(peer, line, datas[:count], hashes)
-        outgoing.add(items[:count], audience, now, page, due_ms)
+        page, stream = _build_page(peer, stream, payloads[:count], hashes)
+        sent.add(items[:count], audience, now_ms, page, due_ms)
         if due_ms is not None:
             peer.home.expiry.set_page_deadline(page.row_id, [], due_ms)
         pages.append(page)
         items = items[count:]
-    outgoing.add(items, audience, now, due_ms=due_ms)
-    outgoing.cache_stream(line._replace(has_waiting=True) if items else line)
+    sent.add(items, audience, now_ms, due_ms=due_ms)
+    sent.cache_stream(stream._replace(has_waiting=True) if items else stream)
     return pages, bool(items)
 
 
 def _build_waiting_pages(peer: Context, stream: OutgoingStream) -> list[SentPage]:
+    """Pack waiting items into pages, or build an empty page if the floor must be announced."""
     pages: list[SentPage] = []
     while has_window_space(peer, stream):
         waiting = peer.home.sent.list_waiting(stream.audience, limits.page_items_max)
         if not waiting:
             break
-        chosen = waiting[
-            : _count_fitting_items(peer, [item.data for item in waiting], stream.audience)
-        ]
+        count = _count_fitting_items(peer, [item.data for item in waiting], stream.audience)
+        chosen = waiting[:count]
         page, stream = _build_page(peer, stream, [item.data for item in chosen])
-        ns = [item.row_id for item in chosen]
-        peer.home.sent.assign_to_page(page, ns)
-        terms = [item.due_ms for item in chosen if item.due_ms is not None]
-        if terms and stream.audience != ALL:
-            usual = [peer.age_ms + DEFAULT_TTL_MS] if len(terms) < len(chosen) else []
-            peer.home.expiry.set_page_deadline(page.row_id, ns, max(terms + usual))
+        row_ids = [item.row_id for item in chosen]
+        peer.home.sent.assign_to_page(page, row_ids)
+        deadlines = [item.due_ms for item in chosen if item.due_ms is not None]
+        if deadlines and stream.audience != ALL:
+            default_deadline = (
+                [peer.age_ms + DEFAULT_TTL_MS] if len(deadlines) < len(chosen) else []
+            )
+            peer.home.expiry.set_page_deadline(
+                page.row_id, row_ids, max(deadlines + default_deadline)
+            )
         pages.append(page)
-    # A feed's floor stands in the heartbeat.
-    silent = (
+    # A feed's floor is announced in the heartbeat instead.
+    must_announce_floor = (
         stream.audience != ALL
         and (stream.must_announce_floor or stream.open_pages)
         and stream.floor > stream.announced_floor
     )
-    if silent and not pages and has_window_space(peer, stream):
+    if must_announce_floor and not pages and has_window_space(peer, stream):
         page, stream = _build_page(peer, stream, [])
         pages.append(page)
     return pages
 
 
 def has_window_space(peer: Context, stream: OutgoingStream) -> bool:
-    """Whether one more page may be open in a stream, by the last look at its reader's inbox."""
-    crowded = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get_int(
+    """Return whether a stream's send window allows another unacknowledged page.
+
+    The window is smaller if the recipient's inbox was congested when it was last listed.
+    """
+    is_congested = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get_int(
         f"crowded:{stream.audience}"
     )
-    most = MAX_PAGES_TO_LARGE_INBOX if crowded else limits.stream_pages_unreceipted_max
-    return stream.audience == ALL or stream.open_pages < most
+    window = MAX_PAGES_TO_LARGE_INBOX if is_congested else limits.stream_pages_unreceipted_max
+    return stream.audience == ALL or stream.open_pages < window
 
 
 def _build_page(
     peer: Context, stream: OutgoingStream, items: list[bytes], hashes: list[str] | None = None
 ) -> tuple[SentPage, OutgoingStream]:
-    now = peer.clock.wall_ms()
+    """Sign and store the next page of a stream, and return it with the updated stream."""
+    now_ms = peer.clock.wall_ms()
     header = PageHeader(
         network=peer.identity.network,
         author=peer.address,
@@ -126,7 +143,7 @@ def _build_page(
         seq=stream.seq + 1,
         prev=stream.digest,
         floor=min(stream.floor, stream.seq + 1),
-        at=now,
+        at=now_ms,
     )
     digest, data = build_page(header, items, peer.signer, hashes)
     page = peer.home.sent.add_page(stream, header, digest, data)
@@ -139,32 +156,32 @@ def _build_page(
 
 
 def _count_fitting_items(peer: Context, items: list[bytes], audience: str) -> int:
-    """How many items, from the first, one page holds; in a feed so many as can be carried on.
+    """Return how many leading items fit into one page.
 
-    To another cluster each goes alone.
+    Feed pages are small enough to be forwarded, and cross-cluster pages hold one item.
     """
     if "@" in peer.short_name(audience):
         return 1
-    room = limits.page_bytes_max - _FRAME_BYTES
-    most = limits.page_items_max
+    free_bytes = limits.page_bytes_max - _FRAME_BYTES
+    max_items = limits.page_items_max
     if audience == ALL:
-        room = limits.feed_page_bytes_max - _FRAME_BYTES
-        most = limits.feed_page_items_max
-    for count, data in enumerate(items[:most]):
-        room -= len(data) + 1 + _HASH_BYTES
-        if room < 0:
+        free_bytes = limits.feed_page_bytes_max - _FRAME_BYTES
+        max_items = limits.feed_page_items_max
+    for count, data in enumerate(items[:max_items]):
+        free_bytes -= len(data) + 1 + _HASH_BYTES
+        if free_bytes < 0:
             return max(count, 1)
-    return min(len(items), most)
+    return min(len(items), max_items)
 
 
 InboxListing = dict[PageName, int | None]
 AUDITED_PAGES_PER_TICK = 8
-MAX_UNKNOWN_PAGES = 2_000  # looked at in a tick; the rest in the next ones
+MAX_UNKNOWN_PAGES = 2_000  # Checked per tick.
 MAX_RECEIPT_CHECKS = 3
 
 
 def deliver_pending(peer: Context, report: TickReport) -> None:
-    """Bring everything that waits or is under way to its readers."""
+    """Send all waiting and unacknowledged items, then repair the outbox and its attachments."""
     _recheck_receipts(peer, report)
     for audience in peer.home.sent.list_pending_audiences():
         if not peer.should_continue():
@@ -175,7 +192,7 @@ def deliver_pending(peer: Context, report: TickReport) -> None:
             else:
                 report.delivered += send_messages(peer, audience)
         except ShareError as error:
-            report.problems.append(f"what is for {peer.short_name(audience)} waits: {error}")
+            report.problems.append(f"cannot deliver to {peer.short_name(audience)} yet: {error}")
     for audience in [*peer.home.state.list_suffixes("mail:"), ALL]:
         try:
             if audience == ALL:
@@ -183,36 +200,40 @@ def deliver_pending(peer: Context, report: TickReport) -> None:
             else:
                 _clean_pull_outbox(peer, audience, report)
         except ShareError as error:
-            report.problems.append(f"my outbox could not be mended: {error}")
+            report.problems.append(f"cannot repair this peer's outbox: {error}")
     from peer.delivery import upload
 
     try:
         upload.reconcile_attachments(peer, report)
     except ShareError as error:
-        report.problems.append(f"my attachments could not be seen to: {error}")
+        report.problems.append(
+            f"cannot update this peer's attachments in the shared folder: {error}"
+        )
 
 
 def _recheck_receipts(peer: Context, report: TickReport) -> None:
-    """A reader in a new epoch may have lost what it receipted: ask its receipt again.
+    """Check the receipts of recipients that started a new epoch and may have lost messages.
 
-    Where that is gone nobody would miss it: neither of us sends anything. So after some looks all
-    that was received is offered again, and the reader, who knows it, answers with a receipt.
+    If the new receipt was lost too, neither side would notice. After a few checks, everything that
+    was acknowledged is therefore sent again, which makes the recipient write a receipt.
     """
     state = peer.home.state
     for address in state.list_suffixes("recheck:"):
         try:
             read_receipt(peer, peer.short_name(address))
         except ShareError as error:
-            report.problems.append(f"receipt of {peer.short_name(address)}: {error}")
+            report.problems.append(
+                f"cannot read the receipt from {peer.short_name(address)}: {error}"
+            )
             continue
-        epoch, _, looks = (state.get_text(f"recheck:{address}") or "").partition(" ")
+        epoch, _, checks = (state.get_text(f"recheck:{address}") or "").partition(" ")
         if not epoch:
             continue
         with peer.home.transaction():
             if epoch in peer.home.receipts.list_epochs(address):
                 state.delete(f"recheck:{address}")
-            elif int(looks or 0) + 1 < MAX_RECEIPT_CHECKS:
-                state.put(f"recheck:{address}", f"{epoch} {int(looks or 0) + 1}")
+            elif int(checks or 0) + 1 < MAX_RECEIPT_CHECKS:
+                state.put(f"recheck:{address}", f"{epoch} {int(checks or 0) + 1}")
             else:
                 peer.home.receipts.reopen_all(address, peer.age_ms)
                 requeue_lost_messages(peer, address)
@@ -221,58 +242,79 @@ def _recheck_receipts(peer: Context, report: TickReport) -> None:
 
 
 def send_messages(peer: Context, audience: str) -> int:
-    """Read the receipt, place again what is missing, form and place what waits; counts pages."""
+    """Deliver all waiting and unacknowledged messages to one recipient.
+
+    Args:
+        peer: The local peer.
+        audience: The recipient's full address.
+
+    Returns:
+        The number of pages written.
+    """
     if "@" in peer.short_name(audience):
-        from peer.delivery.cross_cluster import send_via_bridge  # few clusters are linked
+        from peer.delivery.cross_cluster import send_via_bridge  # Deferred: an import cycle.
 
         return send_via_bridge(peer, audience)
-    to = peer.short_name(audience)
+    recipient = peer.short_name(audience)
     listing = sync_recipient_state(peer, audience)
     with peer.home.transaction():
         build_pages(peer, audience)
     open_pages = peer.home.sent.list_open_pages(audience)
     window = open_pages[: limits.stream_pages_unreceipted_max]
-    return write_pages(peer, to, window, listing).pages
+    return write_pages(peer, recipient, window, listing).pages
 
 
 def sync_recipient_state(peer: Context, audience: str) -> InboxListing | None:
-    """What the shared folder says of my messages to somebody, before anything is signed.
+    """Apply a recipient's receipt, check for clones and list its inbox, before signing anything.
 
-    Its receipt is taken; returned is what lies in its inbox, or None where that cannot be used,
-    so that it must fetch.
+    Args:
+        peer: The local peer.
+        audience: The recipient's full address.
 
-    HumanNeededError where another one of me has written to it.
+    Returns:
+        The sizes of the local peer's pages in the inbox, or None if the inbox is unusable and the
+        recipient must pull from the local outbox.
+
+    Raises:
+        HumanNeededError: Another copy of this home has written to the recipient.
     """
-    to = peer.short_name(audience)
-    read_receipt(peer, to)
-    kept = outbox.list_own_pages(
-        peer.share, peer.name, to, key_state.build_current_epoch_filter(peer)
+    recipient = peer.short_name(audience)
+    read_receipt(peer, recipient)
+    own_listing = outbox.list_own_pages(
+        peer.share, peer.name, recipient, key_state.build_current_epoch_filter(peer)
     )
-    key_state.detect_clone_in_outbox(peer, to, kept.sizes)
-    is_to_tidy = kept.sizes or kept.junk_count > peer_folder.JUNK_THRESHOLD
-    if is_to_tidy and peer.home.state.get_text(f"mail:{audience}") is None:
-        with peer.home.transaction(durable=False):  # so that this tick, or the next, clears it
+    key_state.detect_clone_in_outbox(peer, recipient, own_listing.sizes)
+    needs_cleanup = own_listing.sizes or own_listing.junk_count > peer_folder.JUNK_THRESHOLD
+    if needs_cleanup and peer.home.state.get_text(f"mail:{audience}") is None:
+        # The flag makes this tick or the next one clean the folder.
+        with peer.home.transaction(durable=False):
             peer.home.state.put(f"mail:{audience}", 1)
     try:
-        found = inbox.list_author_pages(peer.share, to, peer.name)
+        listing = inbox.list_author_pages(peer.share, recipient, peer.name)
     except (ShareDeniedError, MissingError, SpecialFileError):
         return None
-    key_state.detect_clone_in_inbox(peer, to, found.sizes)
-    _record_inbox_congestion(peer, audience, congested=found.total_entries >= LARGE_INBOX_FILES)
-    return found.sizes
+    key_state.detect_clone_in_inbox(peer, recipient, listing.sizes)
+    _record_inbox_congestion(peer, audience, congested=listing.total_entries >= LARGE_INBOX_FILES)
+    return listing.sizes
 
 
 def _record_inbox_congestion(peer: Context, audience: str, *, congested: bool) -> None:
     state = peer.home.state
     if congested != bool(state.get_int(f"crowded:{audience}")):
         with peer.home.transaction(durable=False):
-            state.put(f"crowded:{audience}", 1) if congested else state.delete(
-                f"crowded:{audience}"
-            )
+            if congested:
+                state.put(f"crowded:{audience}", 1)
+            else:
+                state.delete(f"crowded:{audience}")
 
 
 class WriteResult(NamedTuple):
-    """How many pages were put in the shared folder, and how many of them wait to be fetched."""
+    """The outcome of writing pages to the shared folder.
+
+    Attributes:
+        pages: The number of pages written.
+        pulled: How many of them went to the local outbox, for the recipient to pull.
+    """
 
     pages: int
     pulled: int
@@ -281,26 +323,34 @@ class WriteResult(NamedTuple):
 def write_pages(
     peer: Context, recipient: str, pages: list[SentPage], listing: InboxListing | None
 ) -> WriteResult:
-    """Put pages where their reader looks, except those that lie there already."""
+    """Write the pages that are missing from a recipient's inbox, falling back to the outbox.
+
+    Args:
+        peer: The local peer.
+        recipient: The recipient's short name.
+        pages: The pages that should be available.
+        listing: The result of `sync_recipient_state`.
+    """
     missing = [
         page
         for page in pages
         if not listing or listing.get(get_page_name(peer, page)) != len(page.data)
     ]
-    fetchable: dict[int, bool] = {}
+    pulled_by_page: dict[int, bool] = {}
     try:
         _upload_page_attachments(peer, missing)
         for page in missing:
             pushed = listing is not None and _push_to_inbox(peer, recipient, page)
-            fetchable[page.row_id] = not pushed and _write_to_outbox(peer, recipient, page)
+            pulled_by_page[page.row_id] = not pushed and _write_to_outbox(peer, recipient, page)
     finally:
-        _record_write_results(peer, missing, fetchable)
-    return WriteResult(len(missing), sum(fetchable.values()))
+        _record_write_results(peer, missing, pulled_by_page)
+    return WriteResult(len(missing), sum(pulled_by_page.values()))
 
 
 def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
-    """The files that items of these pages name are there before the pages."""
-    if any(b'"attachments":' in page.data for page in pages):  # inside a text it has backslashes
+    """Upload the attachments of these pages, which must be present before the pages are."""
+    # Inside a message's text the quotes would be escaped, so this cannot match there.
+    if any(b'"attachments":' in page.data for page in pages):
         from peer.delivery import upload
 
         upload.upload_attachments(peer, {page.row_id for page in pages})
@@ -309,24 +359,24 @@ def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
 def _record_write_results(
     peer: Context, pages: list[SentPage], pulled_by_page: dict[int, bool]
 ) -> None:
-    """Write down only what differs from what `build_pages` took for granted: pushed, at once."""
-    unplaced = [page.row_id for page in pages if page.row_id not in pulled_by_page]
-    pulled = [n for n, is_fetchable in pulled_by_page.items() if is_fetchable]
-    again = [
+    """Record the pages that were not pushed at once, which is what `build_pages` assumed."""
+    unwritten = [page.row_id for page in pages if page.row_id not in pulled_by_page]
+    pulled = [row_id for row_id, is_pulled in pulled_by_page.items() if is_pulled]
+    rewritten = [
         page.row_id for page in pages if page.row_id in pulled_by_page and page.placed_at is None
     ]
-    if unplaced or pulled or again:
-        now = peer.clock.wall_ms()
+    if unwritten or pulled or rewritten:
+        now_ms = peer.clock.wall_ms()
         with peer.home.transaction(durable=False):
-            peer.home.sent.mark_unwritten(unplaced)
-            peer.home.sent.mark_written(again, now)
-            peer.home.sent.mark_pulled(pulled, now)
+            peer.home.sent.mark_unwritten(unwritten)
+            peer.home.sent.mark_written(rewritten, now_ms)
+            peer.home.sent.mark_pulled(pulled, now_ms)
             if pulled:
                 peer.home.state.put(f"mail:{pages[0].audience}", 1)
 
 
 def _write_to_outbox(peer: Context, recipient: str, page: SentPage) -> bool:
-    """Keep a page for `to` in my own outbox, where it may lie already; always True."""
+    """Write a page to the local outbox unless it is already there, and return True."""
     name = get_page_name(peer, page)
     if not _outbox_has_page(peer, recipient, name, page.data):
         outbox.publish_page(peer.share, recipient, name, page.data)
@@ -334,6 +384,7 @@ def _write_to_outbox(peer: Context, recipient: str, page: SentPage) -> bool:
 
 
 def _push_to_inbox(peer: Context, recipient: str, page: SentPage) -> bool:
+    """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
     try:
         inbox.deliver_page(peer.share, recipient, get_page_name(peer, page), page.data)
     except (ShareDeniedError, MissingError, SpecialFileError):
@@ -342,51 +393,55 @@ def _push_to_inbox(peer: Context, recipient: str, page: SentPage) -> bool:
 
 
 def _clean_pull_outbox(peer: Context, audience: str, report: TickReport) -> None:
-    """Messages that were fetched and receipted, or withdrawn, leave my outbox, and so does junk."""
-    from peer.delivery import outbox_cleanup
-    from peer.delivery.cleanup import remove_junk_files
+    """Remove acknowledged pages, withdrawn pages and junk from one recipient's outbox folder."""
+    from peer.delivery import cleanup
 
-    to = peer.short_name(audience)
-    read_receipt(peer, to)
-    there = outbox.list_own_pages(
-        peer.share, peer.name, to, key_state.build_current_epoch_filter(peer)
+    recipient = peer.short_name(audience)
+    read_receipt(peer, recipient)
+    listing = outbox.list_own_pages(
+        peer.share, peer.name, recipient, key_state.build_current_epoch_filter(peer)
     )
-    remove_junk_files(
-        peer, outbox.outbox_folder(peer.name, to), there.junk_count, outbox.is_page_file, report
+    cleanup.remove_junk_files(
+        peer,
+        outbox.outbox_folder(peer.name, recipient),
+        listing.junk_count,
+        outbox.is_page_file,
+        report,
     )
-    open_pages = (
-        len(there.sizes) == outbox.MAX_LISTED_PAGES or there.junk_count > peer_folder.JUNK_THRESHOLD
+    has_remaining = (
+        len(listing.sizes) == outbox.MAX_LISTED_PAGES
+        or listing.junk_count > peer_folder.JUNK_THRESHOLD
     )
-    strange = 0
-    for name in there.sizes:
-        covered = peer.home.sent.is_acknowledged(name.epoch8, audience, name.seq)
-        if covered is None:
-            strange += 1
-            if strange > MAX_UNKNOWN_PAGES:
-                open_pages = True
+    unknown_count = 0
+    for name in listing.sizes:
+        acknowledged = peer.home.sent.is_acknowledged(name.epoch8, audience, name.seq)
+        if acknowledged is None:
+            unknown_count += 1
+            if unknown_count > MAX_UNKNOWN_PAGES:
+                has_remaining = True
                 break
-            covered = is_acknowledged(peer, audience, name)
-            gone = (
-                not covered
-                and outbox_cleanup.remove_if_foreign_page(peer, to, name, report) is False
+            acknowledged = is_acknowledged(peer, audience, name)
+            removed = (
+                not acknowledged
+                and cleanup.remove_if_foreign_page(peer, recipient, name, report) is False
             )
         else:
-            gone = False
-        if covered:
-            outbox.remove_page(peer.share, to, name)
-        open_pages = open_pages or not (covered or gone)
-    if not open_pages:
+            removed = False
+        if acknowledged:
+            outbox.remove_page(peer.share, recipient, name)
+        has_remaining = has_remaining or not (acknowledged or removed)
+    if not has_remaining:
         with peer.home.transaction(durable=False):
             peer.home.state.delete(f"mail:{audience}")
 
 
 def get_page_name(peer: Context, page: SentPage) -> PageName:
-    """What the file of one of my pages is called."""
+    """Return the file name of a page that the local peer built."""
     return PageName(peer.name, page.epoch[:8], page.seq)
 
 
 def publish_feed(peer: Context) -> int:
-    """Form and place feed pages of everything that waits; counts pages."""
+    """Build and write feed pages for all waiting items, and return the number of pages."""
     key_state.detect_clone_in_feed(peer)
     with peer.home.transaction():
         pages, _ = build_pages(peer, ALL)
@@ -395,7 +450,11 @@ def publish_feed(peer: Context) -> int:
 
 
 def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
-    """Put own pages into the feed."""
+    """Write pages and their attachments to the local peer's feed in the shared folder.
+
+    Raises:
+        ShareError: Writing failed. The pages are marked for a retry.
+    """
     try:
         _upload_page_attachments(peer, pages)
         for page in pages:
@@ -407,38 +466,43 @@ def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
 
 
 def repair_feed(peer: Context, report: TickReport) -> None:
-    """Own feed files that are missing, of another size, or (a few a tick) of other bytes."""
-    from peer.delivery.cleanup import remove_junk_files
+    """Rewrite local feed pages that are missing or damaged, and remove foreign files.
+
+    Every page is checked by size, and a rotating few on each tick by content.
+    """
+    from peer.delivery import cleanup
 
     sizes = peer.home.sent.get_page_sizes(ALL)
     known = {PageName(peer.name, epoch[:8], seq) for epoch, seq in sizes}
-    there, junk = outbox.list_own_page_sizes(peer.share, peer.name, None, known.__contains__)
-    remove_junk_files(
-        peer, outbox.outbox_folder(peer.name, None), junk, outbox.is_page_file, report
+    remote_sizes, junk_count = outbox.list_own_page_sizes(
+        peer.share, peer.name, None, known.__contains__
     )
-    strange = [name for name in there if name not in known]
-    audited = _select_audited(peer, len(sizes) + len(strange))
-    if strange or peer.home.state.list_suffixes("kept:"):
-        # First: another life of mine may have taken back what stands in pages of this one.
-        _clean_feed(peer, strange, {index - len(sizes) for index in audited}, report)
+    cleanup.remove_junk_files(
+        peer, outbox.outbox_folder(peer.name, None), junk_count, outbox.is_page_file, report
+    )
+    unknown = [name for name in remote_sizes if name not in known]
+    audited = _select_audited(peer, len(sizes) + len(unknown))
+    if unknown or peer.home.state.list_suffixes("kept:"):
+        # This comes first, because a page from a lost epoch may erase items in current pages.
+        _clean_feed(peer, unknown, {index - len(sizes) for index in audited}, report)
         sizes = peer.home.sent.get_page_sizes(ALL)
     for index, ((epoch, seq), size) in enumerate(sizes.items()):
         name = PageName(peer.name, epoch[:8], seq)
-        if there.get(name) == size and index not in audited:
+        if remote_sizes.get(name) == size and index not in audited:
             continue
         page = peer.home.sent.get_page(epoch, ALL, seq)
         if page is None:
             continue
-        holds = _outbox_has_page(peer, None, name, page.data)
-        if not holds:
+        is_intact = _outbox_has_page(peer, None, name, page.data)
+        if not is_intact:
             outbox.publish_page(peer.share, None, name, page.data)
-        if not holds or size < 0:  # an error may be told of what came to stand there all the same
+        if not is_intact or size < 0:  # A write that reported an error may still have succeeded.
             with peer.home.transaction(durable=False):
                 peer.home.sent.mark_written([page.row_id], peer.clock.wall_ms())
 
 
 def _select_audited(peer: Context, file_count: int) -> set[int]:
-    """Which of so many files are read in this tick, in turn."""
+    """Return the indexes of the files whose content is checked in this tick."""
     tick = peer.home.state.get_int("tick")
     return {
         (tick * AUDITED_PAGES_PER_TICK + step) % file_count
@@ -449,28 +513,31 @@ def _select_audited(peer: Context, file_count: int) -> set[int]:
 def _clean_feed(
     peer: Context, unknown: list[PageName], audited: set[int], report: TickReport
 ) -> None:
-    """What nobody of mine published goes; what a lost life of mine did stays while it is whole."""
-    from peer.delivery import outbox_cleanup
+    """Remove forged feed pages, and keep the intact pages of lost local epochs."""
+    from peer.delivery import cleanup
 
-    kept = set(peer.home.state.list_suffixes("kept:"))
+    retained = set(peer.home.state.list_suffixes("kept:"))
     paths = {name: outbox.page_path(None, name) for name in unknown}
-    if gone := sorted(kept.difference(paths.values())):
+    if vanished := sorted(retained.difference(paths.values())):
         with peer.home.transaction(durable=False):
-            for path in gone:
+            for path in vanished:
                 peer.home.state.delete(f"kept:{path}")
-    looks = 0
+    reads = 0
     for index, (name, path) in enumerate(paths.items()):
-        if path in kept and index not in audited:
+        if path in retained and index not in audited:
             continue
-        looks += 1
-        if looks > MAX_UNKNOWN_PAGES:
+        reads += 1
+        if reads > MAX_UNKNOWN_PAGES:
             break
-        mine = outbox_cleanup.remove_if_foreign_page(peer, None, name, report)
-        if mine is not None and mine != (path in kept):
+        is_genuine = cleanup.remove_if_foreign_page(peer, None, name, report)
+        if is_genuine is not None and is_genuine != (path in retained):
             with peer.home.transaction(durable=False):
                 state = peer.home.state
                 flag = f"kept:{path}"
-                state.put(flag, state.age_days) if mine else state.delete(flag)
+                if is_genuine:
+                    state.put(flag, state.age_days)
+                else:
+                    state.delete(flag)
 
 
 def _outbox_has_page(peer: Context, recipient: str | None, name: PageName, data: bytes) -> bool:

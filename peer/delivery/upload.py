@@ -1,8 +1,9 @@
-"""Offering my attachments: placed before the page that names them, kept while it is open.
+"""Publish the attachments of outgoing pages, and keep them available until acknowledged.
 
-Rules: what counts is what a listing shows. A file that is missing, has another size or was found
-damaged by a reader is written again from the home; one that no open page names goes. What another
-life of this home may have put there stays for a while: its messages may still be on their way.
+A file is uploaded before the page that references it. Only a listing of the shared folder counts: a
+file that is missing, has the wrong size or was reported damaged is uploaded again, and a file that
+no open page references is removed. *Stray* files, which this home does not know, are kept for a
+while, because a lost epoch's messages may still need them.
 """
 
 from __future__ import annotations
@@ -20,42 +21,51 @@ if TYPE_CHECKING:
     from peer.storage.attachments import OfferedFile
 
 MAX_STRAY_FILES = 256
-MAX_REUPLOAD_BYTES = 256 << 20  # written again in one tick; whoever deletes may do so at every one
+# Per tick, because an attacker can delete the files again and again.
+MAX_REUPLOAD_BYTES = 256 << 20
 STRAY_RETENTION_DAYS = 30
-LOST_FILE_GRACE_DAYS = 2  # until what this home has lost is given up; a disk may come back
+LOST_FILE_GRACE_DAYS = 2  # The wait before giving up on a lost file, since a disk may come back.
 
 
 def upload_attachments(peer: Context, page_ids: Collection[int]) -> None:
-    """Place the files of these pages (rows of `own_page`), if they are not there.
+    """Upload the attachments of some outgoing pages, unless they are already present.
 
-    ShareError where that cannot be done: then the pages must not be placed either.
+    Args:
+        peer: The local peer.
+        page_ids: The row ids of the pages.
+
+    Raises:
+        ShareError: An upload failed, so the pages must not be written either.
     """
-    needed = [one for one in _list_required_files(peer) if one.page_id in page_ids]
+    needed = [file for file in _list_required_files(peer) if file.page_id in page_ids]
     if not needed:
         return
-    there = blobs.get_blob_sizes(peer.share, peer.name, {one.sha256 for one in needed})
-    _upload_missing(peer, needed, there, None)
+    remote_sizes = blobs.get_blob_sizes(peer.share, peer.name, {file.sha256 for file in needed})
+    _upload_missing(peer, needed, remote_sizes, None)
     if not peer.home.state.get_int("blobs"):
         with peer.home.transaction(durable=False):
             peer.home.state.put("blobs", 1)
 
 
 def reconcile_attachments(peer: Context, report: TickReport) -> None:
-    """Compare the own folder with what open pages name; no look where there never was a file."""
+    """Upload missing attachments, and remove those that no unacknowledged page needs.
+
+    The shared folder is not accessed if the local peer has no attachments in it.
+    """
     home = peer.home
-    done = home.attachments.list_finished()
+    finished = home.attachments.list_finished()
     needed = _list_required_files(peer)
-    if done:
+    if finished:
         with home.transaction(durable=False):
-            home.attachments.mark_finished(done)
+            home.attachments.mark_finished(finished)
     if not needed and not home.state.get_int("blobs"):
         return
-    there = blobs.scan_own_blobs(peer.share, peer.name)
-    gone, problems = _upload_missing(peer, needed, there, MAX_REUPLOAD_BYTES)
+    remote_sizes = blobs.scan_own_blobs(peer.share, peer.name)
+    lost, problems = _upload_missing(peer, needed, remote_sizes, MAX_REUPLOAD_BYTES)
     report.problems += problems
-    _track_lost_files(peer, gone)
-    left = _remove_unneeded(peer, there, {one.sha256 for one in needed}, report)
-    flag = int(bool(needed) or left)
+    _track_lost_files(peer, lost)
+    has_leftovers = _remove_unneeded(peer, remote_sizes, {file.sha256 for file in needed}, report)
+    flag = int(bool(needed) or has_leftovers)
     if flag != home.state.get_int("blobs"):
         with home.transaction(durable=False):
             home.state.put("blobs", flag)
@@ -71,59 +81,59 @@ def _upload_missing(
     remote_sizes: dict[str, int | None],
     max_bytes: int | None,
 ) -> tuple[set[str], list[str]]:
-    """Write what is not there as it should be; returns what this home has lost itself, and why not.
+    """Upload missing or damaged files, and return the hashes lost from the home and the problems.
 
-    No more than `room` bytes are written, where that is given; some always are.
+    Uploading stops once `max_bytes` is reached, so at least one file is always written.
     """
-    gone = set[str]()
+    lost = set[str]()
     problems = list[str]()
-    anew = [one for one in needed if one.needs_reupload]
-    suspect = {one.sha256 for one in anew}
-    written = set[str]()
-    left = max_bytes
-    for sha256, size in sorted({(one.sha256, one.size) for one in needed}):
-        if remote_sizes.get(sha256) == size and sha256 not in suspect:
+    damaged = [file for file in needed if file.needs_reupload]
+    damaged_hashes = {file.sha256 for file in damaged}
+    reuploaded = set[str]()
+    remaining_bytes = max_bytes
+    for sha256, size in sorted({(file.sha256, file.size) for file in needed}):
+        if remote_sizes.get(sha256) == size and sha256 not in damaged_hashes:
             continue
         if peer.blobs.get_size(sha256) != size:
-            gone.add(sha256)
+            lost.add(sha256)
             problems.append(
-                f"an attachment is gone from this home ({sha256[:8]}); send its message anew"
+                f"attachment {sha256[:8]} is missing from this home; send its message again"
             )
             continue
-        if not peer.should_continue() or (left is not None and left <= 0):
+        if not peer.should_continue() or (remaining_bytes is not None and remaining_bytes <= 0):
             continue
         try:
             _upload_file(peer, sha256)
         except HomeError as error:
             problems.append(str(error))
             continue
-        if sha256 in suspect:
-            written.add(sha256)
-        if left is not None:
-            left -= size
-    if written:
+        if sha256 in damaged_hashes:
+            reuploaded.add(sha256)
+        if remaining_bytes is not None:
+            remaining_bytes -= size
+    if reuploaded:
         with peer.home.transaction(durable=False):
-            peer.home.attachments.mark_reuploaded(sorted(written))
-            pages = sorted({one.page_id for one in anew if one.sha256 in written})
-            peer.home.sent.mark_written(pages, peer.clock.wall_ms())
-    return gone, problems
+            peer.home.attachments.mark_reuploaded(sorted(reuploaded))
+            page_ids = sorted({file.page_id for file in damaged if file.sha256 in reuploaded})
+            peer.home.sent.mark_written(page_ids, peer.clock.wall_ms())
+    return lost, problems
 
 
 def _track_lost_files(peer: Context, lost: set[str]) -> None:
-    """Whatever names a file that nobody has any more ends after some days, and is told.
+    """Expire the messages whose attachment has been missing from the home for several days.
 
-    It would hold back all that was written after it.
+    Such a message would otherwise block all later messages to its recipient.
     """
     state = peer.home.state
     day = peer.home.state.age_days
-    known = set(state.list_suffixes("gone:"))
-    if not lost and not known:
+    previously_lost = set(state.list_suffixes("gone:"))
+    if not lost and not previously_lost:
         return
     with peer.home.transaction():
-        for sha256 in known - lost:
+        for sha256 in previously_lost - lost:
             state.delete(f"gone:{sha256}")
-        state.put_all({f"gone:{sha256}": day for sha256 in lost - known})
-        for sha256 in sorted(lost & known):
+        state.put_all({f"gone:{sha256}": day for sha256 in lost - previously_lost})
+        for sha256 in sorted(lost & previously_lost):
             if day - state.get_int(f"gone:{sha256}") >= LOST_FILE_GRACE_DAYS:
                 peer.home.expiry.expire_with_attachment(sha256, peer.age_ms)
 
@@ -135,33 +145,35 @@ def _upload_file(peer: Context, sha256: str) -> None:
 def _remove_unneeded(
     peer: Context, remote_sizes: dict[str, int | None], needed: set[str], report: TickReport
 ) -> bool:
-    """Remove what nobody waits for; whether something stays that has to be looked at again."""
+    """Remove files that no recipient needs, and return whether any must be checked again."""
     state = peer.home.state
     day = peer.home.state.age_days
-    rest = sorted(remote_sizes.keys() - needed)
-    mine = peer.home.attachments.filter_local(rest)
+    unneeded = sorted(remote_sizes.keys() - needed)
+    local = peer.home.attachments.filter_local(unneeded)
     strays = set(state.list_suffixes("stray:"))
-    kept = set[str]()
-    stays = False
-    for sha256 in rest:
+    retained = set[str]()
+    removal_failed = False
+    for sha256 in unneeded:
         size = remote_sizes[sha256]
-        since = state.get_int(f"stray:{sha256}") or day + 1
-        strange = sha256 not in mine and size is not None and size <= limits.blob_bytes_max
-        if strange and len(kept) < MAX_STRAY_FILES and day + 1 - since < STRAY_RETENTION_DAYS:
-            kept.add(sha256)
+        since_day = state.get_int(f"stray:{sha256}") or day + 1
+        is_stray = sha256 not in local and size is not None and size <= limits.blob_bytes_max
+        if (
+            is_stray
+            and len(retained) < MAX_STRAY_FILES
+            and day + 1 - since_day < STRAY_RETENTION_DAYS
+        ):
+            retained.add(sha256)
             continue
         try:
             blobs.remove_blob(peer.share, peer.name, sha256)
         except ShareUnavailableError:
             raise
-        except ShareError as error:  # and the others go all the same
-            report.problems.append(
-                f"{blobs.blob_path(peer.name, sha256)} cannot be removed: {error}"
-            )
-            stays = True
-    if kept != strays:
+        except ShareError as error:  # One failure must not stop the other removals.
+            report.problems.append(f"cannot remove {blobs.blob_path(peer.name, sha256)}: {error}")
+            removal_failed = True
+    if retained != strays:
         with peer.home.transaction(durable=False):
-            for sha256 in strays - kept:
+            for sha256 in strays - retained:
                 state.delete(f"stray:{sha256}")
-            state.put_all({f"stray:{sha256}": day + 1 for sha256 in kept - strays})
-    return bool(kept) or stays
+            state.put_all({f"stray:{sha256}": day + 1 for sha256 in retained - strays})
+    return bool(retained) or removal_failed

@@ -1,8 +1,14 @@
-"""Verifying and storing the pages of others: every check that one has to pass.
+"""Verify and store incoming pages.
 
-The order is: form and signature (`open_page`), place (PAGE-10), author and key by the roster
-(PAGE-11, PAGE-12), then the stream: known position, fork, chain (STREAM-1 to STREAM-3). Whatever
-fails goes to quarantine with the rule; what only does not parse yet gets a second look next tick.
+The checks run in this order:
+
+1. Format and signature (`verify_page`).
+2. The file name matches the header (PAGE-10).
+3. The roster admits the author and key (PAGE-11, PAGE-12).
+4. The stream: duplicates, forks and the hash chain (STREAM-1 to STREAM-3).
+
+A page that fails is quarantined with the rule that it broke. A file that does not parse may be
+incompletely written, so it is read again on the next tick first.
 """
 
 from __future__ import annotations
@@ -31,10 +37,14 @@ from soma_registry.layout import PageName
 
 @record
 class PageFile:
-    """A file that claims to be a page: where it lies, what its name says, and for whom.
+    """An unverified file in the shared folder that has a page's name.
 
-    `own_folder`: it lies in its author's folder, where I cannot remove it; `noted`: its author is
-    to be told where I cannot read it.
+    Attributes:
+        path: The path within the shared folder.
+        name: The author, epoch and sequence number that the file name states.
+        audience: The local peer's address, or `ALL` for a feed.
+        in_author_folder: Whether the file is in its author's outbox, where we cannot remove it.
+        report_damage: Whether the next receipt should tell the author if the file is invalid.
     """
 
     path: str
@@ -46,9 +56,13 @@ class PageFile:
 
 @record
 class PendingPage:
-    """A message that is journalled once all files that it names are in the home.
+    """A verified page that cannot be stored until its attachments have been downloaded.
 
-    `files`: (SHA-256, bytes) of all of them.
+    Attributes:
+        page_file: The page's file.
+        stream: The stream that the page belongs to.
+        epoch_ended: Whether the author has ended that stream's epoch.
+        files: The SHA-256 and size in bytes of every attachment.
     """
 
     page_file: PageFile
@@ -59,10 +73,16 @@ class PendingPage:
 
 @record(frozen=False)
 class PageResult:
-    """What became of a file.
+    """The outcome of reading one page file.
 
-    `done`: nothing more is to be learned from it; `new`: it is a page that I did not have;
-    `unexplained`: it lacks an item, and its author may say in a later page that it erased it.
+    Attributes:
+        done: Whether the file need not be read again.
+        new: Whether the page was stored for the first time.
+        has_unexplained_gap: Whether an item is missing that a later page may declare erased.
+        items: The number of new items stored.
+        processed: How many of them needed no handler and were marked as processed.
+        problem: A description of what was rejected, if anything.
+        pending: The page, if it is waiting for attachments.
     """
 
     done: bool = True
@@ -83,13 +103,18 @@ def accept_page(
     is_ignored: Callable[[str], bool] | None = None,
     parsed: Page | None = None,
 ) -> PageResult:
-    """Verify the bytes of a found page and journal it, in one transaction.
+    """Verify a page file, and store or quarantine it in one transaction.
 
-    Where nothing is to be done about any of it (`ignores`, by kind), and its turn has come, it is
-    processed with that. `opened`: what `open_page` has made of these bytes already.
+    The transaction need not be durable. The author keeps offering the page until a receipt covers
+    it, and a receipt's number is committed durably, with all earlier writes, before it is shared.
 
-    That need not be durable yet: its author offers the page until my receipt covers it, and before
-    a receipt is shared its number is durable, with all that was written earlier.
+    Args:
+        peer: The local peer.
+        authorization: The effective roster.
+        page_file: The file's location.
+        data: The file's bytes.
+        is_ignored: See `store_page`.
+        parsed: The result of `verify_page` for these bytes, if it is already known.
     """
     try:
         page = parsed or _parse_page(peer, page_file, data)
@@ -101,31 +126,37 @@ def accept_page(
         if error.rule == "PAGE-7" and page_file.audience == ALL:
             return PageResult(done=False, has_unexplained_gap=True)
         if error.rule == "PAGE-12" and _is_stored(peer, page):
-            return PageResult()  # it came while its key was good, and was only not cleared away yet
+            # It was stored before the key was revoked, and the file has not been removed yet.
+            return PageResult()
         return _quarantine_page(peer, page_file, data, error)
     with peer.home.transaction(durable=False):
-        if files := _list_files_if_incomplete(peer, page):  # in here: an erasure may let go of some
-            over = page.header.epoch in remote_epochs.get_ended_epochs(peer, page.header.author)
-            return PageResult(done=False, pending=PendingPage(page_file, page.stream, over, files))
-        taken = store_page(peer, page, is_ignored)
+        # Check inside the transaction, because an erasure may delete files.
+        if files := _list_files_if_incomplete(peer, page):
+            epoch_ended = page.header.epoch in remote_epochs.get_ended_epochs(
+                peer, page.header.author
+            )
+            return PageResult(
+                done=False, pending=PendingPage(page_file, page.stream, epoch_ended, files)
+            )
+        result = store_page(peer, page, is_ignored)
         _record_damage(peer, page_file, damaged=False)
-        for place, item in enumerate(page.items):
-            if taken.items and isinstance(item, Item) and page_file.audience != ALL:
-                item = _unwrap_relay(peer, item, page.header.key)  # noqa: PLW2901 - or what is wrong
+        for index, item in enumerate(page.items):
+            if result.items and isinstance(item, Item) and page_file.audience != ALL:
+                item = _unwrap_relay(peer, item, page.header.key)  # noqa: PLW2901
             if isinstance(item, RuleError):
-                where = f"{page_file.path}#{place}"
-                raw = canonical.encode(page.envelope.rest["items"][place])
+                item_path = f"{page_file.path}#{index}"
+                raw = canonical.encode(page.envelope.rest["items"][index])
                 peer.home.quarantine.add(
-                    where, raw, item, peer.clock.wall_ms(), author=page.header.author
+                    item_path, raw, item, peer.clock.wall_ms(), author=page.header.author
                 )
-                taken.problem = f"{where}: {item}"
-    return taken
+                result.problem = f"{item_path}: {item}"
+    return result
 
 
 def _unwrap_relay(peer: Context, item: Item, key: str) -> Item | RuleError:
-    """The item, of a relay with what is in it taken, too; or the rule that this breaks."""
+    """Ingest the mail inside a relay item, and return the item or the rule that it breaks."""
     if isinstance(item.body, Relay):
-        from peer.delivery.cross_cluster import receive_relay  # few clusters are linked
+        from peer.delivery.cross_cluster import receive_relay  # Deferred: an import cycle.
 
         try:
             receive_relay(peer, item, key)
@@ -135,40 +166,44 @@ def _unwrap_relay(peer: Context, item: Item, key: str) -> Item | RuleError:
 
 
 def _parse_page(peer: Context, page_file: PageFile, data: bytes) -> Page:
-    """The page; in a feed it may lack what its author is known to have erased."""
+    """Verify a page's format and signature, allowing a feed page to omit erased items."""
     if page_file.audience == ALL:
-        known = peer.home.erasures.get_erased_hashes(peer.full_address(page_file.name.author))
-        if known:
-            return verify_page(data, peer.identity.network, known)
+        erased = peer.home.erasures.get_erased_hashes(peer.full_address(page_file.name.author))
+        if erased:
+            return verify_page(data, peer.identity.network, erased)
     return verify_page(data, peer.identity.network)
 
 
 def _list_files_if_incomplete(peer: Context, page: Page) -> tuple[tuple[str, int], ...]:
-    """What a message names, if not all of it is here; nothing for a page that is not news."""
-    named = {
-        (one.sha256, one.size): None
+    """Return all attachments of a new direct page if any is missing, and nothing otherwise."""
+    files = {
+        (attachment.sha256, attachment.size): None
         for item in page.items
         if page.header.audience != ALL and isinstance(item, Item)
-        for one in item.head.attachments
+        for attachment in item.head.attachments
     }
-    if all(peer.blobs.get_size(sha256) == size for sha256, size in named):
+    if all(peer.blobs.get_size(sha256) == size for sha256, size in files):
         return ()
     seq = page.header.seq
     stream = peer.home.received.get_stream(page.stream)
     if stream is None:
-        return tuple(named)
-    held = seq <= stream.received or peer.home.received.get_page(stream.row_id, seq) is not None
-    return () if held or stream.frozen else tuple(named)
+        return tuple(files)
+    is_stored = (
+        seq <= stream.received or peer.home.received.get_page(stream.row_id, seq) is not None
+    )
+    return () if is_stored or stream.frozen else tuple(files)
 
 
 def _check_location(peer: Context, page: Page, page_file: PageFile) -> None:
+    """Raise RuleError unless the file's name and folder match the page's header."""
     header = page.header
-    place = (header.author, header.epoch[:8], header.seq, header.audience)
+    location = (header.author, header.epoch[:8], header.seq, header.audience)
     name = page_file.name
-    if place != (peer.full_address(name.author), name.epoch8, name.seq, page_file.audience):
+    if location != (peer.full_address(name.author), name.epoch8, name.seq, page_file.audience):
         raise RuleError(
             "PAGE-10",
-            f"page {header.seq} of {header.author} to {header.audience} lies under another name",
+            f"page {header.seq} from {header.author} to {header.audience} has the wrong file name "
+            "or folder",
         )
 
 
@@ -181,43 +216,45 @@ def _is_invitation_leftover(peer: Context, authorization: Authorization, page: P
 
 
 def _check_author(peer: Context, authorization: Authorization, page: Page) -> None:
+    """Raise RuleError unless the roster admits the page's author with the signing key."""
     member = authorization.find_member(peer.short_name(page.header.author))
     state = None if member is None else member.get_key_state(page.header.key)
     if state is None:
-        raise RuleError("PAGE-11", f"no steward admitted {page.header.author} with this key")
+        raise RuleError(
+            "PAGE-11", f"the roster does not list {page.header.author} with this signing key"
+        )
     if state == "compromised":
-        raise RuleError("PAGE-12", "a steward declared its key compromised")
+        raise RuleError("PAGE-12", "a steward declared the signing key compromised")
 
 
 def _quarantine_page(
     peer: Context, page_file: PageFile, data: bytes, error: RuleError
 ) -> PageResult:
+    """Quarantine an invalid page, unless it may be incomplete and needs another read."""
     state = peer.home.state
     quarantine = peer.home.quarantine
-    # What stays where it lies can be found out again.
+    # A file in the author's folder stays there and can be checked again after a crash.
     with peer.home.transaction(durable=not page_file.in_author_folder):
         tick = state.get_int("tick")
         author = peer.full_address(page_file.name.author)
-        if (
-            quarantine.add_unless_incomplete(
-                page_file.path, data, error, tick, peer.clock.wall_ms(), author
-            )
-            is None
-        ):
+        added = quarantine.add_unless_incomplete(
+            page_file.path, data, error, tick, peer.clock.wall_ms(), author
+        )
+        if added is None:
             return PageResult(done=False)
         _record_damage(peer, page_file, damaged=True)
     return PageResult(problem=f"{page_file.path}: {error}")
 
 
 def _is_stored(peer: Context, page: Page) -> bool:
-    """Whether just this page was journalled before."""
+    """Return whether exactly this page is already stored."""
     stream = peer.home.received.get_stream(page.stream)
-    held = None if stream is None else peer.home.received.get_page(stream.row_id, page.header.seq)
-    return held is not None and held.digest == page.digest
+    stored = None if stream is None else peer.home.received.get_page(stream.row_id, page.header.seq)
+    return stored is not None and stored.digest == page.digest
 
 
 def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None:
-    """In its author's folder only the author can mend a page; my receipt tells it."""
+    """Update the damaged pages in the next receipt, since only the author can rewrite them."""
     if not page_file.in_author_folder or (damaged and not page_file.report_damage):
         return
     name = page_file.name
@@ -229,83 +266,123 @@ def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None
 def store_page(
     peer: Context, page: Page, is_ignored: Callable[[str], bool] | None = None
 ) -> PageResult:
-    """Put a verified page where it belongs in its stream; inside a transaction."""
-    journal = peer.home.received
+    """Add a verified page and its items to their stream, and detect forks.
+
+    Storing the same page again has no effect. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        page: A page whose signature and author were verified.
+        is_ignored: Returns whether items of a kind need no handler. If that holds for all items and
+            the page is next in order, they are marked as processed at once.
+    """
+    received = peer.home.received
     header = page.header
-    over = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
-    stream = journal.ensure_stream(page.stream, epoch_ended=over)
+    epoch_ended = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
+    stream = received.ensure_stream(page.stream, epoch_ended=epoch_ended)
     if header.audience != ALL:
-        journal.schedule_receipt(header.author)
-    around = journal.get_adjacent_pages(stream.row_id, header.seq)
-    held = around.get(header.seq)
-    if held is not None:
-        if held.digest == page.digest:
+        received.schedule_receipt(header.author)
+    adjacent = received.get_adjacent_pages(stream.row_id, header.seq)
+    stored = adjacent.get(header.seq)
+    if stored is not None:
+        if stored.digest == page.digest:
             return PageResult()
-        return _handle_fork(peer, page, stream, held.signed_header)
+        return _handle_fork(peer, page, stream, stored.signed_header)
     if header.seq < max(stream.floor, stream.first_kept_seq) and header.seq <= stream.received:
         return PageResult()
-    rule = stream.frozen or _check_hash_chain(peer, page, stream, around)
+    rule = stream.frozen or _check_hash_chain(peer, page, stream, adjacent)
     if rule and not stream.frozen:
         freeze_stream(peer, stream, rule, header.seq)
-    journal.add_page(stream, header, page.digest, strip_items(page.envelope), rule)
-    items = 0
+    received.add_page(stream, header, page.digest, strip_items(page.envelope), rule)
+    new_count = 0
     processed = False
     if rule is None:
-        good = [(place, i) for place, i in enumerate(page.items) if isinstance(i, Item)]
+        valid_items = [
+            (index, item) for index, item in enumerate(page.items) if isinstance(item, Item)
+        ]
         if header.audience == ALL:
             erasures = peer.home.erasures
-            # At once: its own page may come before those that it explains, or behind a hole.
+            # Erase immediately, because this page may arrive before those that it explains, or
+            # after a gap.
             if hashes := list_erased_hashes(page):
                 erasures.erase(header.author, hashes, peer.home.state.age_days, is_local=False)
-            if known := erasures.get_erased_hashes(header.author):
-                good = [(place, i) for place, i in good if header.items[place] not in known]
-        if is_ignored is not None and all(map(is_ignored, {item.head.kind for _, item in good})):
-            processed = journal.get_processed_seq(stream) == header.seq - 1
-        now = peer.clock.wall_ms()
-        items = journal.add_items(stream, header.seq, good, now, processed=processed)
-        attached = [item for _, item in good if item.head.attachments]
+            if erased := erasures.get_erased_hashes(header.author):
+                valid_items = [
+                    (index, item)
+                    for index, item in valid_items
+                    if header.items[index] not in erased
+                ]
+        if is_ignored is not None and all(
+            map(is_ignored, {item.head.kind for _, item in valid_items})
+        ):
+            processed = received.get_processed_seq(stream) == header.seq - 1
+        now_ms = peer.clock.wall_ms()
+        new_count = received.add_items(stream, header.seq, valid_items, now_ms, processed=processed)
+        attached = [item for _, item in valid_items if item.head.attachments]
         if attached and header.audience != ALL:
             peer.home.attachments.add(attached, is_local=False)
-            where = (header.author, header.epoch[:8], header.audience, header.seq)
-            journal.set_damaged(*where, damaged=False)
-    journal.advance(stream, header.floor)
+            location = (header.author, header.epoch[:8], header.audience, header.seq)
+            received.set_damaged(*location, damaged=False)
+    received.advance(stream, header.floor)
     return PageResult(
         new=True,
-        items=items,
-        processed=items * processed,
-        problem=f"page refused: {rule}" if rule else None,
+        items=new_count,
+        processed=new_count * processed,
+        problem=f"page rejected under rule {rule}" if rule else None,
     )
 
 
 def _check_hash_chain(
     peer: Context, page: Page, stream: IncomingStream, adjacent: dict[int, StoredPage]
 ) -> str | None:
-    """STREAM-2: each page names the one before; STREAM-8: a feed's head is the announced one."""
+    """Return the rule that a page breaks, if any.
+
+    Each page must name the hash of its predecessor (STREAM-2), and a feed's head must be the one
+    that was announced (STREAM-8).
+    """
     seq = page.header.seq
-    before = adjacent.get(seq - 1)
-    after = adjacent.get(seq + 1)
+    previous = adjacent.get(seq - 1)
+    following = adjacent.get(seq + 1)
     if seq == stream.announced and page.digest != stream.announced_hash:
         return "STREAM-8"
-    if before is not None and before.digest != page.header.prev:
-        # The page before is the forked one; its author must hear that the other never came.
+    if previous is not None and previous.digest != page.header.prev:
+        # The stored predecessor is the fork. Its author must learn that the other version never
+        # arrived.
         peer.home.received.refuse_page(stream.row_id, seq - 1, "STREAM-2")
         return "STREAM-2"
-    if after is not None and after.prev != page.digest:
+    if following is not None and following.prev != page.digest:
         return "STREAM-2"
     return None
 
 
 def _handle_fork(peer: Context, page: Page, stream: IncomingStream, other: bytes) -> PageResult:
-    """STREAM-1: two different pages at one position; nothing more is taken from this stream."""
+    """Freeze a stream that has two different pages at one position (STREAM-1)."""
     record_fork(peer, stream, page.header.seq, other, strip_items(page.envelope))
-    return PageResult(problem=f"STREAM-1: {page.header.author} signed two pages {page.header.seq}")
+    return PageResult(
+        problem=(
+            f"STREAM-1: {page.header.author} signed two different pages with number "
+            f"{page.header.seq}"
+        )
+    )
 
 
 def record_fork(
     peer: Context, stream: IncomingStream, seq: int, first: bytes, second: bytes
 ) -> None:
-    """Keep two pages without their items that prove a fork; RuleError PAGE-9 where they do not."""
-    network = canonical.decode(first)["signed"]["network"]  # of another cluster it may be another
+    """Store the proof that an author signed two pages at one position, and freeze the stream.
+
+    Args:
+        peer: The local peer.
+        stream: The forked stream.
+        seq: The sequence number of both pages.
+        first: The signed header of the stored page.
+        second: The signed header of the conflicting page.
+
+    Raises:
+        RuleError: The headers do not prove a fork (PAGE-9).
+    """
+    # A remote cluster may belong to another network.
+    network = canonical.decode(first)["signed"]["network"]
     proof = prove_equivocation(first, second, network)
     peer.home.misbehaviour.add(
         stream.author,
@@ -319,14 +396,21 @@ def record_fork(
 
 
 def freeze_stream(peer: Context, stream: IncomingStream, rule: str, seq: int) -> None:
-    """Take nothing more from a stream whose key was used twice, and tell a person."""
+    """Stop accepting pages from a forked stream, and notify the user.
+
+    Args:
+        peer: The local peer.
+        stream: The forked stream.
+        rule: The id of the rule that revealed the fork.
+        seq: The sequence number at which the stream forked.
+    """
     peer.home.received.freeze(stream.row_id, rule)
     peer.home.notices.open(
         f"frozen:{stream.author}:{stream.epoch}",
         "human",
-        f"{rule}: {stream.author} used its key twice at page {seq}; nothing more is accepted from"
-        " it",
-        f"ask its owner to run `peer repair --as {peer.short_name(stream.author)}`, or a steward to"
-        f" retire the key of {stream.author}",
+        f"{rule}: {stream.author} signed conflicting versions of page {seq}; no more pages are "
+        "accepted from that stream",
+        f"ask its owner to run `peer repair --as {peer.short_name(stream.author)}`, or ask a "
+        f"steward to retire the key of {stream.author}",
         peer.clock.wall_ms(),
     )

@@ -1,4 +1,4 @@
-"""The heartbeat: what I say of myself, numbered before it is signed, replaced in place."""
+"""Build and publish the local peer's heartbeat, a signed status file that is replaced in place."""
 
 from __future__ import annotations
 
@@ -13,11 +13,23 @@ from soma_protocol import canonical, limits, peer_documents
 from soma_protocol.peer_documents import Capacity, FeedHead, Heartbeat
 from soma_registry import peer_folder
 
-MAX_WITNESSED_PAGE_BYTES = 2_048  # a page with one item takes 600, one with twenty 2,000
+# A header takes about 600 bytes for one item and 2,000 for twenty.
+MAX_WITNESSED_PAGE_BYTES = 2_048
 
 
 def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) -> int:
-    """Write my heartbeat; returns its seq. Its number is durable before its bytes are shared."""
+    """Sign the next heartbeat and write it to the shared folder.
+
+    Its sequence number is committed durably before the file is written.
+
+    Args:
+        peer: The local peer.
+        lifecycle: The peer's activity state, such as `idle` or `busy`.
+        halted: Whether the peer is obeying a halt order.
+
+    Returns:
+        The heartbeat's sequence number.
+    """
     state = peer.home.state
     with peer.home.transaction():
         key_state.require_not_exported(peer)
@@ -29,22 +41,32 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
 
 
 def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
-    """A page of somebody's feed; a hash draws whose, so that no rhythm of ticks leaves one out."""
-    drawn = int.from_bytes(sha256(b"%d" % peer.home.state.get_int("tick")).digest()[:6])
-    data = peer.home.received.sample_feed_header(drawn, MAX_WITNESSED_PAGE_BYTES)
+    """Pick another peer's feed header to witness. Hashing the tick avoids a periodic blind spot."""
+    seed = int.from_bytes(sha256(b"%d" % peer.home.state.get_int("tick")).digest()[:6])
+    data = peer.home.received.sample_feed_header(seed, MAX_WITNESSED_PAGE_BYTES)
     return None if data is None else canonical.decode(data)
 
 
 def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
-    """The heartbeat numbered `seq`."""
+    """Build an unsigned heartbeat from the local peer's current state.
+
+    Args:
+        peer: The local peer.
+        lifecycle: The peer's activity state, such as `idle` or `busy`.
+        seq: The heartbeat's sequence number.
+        halted: Whether the peer is obeying a halt order.
+    """
     state = peer.home.state
     sent = peer.home.sent
     head = sent.get_feed_head()
     if head and head[0] in (state.get_text("former_epochs") or ""):
-        head = None  # a reader would look for it under the key that signs this
+        head = None  # That page is under the previous key, where readers would not look for it.
     feed = head and FeedHead(epoch=head[0], seq=head[1], hash=head[2], floor=head[3])
-    flagged = sorted(
-        {peer.short_name(a) for a in [*sent.list_pull_recipients(), *state.list_suffixes("mail:")]}
+    pull_recipients = sorted(
+        {
+            peer.short_name(address)
+            for address in [*sent.list_pull_recipients(), *state.list_suffixes("mail:")]
+        }
     )
     return Heartbeat(
         network=peer.identity.network,
@@ -60,7 +82,7 @@ def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> He
         halted=halted,
         software=version.NAME,
         feed=feed,
-        mail=tuple(flagged[: limits.mail_flags_max]),
+        mail=tuple(pull_recipients[: limits.mail_flags_max]),
         heads=get_heartbeat_heads(peer),
         seen=_sample_witnessed_page(peer),
         work=_load_capacity(peer),
@@ -68,9 +90,11 @@ def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> He
 
 
 def _load_capacity(peer: Context) -> Capacity | None:
-    """What was noted of tasks (`peer.tasks.assignee`)."""
+    """Return the task capacity that `peer.tasks.assignee` last recorded, if any."""
     data = peer.home.state.get_bytes("work")
     if data is None:
         return None
-    said = canonical.decode(data)
-    return Capacity(free=said.pop("free"), **{name: tuple(some) for name, some in said.items()})
+    fields = canonical.decode(data)
+    return Capacity(
+        free=fields.pop("free"), **{name: tuple(values) for name, values in fields.items()}
+    )

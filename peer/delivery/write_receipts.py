@@ -1,7 +1,7 @@
-"""Receipts that I owe: what I hold of each author, told where its author looks.
+"""Write the receipts that tell each author which of its pages the local peer has stored.
 
-Rules: a number is durable before its bytes are shared. A receipt of mine that I did not write
-proves another one of me.
+A receipt's number is committed durably before the receipt is shared. A receipt under the local key
+that this home did not write proves that a clone exists.
 """
 
 from __future__ import annotations
@@ -33,49 +33,57 @@ if TYPE_CHECKING:
 
 
 def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
-    """Look at one of my receipts for these members, in turn.
+    """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-16).
 
-    It may be the last trace of a life that this home has lost (EPOCH-2, EPOCH-6). Where it is not
-    what I wrote last, it is written again (RCPT-16).
+    The receipt may also be the last evidence of an epoch that this home lost (EPOCH-2, EPOCH-6).
+
+    Args:
+        peer: The local peer.
+        names: The short names of the members whose receipts are checked in rotation.
+
+    Raises:
+        HumanNeededError: The receipt was written by a clone.
     """
     if not names:
         return
     name = names[peer.home.state.get_int("tick") % len(names)]
     author = peer.full_address(name)
-    placed = peer.home.received.get_receipt_digest(author)
+    written_digest = peer.home.received.get_receipt_digest(author)
     data = peer_folder.try_read_receipt(peer.share, peer.name, peer.identity.cluster, name)
-    if placed == (None if data is None else content_digest(data)):
+    if written_digest == (None if data is None else content_digest(data)):
         return
-    mine = _detect_clone_in_receipt(peer, author, data)
-    if placed is not None or not mine:
+    is_genuine_or_absent = _detect_clone_in_receipt(peer, author, data)
+    if written_digest is not None or not is_genuine_or_absent:
         with peer.home.transaction(durable=False):
             peer.home.received.schedule_receipt(author)
 
 
 def write_due_receipts(peer: Context, report: TickReport) -> None:
-    """Write every receipt that is due; its number is durable before its bytes are shared."""
+    """Sign and publish a receipt for every author that is due one."""
     for author in peer.home.received.list_due_receipts():
         name = peer.short_name(author)
         try:
             if "@" in name:
                 _send_remote_receipt(peer, author)
                 continue
-            there = peer_folder.try_read_receipt(peer.share, peer.name, peer.identity.cluster, name)
-            _detect_clone_in_receipt(peer, author, there)
+            existing = peer_folder.try_read_receipt(
+                peer.share, peer.name, peer.identity.cluster, name
+            )
+            _detect_clone_in_receipt(peer, author, existing)
             with peer.home.transaction():
                 require_not_exported(peer)
-                n = peer.home.received.allocate_receipt_number(author)
-                data = _sign_within_limit(peer, build_receipt(peer, author, n))
+                number = peer.home.received.allocate_receipt_number(author)
+                data = _sign_within_limit(peer, build_receipt(peer, author, number))
             peer_folder.write_receipt(peer.share, peer.name, peer.identity.cluster, name, data)
         except ShareError as error:
-            report.problems.append(f"the receipt for {name} waits: {error}")
+            report.problems.append(f"cannot write the receipt for {name} yet: {error}")
             continue
         with peer.home.transaction(durable=False):
-            peer.home.received.mark_receipt_written(author, n, content_digest(data))
+            peer.home.received.mark_receipt_written(author, number, content_digest(data))
 
 
 def _send_remote_receipt(peer: Context, author: str) -> None:
-    """Whoever wrote from another cluster gets its receipt as its message came; not while halted."""
+    """Send a receipt to an author in another cluster through a bridge, unless halted."""
     from peer.delivery.cross_cluster import queue_remote_receipt
     from peer.delivery.send import send_messages
 
@@ -83,19 +91,21 @@ def _send_remote_receipt(peer: Context, author: str) -> None:
         return
     with peer.home.transaction():
         require_not_exported(peer)
-        n = peer.home.received.allocate_receipt_number(author)
-        data = _sign_within_limit(peer, build_receipt(peer, author, n), limits.carried_bytes_max)
-        to = queue_remote_receipt(peer, author, data)
-        if to is not None:
-            peer.home.received.mark_receipt_written(author, n, content_digest(data))
-    if to not in (None, peer.address):
-        send_messages(peer, to)
+        number = peer.home.received.allocate_receipt_number(author)
+        data = _sign_within_limit(
+            peer, build_receipt(peer, author, number), limits.carried_bytes_max
+        )
+        bridge = queue_remote_receipt(peer, author, data)
+        if bridge is not None:
+            peer.home.received.mark_receipt_written(author, number, content_digest(data))
+    if bridge not in (None, peer.address):
+        send_messages(peer, bridge)
 
 
 def _sign_within_limit(
     peer: Context, receipt: Receipt, max_bytes: int = limits.document_bytes_max
 ) -> bytes:
-    """The signed receipt, without its oldest streams where all of them would be too much."""
+    """Sign a receipt, dropping its oldest streams until it fits the size limit."""
     while receipt.streams:
         with suppress(ValueError):
             if len(data := peer_documents.sign_peer_document(receipt, peer.signer)) <= max_bytes:
@@ -105,9 +115,10 @@ def _sign_within_limit(
 
 
 def _detect_clone_in_receipt(peer: Context, author: str, data: bytes | None) -> bool:
-    """A receipt under my key beyond my number, or beyond my epoch, proves another one of me.
+    """Pause the peer if a receipt under the local key has a later number or epoch than this home.
 
-    Returns whether nothing, or a receipt under my key, stands there.
+    Returns:
+        Whether the file is absent or signed with the local key.
     """
     if data is None:
         return True
@@ -118,20 +129,24 @@ def _detect_clone_in_receipt(peer: Context, author: str, data: bytes | None) -> 
     if receipt.key != peer.signer.key:
         return False
     epoch = peer.home.state.epoch
-    newer = receipt.reader_epoch == epoch and receipt.n > peer.home.received.get_receipt_number(
-        author
-    )
-    if newer or epoch in receipt.earlier_epochs:
+    received = peer.home.received
+    is_ahead = receipt.reader_epoch == epoch and receipt.n > received.get_receipt_number(author)
+    if is_ahead or epoch in receipt.earlier_epochs:
         pause_for_clone(peer, f"receipt {receipt.n} for {author}")
     return True
 
 
 def build_receipt(peer: Context, author: str, number: int) -> Receipt:
-    """What I hold of an author, as a receipt numbered `n`."""
-    streams = peer.home.received.list_streams(author, peer.address)[
-        : limits.receipt_streams_max - 1
-    ]
-    feeds = peer.home.received.list_streams(author, ALL)[:1]
+    """Build an unsigned receipt that lists the pages received from one author.
+
+    Args:
+        peer: The local peer.
+        author: The author's full address.
+        number: The receipt's sequence number.
+    """
+    received = peer.home.received
+    streams = received.list_streams(author, peer.address)[: limits.receipt_streams_max - 1]
+    feeds = received.list_streams(author, ALL)[:1]
     return Receipt(
         network=peer.identity.network,
         reader=peer.address,
@@ -146,13 +161,14 @@ def build_receipt(peer: Context, author: str, number: int) -> Receipt:
 
 
 def _build_stream_receipt(peer: Context, stream: IncomingStream) -> StreamReceipt:
-    journal = peer.home.received
+    """Build a receipt's entry for one stream. For a feed, it lists only damaged pages."""
+    received = peer.home.received
     damaged = tuple(
         seq
-        for epoch8, audience, seq in journal.list_damaged(stream.author)
+        for epoch8, audience, seq in received.list_damaged(stream.author)
         if (epoch8, audience) == (stream.epoch[:8], stream.audience)
     )[: limits.damaged_max]
-    line = StreamReceipt(
+    entry = StreamReceipt(
         key=stream.key,
         epoch=stream.epoch,
         audience=stream.audience,
@@ -161,13 +177,13 @@ def _build_stream_receipt(peer: Context, stream: IncomingStream) -> StreamReceip
         damaged=damaged,
     )
     if stream.audience == ALL:
-        return line
-    refused = journal.list_refused_pages(stream, limits.refused_max)
+        return entry
+    refused = received.list_refused_pages(stream, limits.refused_max)
     return replace(
-        line,
+        entry,
         received=stream.received,
         head=stream.head,
-        processed=journal.get_processed_seq(stream),
-        have=to_ranges(journal.list_seqs_after_gap(stream)),
+        processed=received.get_processed_seq(stream),
+        have=to_ranges(received.list_seqs_after_gap(stream)),
         refused=tuple(RefusedPage(seq=seq, rule=rule) for seq, rule in refused),
     )
