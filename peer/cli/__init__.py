@@ -1,9 +1,11 @@
-"""The command line: `main`, and the root group, which names every command and imports none.
+"""The `peer` command line: its entry point and its table of commands.
 
-One file a command or command group, found by its name in the table below; each has an object
-`command`. Rules belong to the rooms below: commands say what was typed in terms of the peer, and
-what came back in terms of the contract. A person's words go to stdout or, beside `--json` and
-beside ids, to stderr; `peer.cli.errors` turns every expected fault into one line and an exit code.
+Each command or command group is a module in `peer.cli.commands` that defines an object named
+`command`. A module is imported only when its command runs. Commands parse arguments and print
+results; the logic is in the packages below this one.
+
+Results go to stdout. Explanations go to stderr whenever stdout holds JSON or IDs. `peer.cli.errors`
+turns every expected error into a one-line message and an exit code.
 """
 
 from __future__ import annotations
@@ -13,93 +15,94 @@ from collections.abc import Sequence
 
 import click
 
+from peer.cli.errors import run_cli
 from peer.cli.options import LazyGroup, make_common_options, make_help_option, make_version_option
 from peer.formatting.output import format_examples
 from soma_protocol.errors import UsageError
 
-# Section → command → its line in `peer help --all`; the module of a command has the command's name.
+# The summary of each command in `peer help --all`, by section. A command's module has its name.
 COMMANDS = {
     "Network": {
         "init": "Create a network in a folder, with a mailbox for you",
-        "invite": "Let another machine in: prints the line to type there",
-        "network": "Create a network in a folder, show who is in it, or move it",
+        "invite": "Print the command that adds a peer on another machine",
+        "network": "Create a network in a folder, show its members, or move it",
         "join": "Add a peer on this machine and ask to be admitted",
         "admit": "As a steward, make a peer a member",
-        "rekey": "Ask for a new key for a peer",
+        "rekey": "Request a new key for a peer",
         "leave": "Leave the network",
-        "link": "Link two clusters, so that knowledge and messages cross",
-        "connect": "Plug in Claude Code, Codex or another agent",
-        "doctor": "Check folder, keys, database and clock, and say how to fix them",
-        "repair": "Start again after a damaged or restored home",
-        "export": "Put a peer into a file, to move it to another machine",
-        "import": "Continue an exported peer on this machine",
+        "link": "Link two clusters, so they exchange knowledge and messages",
+        "connect": "Connect Claude Code, Codex or another agent",
+        "doctor": "Check the folder, keys, database and clock; suggest fixes",
+        "repair": "Recover a peer whose home was damaged or restored",
+        "export": "Export a peer to a file, to move it to another machine",
+        "import": "Import an exported peer on this machine",
     },
     "Ticks": {
         "tick": "Sync once: receive, process, deliver",
         "run": "Keep running, and sync as soon as messages arrive",
-        "schedule": "Let cron, systemd, launchd or Windows sync for you",
-        "mcp": "Give an agent tools, as an MCP server",
-        "hook": "Answer a hook of an agent's program",
+        "schedule": "Schedule syncs with cron, systemd, launchd or Windows",
+        "mcp": "Run an MCP server that gives an agent its tools",
+        "hook": "Handle a hook event from an agent CLI",
         "config": "Show and change the settings of a peer",
-        "heartbeat": "Show the last sign of life of a peer, and when the next one is due",
-        "log": "Show what ticks logged",
+        "heartbeat": "Show a peer's last heartbeat and when the next is due",
+        "log": "Show the peer's log",
         "metrics": "Print metrics for Prometheus",
     },
     "Messages": {
         "send": "Send a message to peers, or to all",
         "inbox": "List unread messages",
         "read": "Show one message in full",
-        "reply": "Answer a message",
+        "reply": "Reply to a message",
         "thread": "Show a conversation from its beginning",
-        "search": "Find messages by their words",
+        "search": "Search messages by keyword",
         "save": "Save the attachments of a message",
-        "outbox": "List messages that were not received yet, and why",
-        "trace": "Show where a message is, and how it got there",
-        "quarantine": "Show what was refused, and why",
+        "outbox": "List sent messages that have not been received yet",
+        "trace": "Show the delivery history of a message",
+        "quarantine": "Inspect rejected files and messages",
     },
     "Tasks": {
-        "do": "Hand work to an agent in the background",
-        "tasks": "List what is to be done, and what failed",
-        "task": "Show, watch, steer, stop and judge one task",
-        "engines": "Show which agents can do tasks here, and what is missing",
-        "spend": "Show what agents used up",
-        "work": "Do the tasks that wait, now",
-        "think": "Let a peer decide what to do next by itself",
-        "brain": "Show who a peer is and what it is after; edit it",
+        "do": "Submit a task for an agent to run in the background",
+        "tasks": "List unfinished and failed tasks",
+        "task": "Show, watch, control and review one task",
+        "engines": "Show which agent engines can run tasks on this machine",
+        "spend": "Show token usage and cost",
+        "work": "Run pending tasks now",
+        "think": "Let a peer choose its next task from its goals",
+        "brain": "Show a peer's identity files, goals and skills",
     },
     "Knowledge": {
-        "ask": "Ask everybody a question",
+        "ask": "Ask all peers a question",
         "share": "Publish what you learned",
-        "recall": "Search what is known",
-        "knowledge": "List, endorse, dispute and retract what is known",
-        "why": "Show why something is believed",
-        "feed": "List what was published, newest first",
-        "mute": "Do not show a topic, a peer or a cluster",
+        "recall": "Search the network's knowledge",
+        "knowledge": "List, endorse, dispute and retract claims",
+        "why": "Show the evidence for and against a claim",
+        "feed": "List published items, newest first",
+        "mute": "Hide knowledge from a topic, a peer or a cluster",
         "announce": "Publish what you are working on",
-        "alert": "Publish that you are in trouble",
+        "alert": "Publish an alert about a problem",
         "erase": "Delete something that you published",
     },
     "Peers": {
-        "status": "Show a peer on one screen: what is wrong, what waits",
-        "report": "Tell what happened while you were away",
-        "web": "Open your network in a browser",
-        "attention": "List what needs you",
-        "peers": "List the other members, and who is alive",
-        "reputation": "Show how far you rely on others, and why",
+        "status": "Show a peer's health and pending work on one screen",
+        "report": "Summarize recent tasks, costs and open issues",
+        "web": "Open the dashboard in a browser",
+        "attention": "List the issues that need your attention",
+        "peers": "List the other members and whether they are alive",
+        "reputation": "Show other peers' reputation and the evidence for it",
         "vote": "Propose values and vote on them",
     },
     "Stewards": {
-        "approvals": "List what waits for a steward's approval",
+        "approvals": "List requests that need a steward's approval",
         "approve": "As a steward, approve one request",
         "deny": "As a steward, deny one request",
         "goal": "Add, list and retire the goals of the network",
-        "charter": "Show, compare and sign what agents may do",
+        "charter": "Show, compare and sign the rules for agents",
         "halt": "Stop a peer, a cluster or the whole network",
         "resume": "Lift a halt",
-        "revoke": "Withdraw a key for good",
-        "steward": "Show and change who signs for the network",
-        "squad": "Say which members do each other's tasks",
-        "audit": "List everything that stewards signed, verified",
+        "revoke": "Revoke a key permanently",
+        "steward": "Show and change the stewards of the network",
+        "squad": "Manage squads, whose members run each other's tasks",
+        "audit": "List and verify every document that stewards signed",
         "verify": "Prove that a steward signed a goal, a halt or an approval",
     },
     "More": {
@@ -109,7 +112,7 @@ COMMANDS = {
         "help": "Explain a command, or list them all",
     },
 }
-# What `peer --help` shows.
+# The commands listed by `peer --help`.
 COMMON_COMMANDS = (
     "init",
     "connect",
@@ -126,65 +129,71 @@ COMMON_COMMANDS = (
     "run",
 )
 _CREATE_HINT = "`peer init DIR` creates a network"
-_REMOVE_HINT = "`peer leave` takes a peer of this home out, `peer revoke NAME` any other one"
-# What people type first, and what they mean.
+_REMOVE_HINT = "`peer leave` removes a local peer, `peer revoke NAME` removes any other peer"
+# Suggestions for commands that new users expect but that do not exist.
 COMMAND_SUGGESTIONS = {
     "setup": _CREATE_HINT,
     "create": _CREATE_HINT,
     "new": _CREATE_HINT,
-    "add": "`peer join DIR --name NAME` adds a peer here, `peer invite NAME` one elsewhere",
+    "add": "`peer join DIR --name NAME` adds a local peer, `peer invite NAME` a remote one",
     "remove": _REMOVE_HINT,
     "rm": _REMOVE_HINT,
-    "start": "`peer run` keeps a peer running, `peer schedule install` lets the system do it",
-    "stop": "`peer halt` stops peers of the network, `peer schedule remove` the ticks of one here",
+    "start": "`peer run` keeps a peer running, `peer schedule install` schedules its syncs",
+    "stop": "`peer halt` halts peers, `peer schedule remove` ends a local peer's scheduled syncs",
     "ls": "`peer inbox` lists messages, `peer peers` lists members",
     "list": "`peer inbox` lists messages, `peer peers` lists members",
-    "sync": "`peer tick` syncs once, `peer run` all the time",
-    "whoami": "`peer status` says who you are",
+    "sync": "`peer tick` syncs once, `peer run` syncs continuously",
+    "whoami": "`peer status` shows which peer you are acting as",
 }
 
 
 class RootGroup(LazyGroup):
-    """`peer` itself: its help shows the commands that most people need."""
+    """The top-level `peer` group, whose default help lists only the common commands."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As any group, but who types something else is told the command for it."""
+        """Resolve a command name, suggesting the right command if it does not exist.
+
+        Raises:
+            UsageError: The name is a common wrong guess or belongs to a subcommand.
+        """
         name = args[0]
         if name in COMMAND_SUGGESTIONS:
-            raise UsageError(f"there is no `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
+            raise UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand:
-            if found := self._find_subcommand(ctx, name):
-                raise UsageError(f"there is no `peer {name}`; type `{found}`") from None
+            if full_command := self._find_subcommand(ctx, name):
+                raise UsageError(f"unknown command `peer {name}`; use `{full_command}`") from None
             raise
 
     def _find_subcommand(self, ctx: click.Context, name: str) -> str | None:
-        """The whole command where a group has one of this name."""
-        for outer in self.list_commands(ctx):
-            group = self.get_command(ctx, outer)
+        """Return the full command line of the first subcommand with this name, if any."""
+        for group_name in self.list_commands(ctx):
+            group = self.get_command(ctx, group_name)
             if isinstance(group, click.Group) and name in group.list_commands(ctx):
-                return f"peer {outer} {name}"
+                return f"peer {group_name} {name}"
         return None
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Commands first: most people look for one."""
+        """Write the command list before the options, because most users look for a command."""
         self.format_commands(ctx, formatter)
         click.Command.format_options(self, ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The first ones, and how to see the rest."""
-        lines = {name: line for part in COMMANDS.values() for name, line in part.items()}
+        """Write the common commands and a pointer to the full list."""
+        lines = {name: line for section in COMMANDS.values() for name, line in section.items()}
         with formatter.section("Commands"):
             formatter.write_dl([(name, lines[name]) for name in COMMON_COMMANDS])
         with formatter.section("More"):
-            rest = "List all commands: tasks, report, halt and the rest"
-            formatter.write_dl([("peer help --all", rest), ("peer help COMMAND", "Explain one")])
+            summary = "List all commands: tasks, report, halt and the rest"
+            formatter.write_dl(
+                [("peer help --all", summary), ("peer help COMMAND", "Explain a command")]
+            )
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Every command, by section."""
+        """Write every command, grouped by section."""
         super().format_commands(ctx, formatter)
 
 
@@ -207,7 +216,9 @@ cli = RootGroup(
 
 
 def main(args: Sequence[str] | None = None) -> int:
-    """Run a command line (by default the one that was typed); returns its exit code."""
-    from peer.cli.errors import run_cli
+    """Run a `peer` command line and return its exit code.
 
+    Args:
+        args: The arguments without the program name. Defaults to `sys.argv[1:]`.
+    """
     return run_cli(cli, sys.argv[1:] if args is None else args)

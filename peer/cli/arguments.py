@@ -1,7 +1,8 @@
-"""What was typed, made sure of before anything is opened: texts, names, topics, paths.
+"""Parse and validate command-line arguments before a peer is opened.
 
-Everything here raises UsageError (exit 2) with what would have been right. Text is literal: it
-comes from the argument, or from a file where `--file` says so; `-` is stdin in both places.
+Invalid input raises `UsageError` (exit code 2) with a message that shows the expected form. Text is
+taken literally, from the argument or from the file named by `--file`. In both places `-` means
+stdin.
 """
 
 from __future__ import annotations
@@ -14,59 +15,46 @@ from typing import Any, TypeVar
 
 import click
 
+from peer.core.text import UNITS_MS
 from peer.core.validation import (
     UNITS_MS,
     check_utf8,
     parse_duration_ms,
-    to_permille,
     validate_text,
-    validate_timeout,
-    validate_topics,
 )
 from peer.storage.paths import expand_user_path, is_nats_url
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 
-__all__ = [
-    "because_option",
-    "parse_name",
-    "parse_peer",
-    "validate_topics",
-    "parse_duration_ms",
-    "parse_shared_folder",
-    "id_argument",
-    "parse_item_id",
-    "require_single_line",
-    "to_permille",
-    "validate_timeout",
-    "text_options",
-    "topic_option",
-    "require_text",
-]
 C = TypeVar("C", bound=Callable[..., Any])
-Params = Any  # click's decorators give back what they are given
+Decorated = Any  # Click's decorators return the object that they decorate.
 
 
 _FILE_KEY = "peer.cli.file"
 
 
-def text_options(command: Params) -> Params:
-    """`TEXT` as an argument, or `--file F`; the command gets either as `text`."""
+def text_options(command: Decorated) -> Decorated:
+    """Add a TEXT argument and a `--file` alternative, passed to the command as `text`."""
     return click.argument("text", required=False, callback=_resolve_text)(
         _file_option("text")(command)
     )
 
 
 def because_option(
-    help: str = "Why; everybody can read it", *, required: bool = False
+    help: str = "The reason, visible to all members", *, required: bool = False
 ) -> Callable[[C], C]:
-    """`--because TEXT`, or `--file F`; the command gets either as `because`."""
+    """Return a decorator that adds `--because` and `--file`, passed on as `because`.
+
+    Args:
+        help: The help text of `--because`.
+        required: Whether omitting both options is a usage error.
+    """
 
     def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
-        said = _resolve_text(ctx, param, value)
-        if said is None and required and not ctx.resilient_parsing:
-            raise UsageError("say why: --because TEXT, or --file F")
-        return said or ""
+        reason = _resolve_text(ctx, param, value)
+        if reason is None and required and not ctx.resilient_parsing:
+            raise UsageError("a reason is required; use --because TEXT or --file F")
+        return reason or ""
 
     def decorate(command: C) -> C:
         option = click.option("--because", metavar="TEXT", callback=check, help=help)
@@ -76,7 +64,9 @@ def because_option(
 
 
 def _file_option(label: str) -> Callable[[C], C]:
-    def keep(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    """Return a decorator that adds `--file` and saves its value in the click context."""
+
+    def store_path(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
         ctx.meta[_FILE_KEY] = value
 
     return click.option(
@@ -85,65 +75,73 @@ def _file_option(label: str) -> Callable[[C], C]:
         type=expand_user_path,
         is_eager=True,
         expose_value=False,
-        callback=keep,
+        callback=store_path,
         help=f"Read the {label} from a file; - is stdin",
     )
 
 
 def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
-    """What was typed, or what stands in the file that was named instead."""
+    """Return the text from the argument, from `--file` or from stdin."""
     file = ctx.meta.get(_FILE_KEY)
     if ctx.resilient_parsing or (file is None and value != "-"):
         return value
     if file is not None and value is not None:
-        raise UsageError("give either a text or --file F")
+        raise UsageError("both a text and --file were given; use only one")
     return _read_text_file(file or "-")
 
 
-def topic_option(command: Params) -> Params:
-    """`--topic T`, as often as needed."""
+def topic_option(command: Decorated) -> Decorated:
+    """Add a repeatable `--topic` option, passed to the command as `topics`."""
     return click.option(
         "--topic",
         "topics",
         multiple=True,
         metavar="T",
-        help="What it is about; repeat it for several",
+        help="Topic; repeatable",
     )(command)
 
 
 def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
-    """The callback of a parameter that is the id of an item, or its beginning."""
+    """Validate an item ID or ID prefix and return it in lower case (a click callback)."""
     if value is None:
         return None
     text = value.lower()
     if not re.fullmatch(f"[a-z2-7]{{1,{limits.item_id_chars}}}", text):
-        raise UsageError(f"{value[:80]!r} is no ID; `peer inbox` shows them")
+        raise UsageError(f"invalid ID {value[:80]!r}; run `peer inbox` to see message IDs")
     return text
 
 
-def id_argument(command: Params) -> Params:
-    """`ID`, of which the beginning is enough."""
+def id_argument(command: Decorated) -> Decorated:
+    """Add an ID argument that accepts a full item ID or a prefix of one."""
     return click.argument("id", callback=parse_item_id)(command)
 
 
 def require_text(text: str | None) -> str:
-    """The text of a message or publication."""
+    """Return the validated text of a message, or raise `UsageError` if none was given."""
     if text is None:
-        raise UsageError("give either a text or --file F")
+        raise UsageError("no text given; pass it as an argument or use --file F")
     return validate_text(text)
 
 
 def require_single_line(text: str, label: str) -> str:
-    """A text that goes into a steward's document: one line, of which a file may have the end."""
+    """Validate one line of text for a steward document and strip its trailing newline.
+
+    Args:
+        text: The text, which ends in a newline if it was read from a file.
+        label: The name of the value in error messages, such as "the reason".
+
+    Raises:
+        UsageError: The text is too long, is not valid UTF-8 or contains control characters.
+    """
     text = text.removesuffix("\n").removesuffix("\r")
     check_utf8(text, label)
     if len(text) > limits.line_chars_max or any(ord(c) < 32 or ord(c) == 127 for c in text):
-        raise UsageError(f"{label} is one line of at most {limits.line_chars_max} characters")
+        raise UsageError(f"{label} must be one line of at most {limits.line_chars_max} characters")
     return text
 
 
 def parse_name(text: str) -> str:
-    """The name of a peer or steward."""
+    """Return `text` if it is a valid peer or steward name, or raise `UsageError`."""
     try:
         return names.check_name(text)
     except RuleError as error:
@@ -151,46 +149,47 @@ def parse_name(text: str) -> str:
 
 
 def parse_peer(text: str) -> str:
-    """The name of a peer of my cluster, or a full address."""
+    """Return `text` if it is a valid short name or full address, or raise `UsageError`."""
     try:
         return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
     except RuleError as error:
-        raise UsageError(f"{error.reason}; `peer peers` lists names") from error
+        raise UsageError(f"{error.reason}; run `peer peers` to list the members") from error
 
 
 def parse_shared_folder(path: str) -> str:
-    """A shared folder: one that this machine reaches, or a stream of NATS servers."""
+    """Normalize a shared folder argument to an absolute path or a NATS URL."""
     check_utf8(path, "the path")
     return path.removesuffix("/") if is_nats_url(path) else parse_directory(path)
 
 
 def parse_directory(path: str) -> str:
-    """A folder of this machine."""
+    """Return the absolute path of a local directory, or raise `UsageError` for a URL."""
     check_utf8(path, "the path")
     if "://" in path:
         raise UsageError(
-            f"{path.rpartition('@')[2]} is no folder; a network lies in a folder, or on NATS"
-            " servers: nats://HOST:PORT/NAME"
+            f"{path.rpartition('@')[2]} is not a folder; use a local path, or "
+            "nats://HOST:PORT/NAME for a network on NATS"
         )
     return os.path.abspath(expand_user_path(path))
 
 
 def _read_text_file(path: str) -> str:
-    # One byte more than any text may have: what is larger is never read in whole.
+    """Read a size-limited UTF-8 text from a file, or from stdin if the path is `-`."""
+    # Read one byte past the limit to detect an oversized file without loading all of it.
     try:
         if path == "-":
             if sys.stdin.isatty():
-                click.echo("type the text, and Ctrl-D on a line of its own", err=True)
+                click.echo("type the text, then press Ctrl-D on a line of its own", err=True)
             data = sys.stdin.buffer.read(limits.item_bytes_max + 1)
         else:
             with open(path, "rb") as file:
                 data = file.read(limits.item_bytes_max + 1)
     except OSError as error:
-        raise UsageError(f"{path} cannot be read ({error.strerror}); check --file") from error
+        raise UsageError(f"cannot read {path} ({error.strerror}); check --file") from error
     if len(data) > limits.item_bytes_max:
         raise UsageError(f"{path} is larger than {limits.item_bytes_max} bytes; send it in parts")
     try:
-        return data.decode("utf-8-sig")  # some editors put a mark before the first line
+        return data.decode("utf-8-sig")  # Some editors write a byte order mark.
     except UnicodeDecodeError as error:
         raise UsageError(
             f"{path} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
@@ -198,31 +197,39 @@ def _read_text_file(path: str) -> str:
 
 
 def parse_age_ms(text: str) -> int:
-    """A span of time such as `90s`, `30min`, `1h` or `2d`, in ms."""
-    found = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
-    if found is None:
-        raise UsageError(f"{text[:40]!r} is no span of time; write 90s, 30min, 1h or 2d")
-    return int(found[1]) * UNITS_MS[found[2][0]]
+    """Convert a duration such as `90s`, `30min`, `1h` or `2d` to milliseconds."""
+    match = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
+    if match is None:
+        raise UsageError(
+            f"invalid duration {text[:40]!r}; use a value such as 90s, 30min, 1h or 2d"
+        )
+    return int(match[1]) * UNITS_MS[match[2][0]]
 
 
 def parse_timestamp_ms(text: str, label: str) -> int:
-    """A date (`2026-11-30`, at its beginning), a time (`2026-11-30T12:00`), or 30d from now; ms.
+    """Convert a date, a date and time, or an offset from now to Unix milliseconds.
 
-    In UTC where it names no zone.
+    Args:
+        text: A value such as `2026-11-30` (midnight), `2026-11-30T12:00` or `30d`. The time zone
+            defaults to UTC.
+        label: The name of the value in error messages.
+
+    Raises:
+        UsageError: The text is malformed or the year is out of range.
     """
     from datetime import UTC, datetime
 
-    from peer.cli.invocation import read_wall_clock_ms
+    from peer.core.clock import SystemClock
 
     try:
-        found = datetime.fromisoformat(text.strip())
+        parsed = datetime.fromisoformat(text.strip())
     except ValueError:
         if re.fullmatch(r"[0-9]+[dhm]", text.strip().lower()):
-            return read_wall_clock_ms() + parse_duration_ms(text, label)
+            return SystemClock().wall_ms() + parse_duration_ms(text, label)
         raise UsageError(
-            f"{label} is {text[:80]!r}; write 2026-11-30, 2026-11-30T12:00Z, or 30d from now"
+            f"invalid {label} {text[:80]!r}; use 2026-11-30, 2026-11-30T12:00Z or 30d"
         ) from None
-    at = found if found.tzinfo is not None else found.replace(tzinfo=UTC)
-    if at.year < 1970 or at.year > 9998:
-        raise UsageError(f"{label} is {text[:80]!r}; write a year from 1970 to 9998")
-    return int(at.timestamp() * 1000)
+    aware = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
+    if aware.year < 1970 or aware.year > 9998:
+        raise UsageError(f"invalid {label} {text[:80]!r}; use a year from 1970 to 9998")
+    return int(aware.timestamp() * 1000)

@@ -1,10 +1,19 @@
-"""From exceptions to exit codes: every expected fault is one line that says what to do next.
+"""Run the command line and turn expected errors into messages and exit codes.
 
-    0 done   1 failed   2 usage   3 not found   4 timed out   5 share   6 a human must act first
-    130 interrupted at the keyboard   141 the reader of our output went away
+Exit codes:
 
-Rules: the line begins with `peer: ` and goes to stderr, so that stdout holds a whole JSON document
-or nothing. An exception that nobody expected is a bug of ours and keeps its trace.
+      0  success
+      1  failure
+      2  usage error
+      3  not found
+      4  timeout
+      5  shared folder error
+      6  a human must act first
+    130  interrupted with Ctrl-C
+    141  broken pipe on stdout
+
+An error is one line on stderr that starts with `peer: `, so stdout holds either a complete JSON
+document or nothing. An unexpected exception is a bug and keeps its traceback.
 """
 
 from __future__ import annotations
@@ -16,6 +25,7 @@ from collections.abc import Sequence
 import click
 
 from peer.formatting.output import (
+    format_os_error,
     get_failed_stdout,
     guard_standard_streams,
     print_line,
@@ -31,7 +41,7 @@ MAX_HELP_COLUMNS = 100
 
 
 def run_cli(cli: click.Command, args: Sequence[str]) -> int:
-    """Run a command line; returns its exit code."""
+    """Run a click command, report any expected error on stderr, and return the exit code."""
     with guard_standard_streams():
         code = _run_and_report_errors(cli, list(args))
         stdout = get_failed_stdout()
@@ -39,10 +49,11 @@ def run_cli(cli: click.Command, args: Sequence[str]) -> int:
             return code
         if isinstance(stdout.error, BrokenPipeError):
             return code if code > 1 else EXIT_BROKEN_PIPE
-        return print_error(f"stdout cannot be written ({stdout.error_text})", code or 1)
+        return print_error(f"cannot write to stdout ({stdout.error_text})", code or 1)
 
 
 def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
+    """Invoke the command and map each expected exception to a message and an exit code."""
     try:
         return _invoke_command(cli, args)
     except click.exceptions.NoArgsIsHelpError as error:
@@ -53,7 +64,9 @@ def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
     except click.ClickException as error:
         return print_error(error.format_message(), error.exit_code)
     except (click.Abort, KeyboardInterrupt) as error:
-        return print_error(str(error) or "interrupted; what was committed stays", EXIT_INTERRUPTED)
+        return print_error(
+            str(error) or "interrupted; changes that were already saved are kept", EXIT_INTERRUPTED
+        )
     except SomaError as error:
         return print_error(str(error), error.exit_code)
     except OSError as error:
@@ -61,6 +74,7 @@ def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
 
 
 def _invoke_command(cli: click.Command, args: list[str]) -> int:
+    """Answer a shell completion request, or parse the arguments and invoke the command."""
     program = os.path.basename(sys.argv[0]).removesuffix(".exe")
     program = program if program in ("peer", "soma-peer") else "peer"
     variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
@@ -68,12 +82,12 @@ def _invoke_command(cli: click.Command, args: list[str]) -> int:
         from click.shell_completion import shell_complete
 
         return shell_complete(cli, {}, program, variable, os.environ[variable])
-    # click looks at the terminal by itself, and at NO_COLOR only in some places.
     _warn_about_mistyped_variables()
-    plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
+    # Click detects a terminal by itself, but does not honour NO_COLOR everywhere.
+    no_colour = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
     try:
         width = _get_help_width()
-        colour = False if plain else None
+        colour = False if no_colour else None
         with cli.make_context(program, args, color=colour, terminal_width=width) as ctx:
             code = cli.invoke(ctx)
     except click.exceptions.Exit as error:
@@ -82,20 +96,20 @@ def _invoke_command(cli: click.Command, args: list[str]) -> int:
 
 
 def _warn_about_mistyped_variables() -> None:
-    """A variable that is called almost like a setting is passed over, and nobody would notice."""
+    """Warn about `PEER_` variables that resemble a setting and would be silently ignored."""
     if not any(name.startswith("PEER_") and name not in LOCATION_VARIABLES for name in os.environ):
         return
     from peer.core.settings_recovery import find_mistyped_variables
 
-    for name, near in find_mistyped_variables(os.environ):
+    for name, suggestion in find_mistyped_variables(os.environ):
         print_line(
-            f"peer: {sanitize_line(name)} is no setting, and does nothing; is {near} meant?",
+            f"peer: ignoring unknown variable {sanitize_line(name)}; did you mean {suggestion}?",
             err=True,
         )
 
 
 def _get_help_width() -> int:
-    """How wide help may be; click would import a library for compression to find out."""
+    """Return the width of help text without importing `shutil`, which is slow to load."""
     try:
         columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
     except (OSError, ValueError):
@@ -104,7 +118,10 @@ def _get_help_width() -> int:
 
 
 def print_error(text: str, exit_code: int) -> int:
-    """One line on stderr, cut in its middle where somebody typed a book; returns `code`."""
+    """Print an error as one line on stderr and return `exit_code`.
+
+    The middle of an overly long message is left out.
+    """
     text = sanitize_line(text)
     if len(text) > MAX_ERROR_CHARS:
         half = MAX_ERROR_CHARS // 2
@@ -114,26 +131,24 @@ def print_error(text: str, exit_code: int) -> int:
 
 
 def _format_usage_error(error: click.UsageError) -> str:
+    """Rewrite a click usage error as one line that points to the command's help."""
     message = _format_range_error(error) or error.format_message().rstrip(".")
     message = message[:1].lower() + message[1:]
     if isinstance(error, click.NoSuchOption):
-        message += " (a text that begins with a dash goes after `--`)"
+        message += " (put `--` before a text that starts with a dash)"
     path = error.ctx.command_path if error.ctx is not None else "peer"
-    return f"{message}{' ' if message.endswith('?') else '; '}`{path} --help` shows how"
+    separator = " See" if message.endswith(("?", "?)")) else "; see"
+    return f"{message}{separator} `{path} --help`"
 
 
 def _format_range_error(error: click.UsageError) -> str | None:
-    """What a number may be, where it is another one or none."""
+    """Describe the allowed range if the error concerns a numeric parameter."""
     param = error.param if isinstance(error, click.BadParameter) else None
     if param is None or not isinstance(param.type, (click.IntRange, click.FloatRange)):
         return None
     name = param.opts[-1] if isinstance(param, click.Option) else param.name
     low = param.type.min
     high = param.type.max
-    return f"{name} goes from {low} " + ("on" if high is None else f"to {high}")
-
-
-def format_os_error(error: OSError) -> str:
-    """What the system refused, and what to do next."""
-    what = f"{error.filename!s}: " if error.filename is not None else ""
-    return f"{what}{error.strerror or error}; `peer doctor` shows what is wrong"
+    if high is None:
+        return f"{name} must be a number of at least {low}"
+    return f"{name} must be a number from {low} to {high}"

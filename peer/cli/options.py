@@ -1,12 +1,14 @@
-"""What every command has in common: the group that finds it, and the options that it takes.
+"""Lazy command loading, the options that all commands share, and limits for agents.
 
-A `LazyGroup` knows its commands by name and imports the one that is called; help, completion and
-suggestions come from its table alone. `common` gives a command its first argument, a `Where`. Its
-options stand at whatever place in the line: an option wins over its environment variable, and the
-innermost place where it was given over the outer ones, so that `peer --as core outbox cancel ID` is
-understood too. Where PEER_AGENT names a connected agent, or PEER_TASK the task that one is at,
-`common` refuses what only people do: that guards against mistakes, not against an agent who unsets
-them.
+`LazyGroup` imports only the command that is run. Help, shell completion and suggestions come from
+its table of summaries.
+
+`common_options` passes an `Invocation` to each command. The common options may appear anywhere on
+the command line, as in `peer --as core outbox cancel ID`. The innermost occurrence wins, and an
+option overrides its environment variable.
+
+If PEER_AGENT or PEER_TASK is set, the caller is an agent and commands for humans are refused. This
+prevents mistakes. It is not a security boundary, because an agent can unset the variables.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 import click
 
+from peer.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from soma_protocol.errors import HumanNeededError, SomaError
 
 if TYPE_CHECKING:
@@ -29,22 +32,31 @@ if TYPE_CHECKING:
 
 
 class LazyGroup(click.Group):
-    """`sections`: heading → command → its one line; `package.<command>.command` is the command."""
+    """A click group that imports each command's module only when it is needed."""
 
     def __init__(
         self, *, package: str, sections: Mapping[str, Mapping[str, str]], **attributes: Any
     ) -> None:
+        """Create the group.
+
+        Args:
+            package: The package with one module per command, each of which defines `command`.
+            sections: The one-line summary of each command, grouped by help heading.
+            **attributes: Passed on to `click.Group`.
+        """
         super().__init__(**attributes)
         self._package = package
         self._sections = sections
-        self._summaries = {name: line for part in sections.values() for name, line in part.items()}
+        self._summaries = {
+            name: line for section in sections.values() for name, line in section.items()
+        }
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Every command, in the order of the table."""
+        """Return all command names in the order of the help sections."""
         return list(self._summaries)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """The command, imported now; None where there is none of that name."""
+        """Import and return the named command, or return None if it does not exist."""
         if cmd_name not in self._summaries:
             return None
         name = cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
@@ -56,7 +68,7 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does it, but with suggestions from the table."""
+        """Resolve a command name, suggesting similar names if it does not exist."""
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand as error:
@@ -64,49 +76,39 @@ class LazyGroup(click.Group):
             raise click.exceptions.NoSuchCommand(name, None, self._summaries, ctx) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """One list under each heading, all lines in one column."""
-        widest = max(map(len, self._summaries))
-        for heading, part in self._sections.items():
+        """Write the commands under their headings, with all summaries aligned."""
+        name_width = max(map(len, self._summaries))
+        for heading, section in self._sections.items():
             with formatter.section(heading):
-                formatter.write_dl([(name.ljust(widest), line) for name, line in part.items()])
+                formatter.write_dl(
+                    [(name.ljust(name_width), line) for name, line in section.items()]
+                )
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Commands that begin so; only what else may begin so is asked of click."""
+        """Return the commands and options that start with `incomplete`, importing no command."""
         from click.shell_completion import CompletionItem
 
-        found = [
+        completions = [
             CompletionItem(name, help=line)
             for name, line in self._summaries.items()
             if name.startswith(incomplete)
         ]
-        return found + click.Command.shell_complete(self, ctx, incomplete)
+        return completions + click.Command.shell_complete(self, ctx, incomplete)
 
 
 P = ParamSpec("P")
 R = TypeVar("R")
-GIVEN_OPTIONS_KEY = "peer.cli.given"
-# What a connected agent leaves to people, beside all that takes a steward's passphrase; the name of
-# a group stands for all that is in it.
+# Agents may not run these commands or groups, nor any command that takes a steward's passphrase.
 HUMAN_ONLY_COMMANDS = ("charter place", "config", "export", "steward", "web")
-# What an agent at a task leaves to them, too: it would outlast the task, or be somebody else.
+# An agent that runs a task may not run these either: they outlast the task or create an identity.
 FORBIDDEN_IN_TASKS = ("connect", "import", "join", "schedule")
-# There it has these of the peer for which it works, whoever it is itself: it may have to sum up
-# what came overnight. None of them marks anything as read.
+# Inside a task, these commands act as the peer that owns the task, so that the agent can summarize
+# that peer's activity. None of them marks a message as read.
 TASK_OWNER_COMMANDS = ("do", "feed", "inbox", "search", "task", "tasks", "thread")
 
 
-def complete_hints(text: str) -> str:
-    """A text of ours for a person: each command in it can be pasted (`peer.cli.invocation`)."""
-    context = click.get_current_context(silent=True)
-    if context is None or "peer " not in text or not context.meta.get(GIVEN_OPTIONS_KEY):
-        return text
-    from peer.cli.invocation import add_options_to_commands
-
-    return add_options_to_commands(text, context)
-
-
 def make_common_options() -> list[click.Parameter]:
-    """The options themselves, new ones at each call."""
+    """Create new instances of the `--home`, `--network`, `--as` and `--json` options."""
     return [
         _make_option(
             "--home", metavar="DIR", help="Private folder with keys and database  [PEER_HOME]"
@@ -118,7 +120,7 @@ def make_common_options() -> list[click.Parameter]:
 
 
 def make_help_option() -> click.Option:
-    """`-h` and `--help`; click's own would look for translations of its line at every start."""
+    """Create the `-h`/`--help` option, avoiding the slow translation lookup of click's own."""
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
         if value and not ctx.resilient_parsing:
@@ -136,7 +138,7 @@ def make_help_option() -> click.Option:
 
 
 def make_version_option() -> click.Option:
-    """`--version`, for the root group."""
+    """Create the `--version` option of the root group."""
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
         if value and not ctx.resilient_parsing:
@@ -156,7 +158,11 @@ def make_version_option() -> click.Option:
 
 
 def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable[P, R]:
-    """Give a command the common options; it is called with what they say."""
+    """Add the common options to a command and pass it an `Invocation` as first argument.
+
+    The wrapper also enforces the restrictions on agents, and adds the given options to any commands
+    suggested in an error message.
+    """
 
     def run(*args: P.args, **kwargs: P.kwargs) -> R:
         try:
@@ -164,18 +170,20 @@ def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable
             return command(_build_invocation(), *args, **kwargs)
         except SomaError as error:
             error.args = tuple(
-                complete_hints(one) if isinstance(one, str) else one for one in error.args
+                complete_hints(argument) if isinstance(argument, str) else argument
+                for argument in error.args
             )
             raise
 
     wrapped = update_wrapper(run, command)
-    # As click's own decorators do it: options of the command stand before these in its help.
-    before: list[click.Parameter] = getattr(command, "__click_params__", [])
-    wrapped.__click_params__ = [make_help_option(), *reversed(make_common_options()), *before]  # type: ignore[attr-defined]
+    # Click reverses this list, so the command's own options come first in its help.
+    own_params: list[click.Parameter] = getattr(command, "__click_params__", [])
+    wrapped.__click_params__ = [make_help_option(), *reversed(make_common_options()), *own_params]  # type: ignore[attr-defined]
     return wrapped
 
 
 def _make_option(name: str, **attributes: Any) -> click.Option:
+    """Create an option whose value is stored in the click context instead of being passed on."""
     return click.Option(
         [name, name.lstrip("-") + "_option"],
         expose_value=False,
@@ -185,69 +193,74 @@ def _make_option(name: str, **attributes: Any) -> click.Option:
 
 
 def _store_option(ctx: click.Context, option: click.Parameter, value: object) -> None:
+    """Save the value of a common option in the click context."""
     if value:
-        # Groups and their commands share `meta`; the inner one is parsed last.
+        # Groups and their subcommands share `meta`. The innermost is parsed last, so it wins.
         ctx.meta.setdefault(GIVEN_OPTIONS_KEY, {})[option.name] = value
 
 
 def _check_agent_access(agent: str | None, task: str) -> None:
-    """HumanNeededError where an agent gives a command of people, or acts as somebody else."""
+    """Raise `HumanNeededError` if an agent runs a command for humans or acts as another peer."""
     if not agent and not task:
         return
     context = click.get_current_context()
-    typed = context.command_path.partition(" ")[2]
-    if typed == "hook" and (task or "Tool" in context.params["event"]):
+    command_path = context.command_path.partition(" ")[2]
+    if command_path == "hook" and (task or "Tool" in context.params["event"]):
         # An agent that another agent or a task started inherits that one's name. The hook then
         # only checks for a halt, and refusing it would block every tool.
         return
-    if is_human_only(typed, context.command) or (
-        task and _matches_command(typed, FORBIDDEN_IN_TASKS)
+    if is_human_only(command_path, context.command) or (
+        task and matches_command(command_path, FORBIDDEN_IN_TASKS)
     ):
-        who = agent or "this"
-        raise HumanNeededError(f"{who} is an agent, and `peer {typed}` is for people; ask yours")
+        raise HumanNeededError(
+            f"{agent or 'the caller'} is an agent and may not run `peer {command_path}`; ask your "
+            "user to run it"
+        )
     given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
-    id_ = ""
-    if task and _matches_command(typed, TASK_OWNER_COMMANDS):
-        me = agent
-        (agent, _, id_) = task.partition("/")
-        if context.params.get("mark_read") and me != agent:
-            raise HumanNeededError(f"this agent reads for {agent}, and marks nothing as read")
+    attempt_id = ""
+    if task and matches_command(command_path, TASK_OWNER_COMMANDS):
+        caller = agent
+        agent, _, attempt_id = task.partition("/")
+        if context.params.get("mark_read") and caller != agent:
+            raise HumanNeededError(
+                f"a task's agent may not mark {agent}'s messages as read; remove --mark-read"
+            )
         given.setdefault("as_option", agent)
     elif not agent:
-        if typed == "mcp":  # The server identifies the task itself.
+        if command_path == "mcp":  # The server identifies the task itself.
             return
-        raise HumanNeededError("this agent has no name to act under; it can only finish its task")
+        raise HumanNeededError(
+            "this agent is not connected as a peer, so it can only finish its task"
+        )
     name = given.get("as_option", agent)
     if name == agent.partition("@")[0]:
-        given["as_option"] = agent  # whoever has its name in another cluster is somebody else
+        given["as_option"] = agent  # The same short name in another cluster is a different peer.
     elif agent not in (name, name.partition("@")[0]):
-        raise HumanNeededError(f"{agent} is an agent, and acts as nobody else; leave out --as")
-    if id_:
-        _check_task_access(id_.partition(":")[0])
+        raise HumanNeededError(f"{agent} is an agent and cannot act as another peer; remove --as")
+    if attempt_id:
+        _check_task_access(attempt_id.partition(":")[0])
 
 
 def is_human_only(command_path: str, command: click.Command) -> bool:
-    """Whether an agent leaves a command to people: it signs as a steward, or hands out secrets."""
-    return _matches_command(command_path, HUMAN_ONLY_COMMANDS) or any(
+    """Return whether agents are barred from a command because it signs or reveals secrets."""
+    return matches_command(command_path, HUMAN_ONLY_COMMANDS) or any(
         "--passphrase-file" in option.opts for option in command.params
     )
 
 
-def _matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
-    """Whether a command is one of these, or in a group that is."""
-    return f"{command_path} ".startswith(tuple(f"{one} " for one in commands))
-
-
 def _check_task_access(task_id: str) -> None:
-    """HumanNeededError where somebody else caused the task: then its agent sees no others."""
+    """Raise `HumanNeededError` if the task came from another peer, whose agent is isolated."""
     from peer.tasks.permissions import get_access_level
 
     with _build_invocation().open_peer() as peer:
         if get_access_level(peer.context, peer.home.tasks.get(task_id)) != "own":
-            raise HumanNeededError("who works for somebody else sees no tasks, and adds none")
+            raise HumanNeededError(
+                "an agent that runs another peer's task cannot read or add tasks and messages"
+            )
 
 
 def _build_invocation() -> Invocation:
+    """Build an `Invocation` from the common options stored in the click context."""
     from peer.cli.invocation import Invocation
 
     given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})

@@ -1,4 +1,4 @@
-"""One line on a terminal that says how far it is, and is gone at the end; silence elsewhere."""
+"""A temporary progress line for long-running commands."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ MAX_COLUMNS = 79
 
 
 class Progress:
-    """A context that leaves nothing behind. It writes to stderr only, and only to a terminal."""
+    """A context manager that shows one progress line on stderr and erases it on exit.
+
+    Attributes:
+        enabled: False if stderr is not a capable terminal, in which case nothing is written.
+    """
 
     def __init__(self) -> None:
         self.enabled = sys.stderr is not None and sys.stderr.isatty()
@@ -21,18 +25,18 @@ class Progress:
     def __enter__(self) -> Progress:
         return self
 
-    def __exit__(self, *raised: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.clear()
 
     def update(self, text: str) -> None:
-        """This instead of what was said before."""
+        """Replace the progress line with `text`, truncated to the width of a terminal."""
         if self.enabled:
             text = text[:MAX_COLUMNS]
             click.echo(f"\r{text.ljust(self._last_length)}", err=True, nl=False)
             self._last_length = len(text)
 
     def clear(self) -> None:
-        """The line is empty, and the cursor at its beginning."""
+        """Erase the progress line and move the cursor to its start."""
         if self._last_length:
             click.echo(f"\r{' ' * self._last_length}\r", err=True, nl=False)
             self._last_length = 0

@@ -1,8 +1,8 @@
-"""What commands need to sign as a steward: the key, how it is unlocked, and what is signed.
+"""Unlock a steward's key and open a signing session for a command.
 
-Rules: a passphrase comes from a file or a descriptor that was named, or from the terminal, never
-from an argument or the environment, where others could read it. Nobody is asked who is not at a
-terminal. What is about to be signed is told first, in plain words on stderr.
+A passphrase comes from a named file, a named file descriptor or a terminal prompt. It is never read
+from an argument or the environment, where other processes could see it. A summary of each document
+is printed on stderr before the document is signed.
 """
 
 from __future__ import annotations
@@ -12,33 +12,42 @@ from codecs import BOM_UTF8
 from contextlib import suppress
 from functools import partial
 from io import FileIO
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from peer.cli.invocation import Invocation
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.context import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
+from peer.core.text import format_count
 from peer.formatting import output
+from peer.governance.goals import load_effective_charters
+from peer.stewards.charters import read_charters
+from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import WARNING
+from peer.stewards.halts import resolve_scope
+from peer.stewards.invitations import finalize_invitations
 from peer.stewards.keyring import KeyRing
+from peer.stewards.move_network import have_all_followed
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
 from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
+from soma_protocol.governance.documents import Charter
 from soma_protocol.names import check_scope
-
-if TYPE_CHECKING:
-    from soma_protocol.governance.documents import Charter
 
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
-_MAX_DESCRIPTOR = 2**31 - 1  # what an int of C holds
+_MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
 
 def passphrase_option(command: Any) -> Any:
-    """`--passphrase-file F`, or `--passphrase-fd N`, which only this module sees."""
+    """Add `--passphrase-file` and `--passphrase-fd` for unlocking a steward's key.
+
+    The command receives only `passphrase_file`; this module reads the descriptor from the context.
+    """
     return click.option(
         "--passphrase-file",
         metavar="F",
@@ -48,47 +57,49 @@ def passphrase_option(command: Any) -> Any:
 
 
 def descriptor_option(command: Any) -> Any:
-    """`--passphrase-fd N`."""
+    """Add `--passphrase-fd`, whose value is stored in the click context."""
     return click.option(
         "--passphrase-fd",
         metavar="N",
         type=click.IntRange(0, _MAX_DESCRIPTOR),
         expose_value=False,
         callback=_store_descriptor,
-        help="Open descriptor with the passphrase, up to its end; 0 is stdin",
+        help="Read the passphrase from this file descriptor; 0 is stdin",
     )(command)
 
 
 def new_passphrase_options(command: Any) -> Any:
-    """The ways to say how a steward's new key is kept; see `new_passphrase`."""
-    file = click.option(
+    """Add the options that choose the passphrase of a new steward key, or no passphrase."""
+    file_option = click.option(
         "--passphrase-file",
         metavar="F",
         type=expand_user_path,
-        help="Encrypt it with the passphrase in this file",
+        help="Encrypt the key with the passphrase in this file",
     )
-    none = click.option("--no-passphrase", is_flag=True, help="Store the steward's key unencrypted")
-    return none(file(descriptor_option(command)))
+    no_passphrase_option = click.option(
+        "--no-passphrase", is_flag=True, help="Store the steward's key unencrypted"
+    )
+    return no_passphrase_option(file_option(descriptor_option(command)))
 
 
 def link_option(command: Any) -> Any:
-    """`--link C`: a member who belongs to another cluster, too."""
+    """Add `--link`, which lets a new member act as a bridge to another cluster."""
     return click.option(
-        "--link", metavar="C", help="It may bring knowledge from the cluster C, where it is, too"
+        "--link", metavar="C", help="Let the peer forward knowledge from cluster C as a bridge"
     )(command)
 
 
 def parse_scope(text: str) -> str:
-    """A region, a cluster or an address; `*.eu` is the region eu."""
-    found = text.removeprefix("*.")
+    """Validate a region, cluster or peer address; `*.eu` is shorthand for the region `eu`."""
+    scope = text.removeprefix("*.")
     try:
-        return check_scope(found)
+        return check_scope(scope)
     except RuleError as error:
-        raise UsageError(f"{text[:80]!r} is no scope: {error.reason}") from error
+        raise UsageError(f"invalid scope {text[:80]!r}: {error.reason}") from error
 
 
 def scope_option(command: Any) -> Any:
-    """`--scope S`: a peer, a cluster or a region, else the whole network."""
+    """Add `--scope`, which limits a command to a peer, a cluster or a region."""
     return click.option(
         "--scope", metavar="S", help="For a peer, a cluster or a region  [default: the network]"
     )(command)
@@ -97,39 +108,43 @@ def scope_option(command: Any) -> Any:
 def load_charters(
     invocation: Invocation, scope: str | None, *, applicable_only: bool = False
 ) -> tuple[list[Charter], str]:
-    """The charters in force, and which scope is meant, for whoever of this home can tell.
+    """Load the effective charters and resolve a `--scope` value.
 
-    A steward's home looks at the shared folder; a peer's knows what its last tick knew, and with
-    `mine` tells only what speaks for it.
+    A steward's home reads the shared folder. A peer's home uses the state of its last tick.
+
+    Args:
+        invocation: Selects the home and the network.
+        scope: The scope as typed, or None for the whole network.
+        applicable_only: In a peer's home, return only the charters that apply to that peer.
+
+    Returns:
+        The charters and the resolved scope.
     """
-    from peer.governance.goals import load_effective_charters
-    from peer.stewards.charters import read_charters
-    from peer.stewards.halts import resolve_scope
-
-    part, there, identity = invocation.find_network_identity()
-    if part == "stewards":
+    role, folder, identity = invocation.find_network_identity()
+    if role == "stewards":
         signing = open_documents(invocation)
         return read_charters(signing), resolve_scope(signing, scope)
-    from peer.core.context import open_peer
 
-    peer = open_peer(there, identity)
-    named = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")
-    mine_only = peer.address if applicable_only else None
-    return list(load_effective_charters(peer.home, identity.network, mine_only)), named
+    peer = open_peer(folder, identity)
+    resolved_scope = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")
+    address = peer.address if applicable_only else None
+    return list(load_effective_charters(peer.home, identity.network, address)), resolved_scope
 
 
 def _store_descriptor(ctx: click.Context, option: click.Parameter, value: int | None) -> None:
+    """Save the value of `--passphrase-fd` in the click context."""
     if value is not None:
         ctx.meta[_DESCRIPTOR_KEY] = value
 
 
 def _get_descriptor() -> int | None:
-    found: int | None = click.get_current_context().meta.get(_DESCRIPTOR_KEY)
-    return found
+    """Return the value of `--passphrase-fd`, if it was given."""
+    descriptor: int | None = click.get_current_context().meta.get(_DESCRIPTOR_KEY)
+    return descriptor
 
 
 def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> KeyRing:
-    """The keys of the one steward of this home who fits."""
+    """Return the selected steward's key ring, which asks for the passphrase on first use."""
     _check_single_source(passphrase_file)
     folder, identity = invocation.steward()
     return KeyRing(
@@ -141,29 +156,37 @@ def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> KeyRin
 
 
 def open_signing(invocation: Invocation, passphrase_file: str | None) -> SigningSession:
-    """What signs for the one steward of this home who fits."""
+    """Open a session that signs documents as the selected steward."""
     return open_signing_with_ring(invocation, open_key_ring(invocation, passphrase_file))
 
 
 def open_documents(invocation: Invocation) -> SigningSession:
-    """The same for whoever only reads what was signed, and need not wait for those who sign."""
+    """Open a read-only session on the steward's documents, without taking the signing lock."""
     return open_signing_with_ring(invocation, open_key_ring(invocation, None), read_only=True)
 
 
 def open_signing_with_ring(
     invocation: Invocation, ring: KeyRing, *, read_only: bool = False, allow_offline: bool = False
 ) -> SigningSession:
-    """What signs for the steward whose keys these are.
+    """Open a signing session that uses an existing key ring.
 
-    One command at a time, up to its end: whatever it signs is made over what was signed before. A
-    new key that was asked for is used as soon as a root in force names it.
+    The session holds the steward's signing lock until the click context closes, so each document
+    builds on the previous one. A pending new key is used once the effective root names it.
+
+    Args:
+        invocation: Selects the steward.
+        ring: The steward's keys.
+        read_only: Skip the lock and the follow-up work on exit.
+        allow_offline: Allow signing while the shared folder is unavailable, as halts need to.
     """
     folder, identity = invocation.steward()
     if not read_only:
-        said = f"another command signs as {identity.name}; this one waits for it"
-        alone = lock.wait_for_lock(folder, lock.SIGNING_LOCK, lambda: output.print_note(said))
-        with suppress(HomeError):  # a full disk must not keep a steward from halting anybody
-            click.get_current_context().with_resource(alone)
+        wait_message = f"waiting for another command that is signing as {identity.name}"
+        signing_lock = lock.wait_for_lock(
+            folder, lock.SIGNING_LOCK, lambda: output.print_note(wait_message)
+        )
+        with suppress(HomeError):  # A full disk must not prevent a halt.
+            click.get_current_context().with_resource(signing_lock)
     clock = SystemClock()
     share = start_watchdog(open_share(identity.share, identity.name), clock)
     signing = SigningSession(
@@ -189,21 +212,21 @@ def open_signing_with_ring(
 
 
 def _warn_about_unreached_folders(signing: SigningSession) -> None:
-    """Where an order did not get, whichever command gave it its last signature."""
+    """Warn if an order could not be written to a shared folder that peers may still use."""
     if not signing.unreachable_locations:
         return
-    from peer.stewards.move_network import have_all_followed
 
     if signing.is_offline or not have_all_followed(signing):
-        places = output.sanitize_line(", ".join(sorted(signing.unreachable_locations)))
+        locations = output.sanitize_line(", ".join(sorted(signing.unreachable_locations)))
         output.print_note(
-            f"peer: the order could not be put into {places}, so peers that are still there do not"
-            " hear of it; `peer network show` names them. Give it again once that can be written"
+            f"peer: could not write the order to {locations}, so peers that still use it will not "
+            "see the order; list them with `peer network show`, and repeat the command once the "
+            "folder is writable"
         )
 
 
 def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
-    """What is due for those who were invited, once the command has signed what it is for."""
+    """Finalize used or expired invitations after the command has signed its own documents."""
     if not signing.has_signed or signing.is_offline:
         return
     signing.show = partial(
@@ -211,28 +234,32 @@ def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
     )
     try:
         settle_invitations(signing, folder)
-    except SomaError as error:  # the command itself is done; the next one tries again
-        output.print_note(f"peer: invitations wait: {output.sanitize_line(str(error))}")
+    except SomaError as error:  # The command itself succeeded, and the next one retries.
+        output.print_note(
+            f"peer: could not update the open invitations: {output.sanitize_line(str(error))}"
+        )
 
 
 def format_pending_signatures(signing: SigningSession) -> list[str]:
-    """A line where documents wait for this steward, after a command that took rights away."""
-    from peer.stewards.cosigning import can_cosign, list_pending_documents
-
+    """Return a one-line reminder if any documents need this steward's signature, else `[]`."""
     count = sum(
-        can_cosign(signing, one)
-        for one in list_pending_documents(signing.load_catalog(), signing.clock.wall_ms())
+        can_cosign(signing, document)
+        for document in list_pending_documents(signing.load_catalog(), signing.clock.wall_ms())
     )
-    many = output.format_count(count, "document waits", "documents wait")
-    return [f"{many} for your signature; read first: `peer charter waiting`"] if count else []
+    documents = format_count(count, "document needs", "documents need")
+    return [f"{documents} your signature; review with `peer charter waiting`"] if count else []
 
 
 def settle_invitations(
     signing: SigningSession, folder: str, cancel_name: str | None = None
 ) -> None:
-    """See `peer.stewards.invitations.finalize_invitations`; what a person should know goes to stderr."""
-    from peer.stewards.invitations import finalize_invitations
+    """Finalize the steward's used or expired invitations and print any warnings on stderr.
 
+    Args:
+        signing: The steward's signing session.
+        folder: The steward's directory in the home.
+        cancel_name: The name of a peer whose open invitation is cancelled as well.
+    """
     for text in finalize_invitations(
         signing, folder, () if cancel_name is None else (cancel_name,)
     ):
@@ -240,20 +267,32 @@ def settle_invitations(
 
 
 def print_signing_preview(lines: list[str], heading: str = "to be signed:") -> None:
-    """What is about to be signed, on stderr."""
+    """Print the summary of a document that is about to be signed on stderr."""
     output.print_note(heading)
     for text in lines:
-        said = output.sanitize_line(text)
-        output.print_note(f"  {output.style_error(said) if text.startswith(WARNING) else said}")
+        line = output.sanitize_line(text)
+        output.print_note(f"  {output.style_error(line) if text.startswith(WARNING) else line}")
 
 
 def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None) -> bytes | None:
-    """The passphrase of a new key, or None where the person wants none."""
+    """Get the passphrase for a new steward key from a file, a descriptor or a prompt.
+
+    Args:
+        steward: The steward's name, for the prompt.
+        no_passphrase: Whether `--no-passphrase` was given.
+        file: The value of `--passphrase-file`.
+
+    Returns:
+        The passphrase, or None if the key is to be stored unencrypted.
+
+    Raises:
+        UsageError: The options conflict, or none was given and stdin is not a terminal.
+    """
     _check_single_source(file)
     descriptor = _get_descriptor()
     if no_passphrase and (file, descriptor) != (None, None):
         option = "--passphrase-fd" if file is None else "--passphrase-file"
-        raise UsageError(f"--no-passphrase and {option} contradict each other")
+        raise UsageError(f"--no-passphrase and {option} cannot be combined; use only one")
     if no_passphrase:
         return None
     if (given := _read_given_passphrase(file)) is not None:
@@ -263,53 +302,61 @@ def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None
             "the steward's key needs a passphrase; give --passphrase-file F, --passphrase-fd N, or"
             " --no-passphrase"
         )
-    typed = click.prompt(
+    entered = click.prompt(
         f"New passphrase for the key of {steward}",
         hide_input=True,
         confirmation_prompt=True,
         err=True,
     )
-    return str(typed).encode()
+    return str(entered).encode()
 
 
 def read_passphrase(source: str | int) -> bytes:
-    """The passphrase in a file or a descriptor, without a byte order mark and the last newline."""
-    what = f"descriptor {source}" if isinstance(source, int) else source
+    """Read a passphrase from a path or file descriptor, without BOM and trailing newline.
+
+    Raises:
+        UsageError: The source is unreadable, a terminal, empty or too long.
+    """
+    label = f"descriptor {source}" if isinstance(source, int) else source
     try:
-        # A descriptor belongs to whoever opened it: it is read, and left open.
+        # The caller owns a descriptor, so it is left open.
         with open(source, "rb", buffering=0, closefd=not isinstance(source, int)) as file:
             if isinstance(source, int) and file.isatty():
-                raise UsageError(f"{what} is a terminal; leave it out, and you are asked there")
+                raise UsageError(
+                    f"{label} is a terminal; omit --passphrase-fd to be prompted instead"
+                )
             data = _read_limited(file)
     except OSError as error:
-        check = "the path" if isinstance(source, str) else "that it is open for reading"
-        raise UsageError(f"{what} cannot be read ({error.strerror}); check {check}") from error
-    found = data.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
-    if not found or len(found) > MAX_PASSPHRASE_BYTES:
-        raise UsageError(f"{what} holds no passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")
-    return found
+        advice = "the path" if isinstance(source, str) else "that it is open for reading"
+        raise UsageError(f"cannot read {label} ({error.strerror}); check {advice}") from error
+    passphrase = data.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
+    if not passphrase or len(passphrase) > MAX_PASSPHRASE_BYTES:
+        raise UsageError(f"{label} must contain a passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")
+    return passphrase
 
 
 def _read_limited(file: FileIO) -> bytes:
-    """Up to the end, or to more than any passphrase has; a pipe gives it in pieces."""
+    """Read until the end of the file or until the passphrase limit is exceeded."""
     data = b""
-    while len(data) <= MAX_PASSPHRASE_BYTES + 2 and (piece := file.read(MAX_PASSPHRASE_BYTES)):
-        data += piece
+    while len(data) <= MAX_PASSPHRASE_BYTES + 2 and (chunk := file.read(MAX_PASSPHRASE_BYTES)):
+        data += chunk
     return data
 
 
 def _check_single_source(file: str | None) -> None:
+    """Reject a command that names both a passphrase file and a descriptor."""
     if file is not None and _get_descriptor() is not None:
-        raise UsageError("--passphrase-file and --passphrase-fd contradict each other; give one")
+        raise UsageError("--passphrase-file and --passphrase-fd cannot be combined; use only one")
 
 
 def _read_given_passphrase(file: str | None) -> bytes | None:
-    """What a file or a descriptor says; None where neither was named."""
+    """Read the passphrase from the given file or descriptor; return None if there is neither."""
     source = _get_descriptor() if file is None else file
     return None if source is None else read_passphrase(source)
 
 
 def _obtain_passphrase(steward: str, file: str | None) -> bytes:
+    """Get the passphrase of an existing key, prompting for it if no source was given."""
     if (given := _read_given_passphrase(file)) is not None:
         return given
     if not sys.stdin.isatty():

@@ -1,4 +1,4 @@
-"""What a task's agent or program prints: its last lines, or live, with what people type to it."""
+"""Read or follow a task's log, and forward typed lines to its agent."""
 
 from __future__ import annotations
 
@@ -8,31 +8,28 @@ from collections import deque
 from collections.abc import Iterator
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import TYPE_CHECKING
 
 import click
 
+from peer.api.peer import Peer
+from peer.cli.invocation import Invocation
 from peer.core.clock import sleep_ms
 from peer.formatting import output
+from peer.formatting.tasks import describe_task_state
+from peer.tasks.paths import LOG
 from soma_protocol.tasks import FINISHED_STATES
-
-if TYPE_CHECKING:
-    from peer.api.peer import Peer
-    from peer.cli.invocation import Invocation
 
 _INITIAL_LINES = 20
 _POLL_INTERVAL_MS = 250
 
 
 def get_log_path(peer: Peer, task_id: str) -> str:
-    """The file into which a task's agent is written down; it is made when one begins."""
-    from peer.tasks.queue import LOG
-
+    """Return the path of a task's log file, which exists only once an attempt has started."""
     return os.path.join(peer.task(task_id).more["folder"], LOG)
 
 
 def read_last_lines(path: str, max_lines: int) -> list[str]:
-    """The last lines of it."""
+    """Return up to `max_lines` lines from the end of a file, or `[]` if it does not exist."""
     try:
         with open(path, encoding="utf-8", errors="replace") as file:
             return [line.rstrip("\n") for line in deque(file, max_lines)]
@@ -41,15 +38,23 @@ def read_last_lines(path: str, max_lines: int) -> list[str]:
 
 
 def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
-    """Print what comes, and pass on what is typed, until the task is over or waits for a person."""
-    from peer.formatting.tasks import describe_task_state
+    """Print a task's log live until the task finishes, needs review or Ctrl-C is pressed.
 
+    Lines typed at a terminal are sent to the task's agent as notes.
+
+    Args:
+        invocation: Selects the output format.
+        peer: The peer that stores the task.
+        task_id: The task's ID or a prefix of it.
+    """
     task = peer.task(task_id)
     log = _tail_file(get_log_path(peer, task.id))
-    typed = _start_stdin_reader()
+    input_lines = _start_stdin_reader()
     if sys.stdin.isatty() and task.state == "running" and task.agent:
-        output.print_note("what you type here its agent hears; with Ctrl-C it goes on without you")
-    said = ""
+        output.print_note(
+            "lines that you type are sent to the agent; Ctrl-C stops watching, not the task"
+        )
+    last_state = ""
     try:
         while True:
             task = peer.task(task.id)
@@ -58,37 +63,39 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
                     click.echo(output.sanitize_text(line))
             if task.state in (*FINISHED_STATES, "review"):
                 break
-            if (now := describe_task_state(task)) != said:
-                said = now
-                output.print_note(f"{task.id[: output.ID_CHARS]}  {now}")
-            for text in _drain_input(typed):
+            if (state := describe_task_state(task)) != last_state:
+                last_state = state
+                output.print_note(f"{task.id[: output.ID_CHARS]}  {state}")
+            for text in _drain_input(input_lines):
                 peer.tell_task(task.id, text)
             sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
-        output.print_note(f"{task.id[: output.ID_CHARS]} goes on")
+        output.print_note(f"{task.id[: output.ID_CHARS]} continues in the background")
         return
-    short = task.id[: output.ID_CHARS]
+    short_id = task.id[: output.ID_CHARS]
     output.print_result(
         invocation,
         task,
-        lambda: [f"{output.bold(short)}  {describe_task_state(task)}: `peer task show {short}`"],
+        lambda: [
+            f"{output.bold(short_id)}  {describe_task_state(task)}: `peer task show {short_id}`"
+        ],
     )
 
 
 def _tail_file(path: str) -> Iterator[str | None]:
-    """The last lines of a file and all that come; None: there is no whole one now."""
+    """Yield a file's last lines and then each new one, or None while no line is ready."""
     while not os.path.exists(path):
         yield None
     with open(path, "rb") as file:
         rest = b"".join(deque(file, _INITIAL_LINES))
         while True:
-            *whole, rest = (rest + file.read()).split(b"\n")
-            yield from (line.decode(errors="replace") for line in whole)
+            *complete_lines, rest = (rest + file.read()).split(b"\n")
+            yield from (line.decode(errors="replace") for line in complete_lines)
             yield None
 
 
 def _start_stdin_reader() -> SimpleQueue[str]:
-    """Lines as somebody types them at a terminal."""
+    """Return a queue that a background thread fills with the lines typed at a terminal."""
     lines: SimpleQueue[str] = SimpleQueue()
 
     def read() -> None:
@@ -101,6 +108,7 @@ def _start_stdin_reader() -> SimpleQueue[str]:
 
 
 def _drain_input(input_lines: SimpleQueue[str]) -> Iterator[str]:
+    """Yield the non-empty lines that are in the queue now."""
     while True:
         try:
             text = input_lines.get_nowait().strip()

@@ -1,7 +1,8 @@
-"""How messages and what is known look on a terminal.
+"""Format messages, claims and search hits for a terminal.
 
-Rules: what others wrote stands behind a margin that it cannot leave. Who wrote it, what it is and
-how far that is vouched for always stand beside it. On a terminal long lines are folded.
+Text written by other peers is sanitized and printed behind a margin on every line, so it cannot
+imitate this program's output. Its author, kind and trust level are always shown with it. Long lines
+are wrapped on a terminal.
 """
 
 from __future__ import annotations
@@ -24,7 +25,6 @@ from peer.formatting.output import (
 from peer.formatting.terminal import wrap_line
 
 if TYPE_CHECKING:
-    from peer.api.peer import Peer
     from peer.knowledge.provenance import Claim
     from peer.knowledge.recall import RecallHit
     from peer.mail.message import Message
@@ -33,147 +33,170 @@ _DEFAULT_PRIORITY = 2
 
 
 def format_message(message: Message, max_lines: int | None = None, indent: str = "") -> list[str]:
-    """A message: what is known about it, then its text, its files, and what to do next."""
-    short = message.id[:ID_CHARS]
-    marks = "".join(f", {mark}" for mark in _list_message_tags(message))
+    """Format a message as a header line, its quoted text and its attachments.
+
+    Args:
+        message: The message.
+        max_lines: The maximum number of text lines to show, or None for all.
+        indent: A prefix for every line.
+    """
+    short_id = message.id[:ID_CHARS]
+    tags = "".join(f", {tag}" for tag in _list_message_tags(message))
     via = message.more.get("via", ())
     author = _format_sender(message.sender, via) + (" (steward)" if message.steward else "")
     kind = "needs you" if message.kind == "escalation" else message.kind
-    head = f"{bold(short)}  {author} → {sanitize_line(message.to)}  {kind}  "
-    head += dim(f"{format_minute(message.at)}  ({_format_trust(message)}{marks})")
+    header = f"{bold(short_id)}  {author} → {sanitize_line(message.to)}  {kind}  "
+    header += dim(f"{format_minute(message.at)}  ({_format_trust(message)}{tags})")
     text = message.text
     if message.erased:
         text = "(erased by its author)"
     elif not message.understood:
-        text = "(encrypted for somebody else)" if message.encrypted else "(needs a newer version)"
+        text = "(encrypted for another peer)" if message.encrypted else "(needs a newer version)"
     elif "erases" in message.more:
-        text = "erased " + " ".join(one[:ID_CHARS] for one in message.more["erases"])
-    said = [head, *format_quoted_text(text, max_lines, f"peer read {short}", len(indent))]
+        text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.more["erases"])
+    lines = [header, *format_quoted_text(text, max_lines, f"peer read {short_id}", len(indent))]
     if "mend" in message.more:
-        said.append(
+        lines.append(
             dim(
-                f"    {sanitize_line(message.sender)} suggests: {sanitize_line(message.more['mend'])}"
+                f"    {sanitize_line(message.sender)} suggests: "
+                f"{sanitize_line(message.more['mend'])}"
             )
         )
-    said += [
+    lines += [
         f"  + {sanitize_line(file['name']) or 'attachment'}  {format_size(file['size'])}"
         for file in message.attachments
     ]
     if message.attachments:
-        said.append(dim(f"    peer save {short}"))
-    return [indent + one for one in said]
+        lines.append(dim(f"    peer save {short_id}"))
+    return [indent + line for line in lines]
 
 
 def _format_sender(sender: str, via: Sequence[str]) -> str:
-    """Who says it; and who brought it, where it is from another cluster."""
+    """Format the author's name and any bridges that forwarded the item."""
     return sanitize_line(f"{sender} via {', '.join(via)}" if via else sender)
 
 
 def _format_trust(message: Message) -> str:
-    """What the members' list says of its key; that of another cluster is not here."""
-    return "of another cluster" if "via" in message.more else message.trust
+    """Return the trust level of the author's key; the local roster covers only this cluster."""
+    return "from another cluster" if "via" in message.more else message.trust
 
 
 def format_quoted_text(
     text: str, max_lines: int | None = None, full_text_command: str = "", indent: int = 0
 ) -> list[str]:
-    """A text of somebody behind its margin; `rest` is the command that shows what is left out."""
+    """Sanitize and wrap untrusted text, and prefix every line with the quote margin.
+
+    Args:
+        text: The untrusted text.
+        max_lines: The maximum number of lines to show, or None for all.
+        full_text_command: The command to suggest if lines are left out.
+        indent: The number of columns by which the caller indents the result.
+    """
     columns = get_terminal_width()
-    room = None if columns is None else columns - len(MARGIN) - indent
+    text_width = None if columns is None else columns - len(MARGIN) - indent
     parts = text.replace("\r\n", "\n").split("\n")
-    lines = [MARGIN + row for part in parts for row in wrap_line(sanitize_text(part), room)]
-    more = 0 if max_lines is None else len(lines) - max_lines
+    lines = [MARGIN + row for part in parts for row in wrap_line(sanitize_text(part), text_width)]
+    omitted = 0 if max_lines is None else len(lines) - max_lines
     return (
         lines
-        if more <= 0
-        else [*lines[:max_lines], dim(f"    … {more} more lines: {full_text_command}")]
+        if omitted <= 0
+        else [*lines[:max_lines], dim(f"    … {omitted} more lines: {full_text_command}")]
     )
 
 
-def print_muted_hint(peer: Peer) -> None:
-    """Where nothing is shown: what is muted may be why."""
-    if words := peer.muted():
+def print_muted_hint(muted: Sequence[str]) -> None:
+    """List the muted topics and peers on stderr, as a possible reason for an empty result."""
+    if muted:
         print_note(
-            f"muted, so not shown: {sanitize_line(', '.join(words))}; `peer mute WHAT --remove` ends that"
+            f"hidden because muted: {sanitize_line(', '.join(muted))}; unmute with `peer mute "
+            "WHAT --remove`"
         )
 
 
 def is_urgent(message: Message) -> bool:
-    """Whether its author says that a message is more urgent than others."""
+    """Return whether the sender gave the message a higher priority than the default."""
     return message.priority < _DEFAULT_PRIORITY
 
 
 def _list_message_tags(message: Message) -> list[str]:
-    more = message.more
-    marks = ["urgent"] if is_urgent(message) else []
+    """Return the short labels that follow the trust level in a message's header."""
+    details = message.more
+    tags = ["urgent"] if is_urgent(message) else []
     if message.auto:
-        marks.append("automatic")
-    if more.get("asker"):  # nobody but the author vouches for that
-        marks.append(f"for {sanitize_line(more['asker'])}, as {sanitize_line(message.sender)} says")
+        tags.append("automatic")
+    if details.get("asker"):  # Only the sender vouches for this name.
+        tags.append(
+            f"for {sanitize_line(details['asker'])}, according to {sanitize_line(message.sender)}"
+        )
     if message.encrypted:
-        marks.append("encrypted")
-    if more.get("topics"):
-        marks.append("about " + " ".join(more["topics"]))
-    if more.get("confidence") is not None:
-        marks.append(f"confidence {more['confidence']:g}")
-    if more.get("serves"):
-        marks.append("for goal " + " ".join(more["serves"]))
-    if more.get("flag"):
-        marks.append("serves no goal" if more["flag"] == "no-goal" else "names an unknown goal")
-    if more.get("over") is not None:
-        times = f"told {more['times']} times" if more["times"] > 1 else "open"
-        marks.append("over" if more["over"] else times)
-    if more.get("severity"):
-        marks.append(more["severity"])
+        tags.append("encrypted")
+    if details.get("topics"):
+        tags.append("about " + " ".join(details["topics"]))
+    if details.get("confidence") is not None:
+        tags.append(f"confidence {details['confidence']:g}")
+    if details.get("serves"):
+        tags.append("for goal " + " ".join(details["serves"]))
+    if details.get("flag"):
+        tags.append("serves no goal" if details["flag"] == "no-goal" else "names an unknown goal")
+    if details.get("over") is not None:
+        times = f"reported {details['times']} times" if details["times"] > 1 else "open"
+        tags.append("resolved" if details["over"] else times)
+    if details.get("severity"):
+        tags.append(details["severity"])
     if message.expires:
-        marks.append(f"expires {format_minute(message.expires)}")
+        tags.append(f"expires {format_minute(message.expires)}")
     if message.re:
-        here = ", which is not here" if more.get("orphan") else ""
-        marks.append(f"re {message.re[:ID_CHARS]}{here}")
-    return marks
+        missing = ", which was not received" if details.get("orphan") else ""
+        tags.append(f"re {message.re[:ID_CHARS]}{missing}")
+    return tags
 
 
 def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
-    """A claim: how certain it is, who says so, its text, who vouches for it and who disputes it."""
-    short = claim.id[:ID_CHARS]
-    marks = _list_claim_warnings(claim)
-    marks += ["a message to you"] if claim.private else []
-    marks += ["about " + " ".join(claim.topics)] if claim.topics else []
-    marks += [f"until {format_minute(claim.valid_until)}"] if claim.valid_until else []
-    said = f"{bold(short)}  {claim.certainty:.2f}  {_format_sender(claim.sender, claim.via)}  "
-    noted = f"  ({', '.join(marks)})" if marks else ""
-    said += dim(f"{claim.kind}  {format_minute(claim.at)}{noted}")
-    lines = [said, *format_quoted_text(claim.text, max_lines, f"peer read {short}")]
+    """Format a claim with its certainty, author, text, endorsements and disputes.
+
+    Args:
+        claim: The claim.
+        max_lines: The maximum number of text lines to show, or None for all.
+    """
+    short_id = claim.id[:ID_CHARS]
+    tags = _list_claim_warnings(claim)
+    tags += ["a message to you"] if claim.private else []
+    tags += ["about " + " ".join(claim.topics)] if claim.topics else []
+    tags += [f"until {format_minute(claim.valid_until)}"] if claim.valid_until else []
+    header = f"{bold(short_id)}  {claim.certainty:.2f}  {_format_sender(claim.sender, claim.via)}  "
+    tag_text = f"  ({', '.join(tags)})" if tags else ""
+    header += dim(f"{claim.kind}  {format_minute(claim.at)}{tag_text}")
+    lines = [header, *format_quoted_text(claim.text, max_lines, f"peer read {short_id}")]
     if claim.supported_by:
         lines.append(f"    endorsed by {sanitize_line(', '.join(claim.supported_by))}")
-    for one in claim.disputed_by:
-        because = f": {sanitize_line(one['because'])}" if one["because"] else ""
-        lines.append(f"    disputed by {sanitize_line(one['from'])}{because}")
+    for dispute in claim.disputed_by:
+        reason = f": {sanitize_line(dispute['because'])}" if dispute["because"] else ""
+        lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
     if claim.inconsistent:
         names = sanitize_line(", ".join(claim.inconsistent))
-        lines.append(dim(f"    {names} said yes and no, which does not count"))
+        lines.append(dim(f"    {names} both endorsed and disputed it, so neither counts"))
     return lines
 
 
 def format_search_hit(hit: RecallHit) -> list[str]:
-    """Something known that was looked for: who said it, how far it is believed, why it is here."""
-    marks = [hit.at[:10], f"trust {hit.trust:g}"]
+    """Format a search hit with its author, certainty, matched terms and quoted text."""
+    tags = [hit.at[:10], f"trust {hit.trust:g}"]
     if hit.certainty is not None:
-        marks.insert(1, f"certainty {hit.certainty:g}")
+        tags.insert(1, f"certainty {hit.certainty:g}")
     if hit.support or hit.disputes:
-        marks.append(f"{hit.support} for, {hit.disputes} against")
-    marks += [*_list_claim_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
-    found = [", ".join(hit.words)] if hit.words else []
-    found += [f"meaning {hit.meaning:g}"] if hit.meaning is not None else []
-    why = f"  [{sanitize_line('; '.join(found))}]" if found else ""
-    head = f"{bold(hit.id[:ID_CHARS])}  {_format_sender(hit.sender, hit.via)}  {hit.kind}  "
+        tags.append(f"{hit.support} for, {hit.disputes} against")
+    tags += [*_list_claim_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
+    matches = [", ".join(hit.words)] if hit.words else []
+    matches += [f"similarity {hit.meaning:g}"] if hit.meaning is not None else []
+    match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
+    header = f"{bold(hit.id[:ID_CHARS])}  {_format_sender(hit.sender, hit.via)}  {hit.kind}  "
     return [
-        f"{head}{dim('(' + sanitize_line(', '.join(marks)) + ')' + why)}",
+        f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}",
         *format_quoted_text(hit.text),
     ]
 
 
 def _list_claim_warnings(claim: Claim | RecallHit) -> list[str]:
-    """What speaks against it, in a word each."""
+    """Return one-word reasons to doubt a claim, such as "retracted" or "contested"."""
     state = [] if claim.state == "current" else [claim.state]
     return state + (["contested"] if claim.contested else [])

@@ -1,9 +1,13 @@
-r"""What commands print: one JSON document, or a few lines for a person.
+"""Print a command's result as one JSON document or as text.
 
-Rules: text that others wrote can never act on a terminal (`peer.formatting.terminal`). Colour only on a
-terminal, and never with NO_COLOR (`peer.cli.errors` tells click). With `--json` nothing but the
-document goes to stdout. An `answer` that cannot be written is a failure, and what nobody has `seen`
-was not read; what is `done` is done, whoever hears of it.
+Text from other peers is sanitized so that it cannot control the terminal; see
+`peer.formatting.terminal`. With `--json`, stdout holds only the document.
+
+A write to stdout can fail. After `print_result` that fails the command. After `print_committed` it
+does not, because the change has already been made. A command calls `ensure_output_written` before
+it marks messages as read.
+
+`peer --help` loads this module, so slower imports are deferred.
 """
 
 from __future__ import annotations
@@ -13,17 +17,17 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
 import click
 
-from peer.cli.options import complete_hints
+from peer.core.text import format_duration
+from peer.formatting.hints import complete_hints
 from soma_protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-    from peer.cli.invocation import Invocation
     from peer.core.text import JsonModel
     from peer.mail.cancel import Cancelled
     from peer.mail.send import Sent
@@ -33,8 +37,18 @@ MARGIN = "  | "
 MAX_UNWRITTEN_BYTES = 1_000
 
 
+class OutputOptions(Protocol):
+    """The command-line options that select the output format.
+
+    Attributes:
+        json: Whether to print one JSON document instead of text.
+    """
+
+    json: bool
+
+
 def sanitize_text(text: str) -> str:
-    """See `peer.formatting.terminal.sanitize_text`, which is imported where there may be something to do."""
+    """Replace control and invisible characters with visible codes such as `<1b>`."""
     if text.isascii() and text.isprintable():
         return text
     from peer.formatting import terminal
@@ -43,31 +57,37 @@ def sanitize_text(text: str) -> str:
 
 
 def sanitize_line(text: str) -> str:
-    """The same on one line."""
+    """Collapse all white space to single spaces and escape control characters."""
     return sanitize_text(" ".join(text.split()))
 
 
 class Verbatim(str):
-    """A line that is copied or compared as it stands, and is never folded."""
+    """An output line that is printed exactly as it is, without wrapping or added options."""
 
     __slots__ = ()
 
 
 def print_line(text: str, *, err: bool = False) -> None:
-    """Print a line of ours; on a terminal, and only there, a long one is folded between words."""
+    """Print trusted text to stdout or stderr, wrapping it if the stream is a terminal."""
     columns = get_terminal_width(err=err)
     if columns is not None and len(text) > columns and MARGIN not in text:
         from peer.formatting.terminal import wrap_advice
 
-        text = "\n".join(row for one in text.split("\n") for row in wrap_advice(one, columns))
+        text = "\n".join(row for line in text.split("\n") for row in wrap_advice(line, columns))
     click.echo(text, err=err)
 
 
 def print_result(
-    invocation: Invocation, value: Any, format_lines: Callable[[], Iterable[str]]
+    options: OutputOptions, value: Any, format_lines: Callable[[], Iterable[str]]
 ) -> None:
-    """The document `value`, records in it included, with `--json`; else the lines."""
-    if invocation.json:
+    """Print a command's result as JSON or as text.
+
+    Args:
+        options: Selects the output format.
+        value: The JSON document. It may contain `JsonModel` instances.
+        format_lines: Returns the text output. It is not called for JSON.
+    """
+    if options.json:
         print_json(value)
         return
     for text in format_lines():
@@ -78,34 +98,41 @@ def print_result(
 
 
 def print_committed(
-    invocation: Invocation, value: Any, format_lines: Callable[[], Iterable[str]]
+    options: OutputOptions, value: Any, format_lines: Callable[[], Iterable[str]]
 ) -> None:
-    """The same for what holds from now on: where it cannot be written, stderr says so, and what.
+    """Print the result of a change that has already been saved.
 
-    The command has not failed by that. Else whoever called it would do it again.
+    If stdout cannot be written, the result goes to stderr and the command still succeeds, so that
+    the caller does not repeat the change.
+
+    Args:
+        options: Selects the output format.
+        value: The JSON document. It may contain `JsonModel` instances.
+        format_lines: Returns the text output. It is not called for JSON.
     """
-    print_result(invocation, value, format_lines)
+    print_result(options, value, format_lines)
     if (stdout := get_failed_stdout()) is not None:
-        said = sanitize_line(stdout.unwritten.decode(errors="replace"))
+        lost_text = sanitize_line(stdout.unwritten.decode(errors="replace"))
         if stdout.was_open:
             print_note(
-                f"peer: done, but stdout cannot be written ({stdout.error_text}); it says: {said}"
+                f"peer: the command succeeded but cannot write to stdout ({stdout.error_text}); "
+                f"its output was: {lost_text}"
             )
         stdout.clear_error()
 
 
 def print_json(value: Any) -> None:
-    """One JSON document on stdout, at once."""
+    """Print a value as one JSON document on stdout."""
     click.echo(encode_json(value))
 
 
 def encode_json(value: Any) -> str:
-    """A JSON document in which nothing acts on a terminal."""
+    """Encode a value as JSON, escaping characters that could control a terminal."""
     import orjson
 
     try:
         text = orjson.dumps(value, _record_to_json, orjson.OPT_PASSTHROUGH_DATACLASS).decode()
-    except TypeError:  # a path that is not UTF-8
+    except TypeError:  # orjson rejects the surrogates in a path that is not valid UTF-8.
         import json
 
         text = json.dumps(value, default=_record_to_json)
@@ -121,81 +148,88 @@ def _record_to_json(record: JsonModel) -> Any:
 
 
 def print_note(text: str) -> None:
-    """A line for a person that is no result: it goes to stderr."""
+    """Print a hint or warning on stderr, completing any suggested commands."""
     print_line(complete_hints(text), err=True)
 
 
 def ensure_output_written() -> None:
-    """Go on only if everything printed so far has left this process; else the command ends here."""
+    """Flush stdout, and end the command with exit code 1 if any output was lost."""
     if get_failed_stdout() is not None:
-        raise click.exceptions.Exit(1)  # `peer.cli.errors` says what is wrong
+        raise click.exceptions.Exit(1)  # `peer.cli.errors` prints the message.
 
 
-def print_sent(invocation: Invocation, sent: Sent, **more: Any) -> None:
-    """What was written: the ids alone on stdout, and in words what became of them on stderr.
+def print_sent(options: OutputOptions, sent: Sent, **extra_fields: Any) -> None:
+    """Print the IDs of sent items on stdout and their delivery state on stderr.
 
-    `more` are further members of the document.
+    Args:
+        options: Selects the output format.
+        sent: The result of sending.
+        **extra_fields: Additional fields for the JSON document.
+
+    Raises:
+        HumanNeededError: The items are held for a steward's approval.
     """
-    value = {"ids": list(sent.ids), "to": list(sent.to), "state": sent.state, **more}
-    print_committed(invocation, value, lambda: sent.ids)
+    value = {"ids": list(sent.ids), "to": list(sent.to), "state": sent.state, **extra_fields}
+    print_committed(options, value, lambda: sent.ids)
     if sent.state == "held":
         raise HumanNeededError(describe_delivery(sent))
-    if sent.warnings or not invocation.json:
+    if sent.warnings or not options.json:
         print_note(describe_delivery(sent))
 
 
 def describe_delivery(sent: Sent) -> str:
-    """What became of something that was written, and what to do next."""
-    to = sanitize_line(", ".join(sent.to))
+    """Describe in one line whether a message was held, queued or delivered."""
+    recipients = sanitize_line(", ".join(sent.to))
     if sent.state == "held":
         return _describe_held(sent)
     if sent.warnings:
-        why = sanitize_line(", and ".join(sent.warnings))
-        return f"{why}; check the address. It is tried all the same for {to}"
+        warnings = sanitize_line(", and ".join(sent.warnings))
+        return f"{warnings}; check the address. Delivery to {recipients} is attempted anyway"
     if sent.state == "queued":
-        return f"queued for {to}; every tick tries to deliver it"
+        return f"queued for {recipients}; every tick tries to deliver it"
     if sent.to == ("all",):
-        return "published; the others see it at their next tick"
-    if any("@" in one for one in sent.to):
-        return f"on its way to {to}; `peer trace {sent.ids[0][:ID_CHARS]}` follows it"
-    return f"delivered to {to}; `peer trace {sent.ids[0][:ID_CHARS]}` follows it"
+        return "published; other peers see it at their next tick"
+    if any("@" in recipient for recipient in sent.to):
+        return f"on its way to {recipients}; track it with `peer trace {sent.ids[0][:ID_CHARS]}`"
+    return f"delivered to {recipients}; track it with `peer trace {sent.ids[0][:ID_CHARS]}`"
 
 
-def print_cancelled(invocation: Invocation, cancelled: Cancelled) -> None:
-    """What became of something that was taken back, or put away, before anybody saw it."""
-    expired = f"{cancelled.id} had expired, and is removed from the outbox"
-    said = (
+def print_cancelled(options: OutputOptions, cancelled: Cancelled) -> None:
+    """Confirm that a queued message was cancelled or an expired one was removed."""
+    expired = f"{cancelled.id} had expired and was removed from the outbox"
+    summary = (
         expired
         if cancelled.was == "expired"
         else f"{cancelled.id} is cancelled and will not be sent"
     )
-    print_committed(invocation, cancelled, lambda: [said])
+    print_committed(options, cancelled, lambda: [summary])
 
 
 def _describe_held(sent: Sent) -> str:
-    short = [id_[:ID_CHARS] for id_ in sent.waiting]
-    if len(short) == 1:
-        return f"a steward has to approve this first; `peer approve {short[0]}` does it"
-    return f"a steward has to approve {', '.join(short)} first; `peer approvals` lists them"
+    """Tell the user which requests need a steward's approval."""
+    short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
+    if len(short_ids) == 1:
+        return f"a steward has to approve this first, with `peer approve {short_ids[0]}`"
+    return f"a steward has to approve {', '.join(short_ids)} first; `peer approvals` lists them"
 
 
 def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
-    """Aligned columns under a header; every cell is one harmless line."""
+    """Format a header and rows as aligned lines, sanitizing every cell."""
     from peer.formatting.terminal import display_width, pad_to_width
 
     cells = [[sanitize_line(cell) for cell in row] for row in rows]
     widths = [max(map(display_width, column)) for column in zip(header, *cells, strict=True)]
 
-    def joined(row: Sequence[str]) -> str:
+    def format_row(row: Sequence[str]) -> str:
         return "  ".join(
             pad_to_width(cell, columns) for cell, columns in zip(row, widths, strict=True)
         ).rstrip()
 
-    return [dim(joined(header)), *(joined(row) for row in cells)]
+    return [dim(format_row(header)), *(format_row(row) for row in cells)]
 
 
 def get_terminal_width(*, err: bool = False) -> int | None:
-    """The columns of the terminal that stdout is, or stderr; None where it is something else."""
+    """Return the width in columns of stdout (stderr if `err`), or None if not a terminal."""
     stream = sys.stderr if err else sys.stdout
     if not stream.isatty():
         return None
@@ -206,88 +240,80 @@ def get_terminal_width(*, err: bool = False) -> int | None:
 
 
 def format_age(seconds: float | None) -> str:
-    """How long ago, as a person says it."""
+    """Format an age in seconds as "5 min ago" or similar, or as "never" for None."""
     return "never" if seconds is None else f"{format_duration(seconds)} ago"
 
 
-def format_duration(seconds: float) -> str:
-    """How long, as a person says it."""
-    for unit, size in (("d", 86_400), ("h", 3_600), ("min", 60)):
-        if seconds >= size * 2:
-            return f"{int(seconds // size)} {unit}"
-    return f"{max(int(seconds), 0)} s"
-
-
 def format_size(size_bytes: int) -> str:
-    """A size, as a person says it."""
+    """Format a byte count with a binary unit, such as "1.5 MiB"."""
     for unit, step in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
         if size_bytes >= step:
             return f"{size_bytes / step:.1f} {unit}"
     return f"{size_bytes} B"
 
 
-def format_count(number: int, singular: str, plural: str | None = None) -> str:
-    """`1 message`, `2 messages`."""
-    return f"{number} {singular if number == 1 else plural or singular + 's'}"
-
-
 def bold(text: str) -> str:
-    """What a line is about."""
+    """Style text as bold, for the subject of a line."""
     return click.style(text, bold=True)
 
 
 def dim(text: str) -> str:
-    """What can be passed over."""
+    """Style text as dim, for secondary details."""
     return click.style(text, dim=True)
 
 
 def style_success(text: str) -> str:
-    """All is well."""
+    """Colour text green."""
     return click.style(text, fg="green")
 
 
 def style_error(text: str) -> str:
-    """Look here."""
+    """Colour text red."""
     return click.style(text, fg="red")
 
 
 def format_examples(*lines: str, title: str = "Examples:") -> str:
-    """The end of a help text: lines to copy."""
+    """Format example commands as a help epilog that click does not rewrap."""
     return "\n".join(["\b", title, *(f"  {text}" for text in lines)])
 
 
 class GuardedStream(io.RawIOBase):
-    """A standard stream that takes everything. `error` says why some of it is `unwritten`.
+    """A raw output stream that records write errors instead of raising them.
 
-    A log may lie on a full disk, a pipe may have lost its reader. None of that may end what a
-    command does, or keep the next peer from its tick.
+    A full disk or a closed pipe must not abort a command or keep the next peer from its tick.
+
+    Attributes:
+        was_open: False if the stream was already closed when the process started.
+        error: The first write error, if any.
+        unwritten: The start of the data that could not be written.
     """
 
     def __init__(self, raw: io.RawIOBase | None) -> None:
-        """`raw` is where it goes; None where nobody wants it, and it was closed before we began."""
+        """Wrap `raw`, which is None if the stream was closed when the process started."""
         self._raw = raw
         self.was_open = raw is not None
         self.error: OSError | None = None
         self.unwritten = b""
 
     def write(self, data: ReadableBuffer, /) -> int:
-        """All of it, however the other end takes it; what it does not take is lost."""
-        rest = memoryview(data).cast("B")
-        size = len(rest)
+        """Write all of `data`, recording any error, and always report the full size."""
+        remaining = memoryview(data).cast("B")
+        size = len(remaining)
         try:
-            while rest:
-                rest = rest[self._write(rest) :]
+            while remaining:
+                remaining = remaining[self._write(remaining) :]
         except OSError as error:
             self.error = self.error or error
-            room = MAX_UNWRITTEN_BYTES - len(self.unwritten)
-            self.unwritten += bytes(rest[: max(room, 0)])
+            capacity = MAX_UNWRITTEN_BYTES - len(self.unwritten)
+            self.unwritten += bytes(remaining[: max(capacity, 0)])
         return size
 
     def _write(self, data: memoryview) -> int:
+        """Write part of `data` and return the number of bytes written."""
         if self._raw is None:
-            raise OSError("it is closed")
+            raise OSError("the stream is closed")
         written = self._raw.write(data)
-        if written is None:  # a pipe that is full, and was made not to wait by whoever gave it
+        if written is None:  # The parent made the pipe non-blocking, and it is full.
             from select import select
 
             select([], [self._raw], [])
@@ -295,52 +321,57 @@ class GuardedStream(io.RawIOBase):
 
     @property
     def error_text(self) -> str:
-        """The fault in words."""
+        """The message of the first write error, or "" if there was none."""
         return "" if self.error is None else self.error.strerror or str(self.error)
 
     def clear_error(self) -> None:
-        """What was lost until now was dealt with."""
+        """Forget the recorded error and the unwritten data after they have been reported."""
         self.error = None
         self.unwritten = b""
 
     def writable(self) -> bool:
-        """See `io.IOBase.writable`."""
+        """Return True, because this stream accepts every write."""
         return True
 
     def fileno(self) -> int:
-        """See `io.IOBase.fileno`; some ask whether this is the terminal."""
+        """Return the file descriptor of the wrapped stream."""
         return super().fileno() if self._raw is None else self._raw.fileno()
 
     def isatty(self) -> bool:
-        """See `io.IOBase.isatty`."""
+        """Return whether the wrapped stream is a terminal."""
         return self._raw is not None and self._raw.isatty()
 
 
 @contextmanager
 def guard_standard_streams() -> Iterator[None]:
-    """Within the block both streams take everything; what they cannot show is shown as codes."""
-    # Else the next file that is opened would get the number of a stream that was closed.
+    """Make stdout and stderr record write errors instead of raising, within the block.
+
+    Characters that a stream cannot encode are written as backslash escapes.
+    """
+    # Fill any closed standard descriptor, or the next file opened would take its number.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)
     stdin: TextIO | None = sys.stdin
     if stdin is None:
-        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115 - for as long as we live
-    before = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = map(_guard_stream, before)
+        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115 - stays open until exit
+    originals = sys.stdout, sys.stderr
+    sys.stdout, sys.stderr = map(_guard_stream, originals)
     try:
         yield
     finally:
         sys.stdout.flush()
-        sys.stdout, sys.stderr = before
+        sys.stdout, sys.stderr = originals
 
 
 def _guard_stream(stream: TextIO | None) -> TextIO:
-    if stream is None:  # closed before we began, or there is no console, as under pythonw
+    """Return a version of a standard stream that tolerates write and encoding errors."""
+    if stream is None:  # The stream was closed at start-up, or there is no console (pythonw).
         return _wrap_as_text(GuardedStream(None), "utf-8")
     if not isinstance(stream, io.TextIOWrapper):
-        return stream  # a program that calls us keeps what is printed
-    raw = getattr(stream.buffer, "raw", stream.buffer)  # unbuffered where PYTHONUNBUFFERED is set
+        return stream  # An embedding program is capturing the output.
+    # With PYTHONUNBUFFERED, `buffer` is itself the raw stream.
+    raw = getattr(stream.buffer, "raw", stream.buffer)
     if isinstance(raw, io.RawIOBase):
         return _wrap_as_text(GuardedStream(raw), stream.encoding)
     stream.reconfigure(errors="backslashreplace")
@@ -353,7 +384,13 @@ def _wrap_as_text(stream: GuardedStream, encoding: str) -> TextIO:
 
 
 def get_failed_stdout() -> GuardedStream | None:
-    """Standard output where some of what was printed could not be written; else None."""
+    """Flush stdout and return its guarded stream if a write has failed, or else None."""
     sys.stdout.flush()
     stream = getattr(getattr(sys.stdout, "buffer", None), "raw", None)
     return stream if isinstance(stream, GuardedStream) and stream.error is not None else None
+
+
+def format_os_error(error: OSError) -> str:
+    """Format an operating system error as one line that suggests `peer doctor`."""
+    prefix = f"{error.filename!s}: " if error.filename is not None else ""
+    return f"{prefix}{error.strerror or error}; run `peer doctor` to diagnose the problem"

@@ -1,9 +1,10 @@
-r"""Text of others on a terminal: harmless, as wide as it is there, folded to the screen.
+"""Sanitize, measure and wrap untrusted text for a terminal.
 
-Rules: what could act on a terminal, or hides in a text, is shown as a code such as `<1b>`: control
-characters and escapes, marks and overrides of direction, characters without a glyph, surrogates,
-heaps of combining marks. Joiners stay where they join emoji, and tabs become spaces. Widths are
-those of Unicode's East Asian Width; where terminals differ, the larger one counts.
+Characters that could control a terminal or hide content are shown as codes such as `<1b>`. These
+are control characters, direction marks and overrides, characters without a glyph, surrogates and
+long runs of combining marks. Joiners are kept between emoji, and tabs become spaces.
+
+Widths follow Unicode's East Asian Width. Where terminals differ, the larger width is used.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ import re
 from collections.abc import Callable
 from itertools import accumulate
 
+from peer.formatting.hints import COMMAND_PATTERN
+
 MIN_COLUMNS = 20
-MAX_COMBINING_MARKS = 8  # combining marks on one character; real writing has four
-# Written as codes, because in this file they could not be seen either.
+MAX_COMBINING_MARKS = 8  # Per base character; real scripts use at most four.
+# These are written as escapes because they would be invisible in this file too.
 _HIDDEN = (
     r"\x00-\x09\x0b-\x1f\x7f-\x9f\xad\u034f\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2"
     r"\u115f\u1160\u17b4\u17b5\u180b-\u180f"
@@ -30,7 +33,7 @@ _PIP = r"(?:uv|'[^']*' -m|\S+ -m) pip install .*"
 
 
 def sanitize_text(text: str) -> str:
-    """`text` with everything that could act on a terminal, or hide there, shown as a code."""
+    """Replace control and invisible characters with visible codes such as `<1b>`."""
     if text.isascii() and text.isprintable():
         return text
     text = _UNSAFE_PATTERN.sub(_format_code_point, text.expandtabs(8))
@@ -38,22 +41,25 @@ def sanitize_text(text: str) -> str:
 
 
 def escape_json(json: str) -> str:
-    r"""A JSON document with the same characters written as `\u` escapes: it says the same."""
+    """Escape control and invisible characters in encoded JSON without changing its value."""
     return _UNSAFE_PATTERN.sub(_format_json_escape, json)
 
 
 def display_width(text: str) -> int:
-    """How many columns a harmless text takes."""
+    """Return the number of terminal columns that sanitized text occupies."""
     return len(text) if text.isascii() else sum(map(_load_width_function(), text))
 
 
 def pad_to_width(text: str, columns: int) -> str:
-    """A text followed by as many spaces as make it that wide."""
+    """Append spaces until the text occupies `columns` terminal columns."""
     return text + " " * (columns - display_width(text))
 
 
 def wrap_line(line: str, columns: int | None) -> list[str]:
-    """One harmless line as rows of at most so many columns, broken at spaces if it has some."""
+    """Wrap a sanitized line to `columns`, breaking at spaces where possible.
+
+    If `columns` is None, the line is returned as a single row.
+    """
     if columns is None or display_width(line) <= (columns := max(columns, MIN_COLUMNS)):
         return [line]
     rows = list[str]()
@@ -66,32 +72,31 @@ def wrap_line(line: str, columns: int | None) -> list[str]:
             rows.append(row.rstrip(" "))
             row = ""
         if piece.isspace():
-            continue  # the end of a row stands for them
-        *full, row = _split_word(row + piece, columns)
-        rows += full
+            continue  # The line break replaces the spaces.
+        *full_rows, row = _split_word(row + piece, columns)
+        rows += full_rows
     return [*rows, row.rstrip(" ")] if row.strip() or not rows else rows
 
 
 def wrap_advice(text: str, columns: int | None) -> list[str]:
-    """One harmless line of our own as rows, indented; no word and no command in it is ever broken.
+    """Wrap a trusted line with a hanging indent, never splitting a word or a command.
 
-    A row that holds a long one is longer than `columns`: what is meant to be copied stays whole.
+    A row with a long command may exceed `columns`, so that the command can still be copied.
     """
-    from peer.cli.invocation import COMMAND_PATTERN
-
     plain = _COLOUR_PATTERN.sub("", text)
     if columns is None or display_width(plain) <= columns:
         return [text]
-    head = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])  # a label, or a mark
-    indent = display_width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
+    # Indent continuation rows past a leading label or bullet.
+    prefix = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])
+    indent = display_width(prefix[0]) if prefix else len(plain) - len(plain.lstrip()) + 2
     rows = [""]
     used = 0
     for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMAND_PATTERN}|{_PIP}|[^ ])+)", text):
         size = display_width(_COLOUR_PATTERN.sub("", word))
         if used + len(gap) > indent and used + len(gap) + size > columns:
-            left = indent if indent + size <= columns else min(indent, 4)
-            rows.append(" " * left + word)
-            used = left + size
+            row_indent = indent if indent + size <= columns else min(indent, 4)
+            rows.append(" " * row_indent + word)
+            used = row_indent + size
         else:
             rows[-1] += gap + word
             used += len(gap) + size
@@ -99,31 +104,31 @@ def wrap_advice(text: str, columns: int | None) -> list[str]:
 
 
 def truncate_line(text: str, columns: int | None) -> str:
-    """The beginning of a harmless line with "…"; a `command` in it stays whole, as above."""
+    """Shorten a sanitized line to `columns` with "…", never cutting a backticked command."""
     if columns is None or len(text) <= columns:
         return text
     end = columns - 1
-    inside = (
-        found.end()
-        for found in _QUOTED_COMMAND_PATTERN.finditer(text)
-        if found.start() < end < found.end()
+    command_ends = (
+        match.end()
+        for match in _QUOTED_COMMAND_PATTERN.finditer(text)
+        if match.start() < end < match.end()
     )
-    end = next(inside, end)
+    end = next(command_ends, end)
     return text if end >= len(text) else f"{text[:end]}…"
 
 
 def _split_word(word: str, columns: int) -> list[str]:
-    """A word that is too long, as rows; no mark is parted from its character."""
+    """Split an overlong word into rows, keeping combining marks with their base character."""
     rows = list[str]()
-    begin = 0
+    start = 0
     used = 0
-    for place, size in enumerate(map(_load_width_function(), word)):
+    for index, size in enumerate(map(_load_width_function(), word)):
         if used + size > columns:
-            rows.append(word[begin:place])
-            begin = place
+            rows.append(word[start:index])
+            start = index
             used = 0
         used += size
-    return [*rows, word[begin:]]
+    return [*rows, word[start:]]
 
 
 def _format_code_point(match: re.Match[str]) -> str:
@@ -132,29 +137,31 @@ def _format_code_point(match: re.Match[str]) -> str:
 
 def _format_json_escape(match: re.Match[str]) -> str:
     units = match[0].encode("utf-16-be", "surrogatepass")
-    return "".join(f"\\u{units[at : at + 2].hex()}" for at in range(0, len(units), 2))
+    return "".join(f"\\u{units[offset : offset + 2].hex()}" for offset in range(0, len(units), 2))
 
 
 def _limit_combining_marks(text: str) -> str:
-    """Heaps of combining marks would be drawn over the lines around them."""
+    """Escape long runs of combining marks, which would be drawn over neighbouring lines."""
     from unicodedata import combining
 
     if not any(map(combining, text)):
         return text
-    heaps = accumulate(text, lambda heap, char: heap + 1 if combining(char) else 0, initial=0)
+    run_lengths = accumulate(
+        text, lambda run_length, char: run_length + 1 if combining(char) else 0, initial=0
+    )
     return "".join(
-        f"<{ord(char):02x}>" if heap > MAX_COMBINING_MARKS else char
-        for char, heap in zip(text, list(heaps)[1:], strict=True)
+        f"<{ord(char):02x}>" if run_length > MAX_COMBINING_MARKS else char
+        for char, run_length in zip(text, list(run_lengths)[1:], strict=True)
     )
 
 
 def _load_width_function() -> Callable[[str], int]:
-    """The columns of one character; importing tables of Unicode only where they are needed."""
+    """Return a function that measures one character, loading the Unicode tables on demand."""
     from unicodedata import category, east_asian_width
 
     def columns(char: str) -> int:
         if char == "\ufe0f":
-            return 1  # makes a narrow sign an emoji, which is wide
+            return 1  # This selector turns a narrow symbol into a wide emoji.
         if char == "\u200d" or category(char) in ("Mn", "Me"):
             return 0
         return 2 if east_asian_width(char) in "WF" else 1

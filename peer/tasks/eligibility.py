@@ -1,4 +1,4 @@
-"""TODO."""
+"""Predict whether a new task will have to wait for a steward."""
 
 from __future__ import annotations
 
@@ -11,24 +11,36 @@ from peer.tasks.permissions import list_shared_squads
 
 
 def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | None:
-    """What a steward will have to do before a new task begins, as far as is known here."""
+    """Explain which steward action a new task needs before it can start.
 
+    The prediction uses only local state. The assignee makes the actual decision.
+
+    Args:
+        peer: The submitting peer.
+        method: The method that will run the task.
+        options: The task options.
+
+    Returns:
+        A message for the submitter, or None if no halt or approval is expected to block the task.
+    """
     if get_authorization(peer).halts:
-        return f"{peer.name} is halted; it begins after a steward's `peer resume`"
+        return f"{peer.name} is halted; the task starts once a steward runs `peer resume`"
     if not options.is_remote or not uses_agent(peer, method):
         return None
-    meant = (
+    candidates = (
         [peer.short_name(peer.full_address(options.on))]
         if options.on
         else list_squad_members(peer, options.squad)
     )
     if any(
-        one == peer.name or "@" in one or list_shared_squads(peer, peer.full_address(one))
-        for one in meant
+        name == peer.name or "@" in name or list_shared_squads(peer, peer.full_address(name))
+        for name in candidates
     ):
         return None
-    squad = f"{options.squad} {peer.name}" if options.squad else f"team {peer.name} {meant[0]}"
+    squad_arguments = (
+        f"{options.squad} {peer.name}" if options.squad else f"team {peer.name} {candidates[0]}"
+    )
     return (
-        f"{options.on or options.squad} will ask a steward first: `peer approvals` shows it then\n"
-        f"within a squad nobody has to ask: `peer squad add {squad}`"
+        f"{options.on or options.squad} needs a steward's approval first; see `peer approvals`\n"
+        f"members of a squad need no approval: `peer squad add {squad_arguments}`"
     )

@@ -1,4 +1,4 @@
-"""TODO."""
+"""Report which engines can run tasks, and reset their rate-limit cooldowns."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from soma_protocol.tasks import LEVELS
 
 
 def clear_cooldowns(peer: Context) -> None:
-
+    """End every engine's cooldown, cancel the delays of waiting tasks and start a worker."""
     for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         clear_cooldown(peer, name)
     with peer.home.transaction():
@@ -24,29 +24,28 @@ def clear_cooldowns(peer: Context) -> None:
 
 
 def describe_engines(peer: Context) -> list[dict[str, Any]]:
-
-    found = list[dict[str, Any]]()
+    """Return a JSON row for each engine: whether it is installed and any active cooldown."""
+    rows = list[dict[str, Any]]()
     for name in select_engine.list_engine_names(peer):
-        one = select_engine.get_engine(peer, name)
-        rests = get_cooldown(peer, name)
-        found.append(
+        engine = select_engine.get_engine(peer, name)
+        cooldown = get_cooldown(peer, name)
+        rows.append(
             {
                 "name": name,
-                "program": one.program,
+                "program": engine.program,
                 "here": select_engine.is_engine_installed(peer, name),
-                "install": one.install_hint,
-                "login": one.login_command,
-                "api_key_notice": billing.describe_api_keys(peer, name, one),
-                "rests_until": format_timestamp(rests[0]) if rests else None,
-                "why": rests[1] if rests else "",
+                "install": engine.install_hint,
+                "login": engine.login_command,
+                "api_key_notice": billing.describe_api_keys(peer, name, engine),
+                "rests_until": format_timestamp(cooldown[0]) if cooldown else None,
+                "why": cooldown[1] if cooldown else "",
             }
         )
-    return found
+    return rows
 
 
 def select_engines_by_level(peer: Context) -> dict[str, Any]:
-    """Level → who does its tasks now, or None."""
-
+    """Map each difficulty level to the engine and model that would run it now, or to None."""
     return {
         level: next(
             (

@@ -1,1 +1,1 @@
-"""One file a command or group of commands, each with an object `command`; `peer.cli` lists them."""
+"""One module per command or command group. Each defines `command` and is listed in `peer.cli`."""

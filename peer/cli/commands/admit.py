@@ -1,4 +1,4 @@
-"""`peer admit`: a steward makes a peer a member."""
+"""`peer admit`: add a peer that has joined to the roster."""
 
 from __future__ import annotations
 
@@ -15,8 +15,13 @@ from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
 from peer.core.keys import list_public_keys
 from peer.formatting import output
+from peer.stewards.admission import admit_peer
+from peer.stewards.applicants import list_applicants
+from peer.stewards.describe import format_key_fingerprint
+from peer.stewards.signing import load_current_roster
 from peer.storage.paths import get_identity_dir
 from soma_protocol.errors import UsageError
+from soma_protocol.governance.documents import Roster
 
 
 @click.command(
@@ -31,17 +36,17 @@ from soma_protocol.errors import UsageError
     )
 )
 @click.argument("name", required=False)
-@click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as its owner told you")
+@click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
 @click.option("--rekey", is_flag=True, help="Replace its key after `peer rekey`")
 @click.option(
     "--compromised",
     is_flag=True,
-    help="Replace its key, because somebody else may have the old one",
+    help="Replace its key, because the old one may be compromised",
 )
 @click.option("--reuse", is_flag=True, help="Give the name of a former peer to a new one")
 @click.option("--steward", is_flag=True, help="Admit the mailbox of the steward of this name")
 @link_option
-@click.option("--root", metavar="FP", help="The fingerprint of the network in that cluster")
+@click.option("--root", metavar="FP", help="Root fingerprint of the linked cluster")
 @passphrase_option
 @common_options
 def command(
@@ -57,40 +62,39 @@ def command(
     root: str | None,
     passphrase_file: str | None,
 ) -> None:
-    """Make the peer NAME, which has joined, a member; without NAME, list who waits for that.
+    """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
 
-    This needs a home with a steward's key. Anybody can join under any name, so check the key:
-    --fingerprint is what its owner told you. Without it, only peers of this home are admitted, and
-    keys that you confirm at the terminal.
+    Requires a steward's key in this home. Anyone can join under any name, so get the key's
+    fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home
+    and keys that you confirm at the terminal are admitted.
 
-    With --link and --root that other cluster's stewards say who its members are, so that what comes
-    from there can be checked, and nobody who carries it can make it up.
+    With --link and --root, the other cluster's own stewards vouch for its members, so items from
+    there can be verified and a bridge cannot forge them.
     """
-    from peer.stewards.admission import admit_peer
-    from peer.stewards.describe import format_key_fingerprint
-
     if reuse and (rekey or compromised):
         raise UsageError(
-            "--reuse is for another peer, --rekey and --compromised for the same one; choose one"
+            "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
         )
     if name is None:
         if fingerprint or rekey or compromised or reuse or steward or link or root:
-            raise UsageError("name the peer; `peer admit` alone lists who waits")
+            raise UsageError(
+                "these options need a peer name; run `peer admit` alone to list applicants"
+            )
         _list_applicants(invocation)
         return
     if root and not link:
-        raise UsageError("--root is that of another cluster; name it with --link")
+        raise UsageError("--root identifies another cluster; name that cluster with --link")
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
     confirm = cache(_make_fingerprint_prompt(name))
-    distinct = cache(_make_lookalike_prompt(name))
+    confirm_similar_name = cache(_make_lookalike_prompt(name))
     roster, changed = signing.retry_on_conflict(
         lambda: admit_peer(
             signing,
             name,
             fingerprint,
             confirm=confirm,
-            confirm_similar_name=distinct,
+            confirm_similar_name=confirm_similar_name,
             reuse=reuse,
             rekey=rekey,
             compromised=compromised,
@@ -101,55 +105,61 @@ def command(
     )
     member = roster.get_member(name)
     assert member is not None
-    key = next(k.key for k in member.keys if k.state == "active")
-    shown = format_key_fingerprint(key)
-    value = {"name": name, "fingerprint": shown, "roster": roster.version, "changed": changed}
-    said = "is now a member" if changed else "already is a member"
-    lines = [f"{output.bold(name)} {said}  {shown}"]
-    me = signing.identity
-    folder = get_identity_dir(invocation.home, "peers", f"{name}@{me.cluster}", me.network)
-    if os.path.exists(folder) and key in list_public_keys(
-        folder
-    ):  # else its owner ticks, elsewhere
+    key = next(entry.key for entry in member.keys if entry.state == "active")
+    key_fingerprint = format_key_fingerprint(key)
+    value = {
+        "name": name,
+        "fingerprint": key_fingerprint,
+        "roster": roster.version,
+        "changed": changed,
+    }
+    outcome = "is now a member" if changed else "is already a member"
+    lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
+    signer = signing.identity
+    folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
+    # Suggest a tick only if the peer is in this home.
+    if os.path.exists(folder) and key in list_public_keys(folder):
         lines.append(f"next: peer tick --as {name}")
     output.print_committed(invocation, value, lambda: lines)
 
 
 def _list_applicants(invocation: Invocation) -> None:
-    from peer.stewards.applicants import list_applicants
-    from peer.stewards.signing import load_current_roster
-    from soma_protocol.governance.documents import Roster
-
+    """Print the peers that asked to join, with the command that admits each."""
     signing = open_signing(invocation, None)
     roster = load_current_roster(signing).body
     assert isinstance(roster, Roster)
-    found = list_applicants(signing.share, signing.identity, roster)
+    applicants = list_applicants(signing.share, signing.identity, roster)
     value = [
-        {"name": one.name, "fingerprint": one.fingerprint, "member": one.member} for one in found
+        {"name": applicant.name, "fingerprint": applicant.fingerprint, "member": applicant.member}
+        for applicant in applicants
     ]
-    lines = ["Compare each fingerprint with what the owner says, then:"]
-    lines += [f"  {one.command}" for one in found]
-    if not all(one.member for one in found):
-        lines += ["For a link, type the line with --link that `peer link` shows its owner"]
+    lines = ["Confirm each fingerprint with its owner, then run:"]
+    lines += [f"  {applicant.command}" for applicant in applicants]
+    if not all(applicant.member for applicant in applicants):
+        lines += ["For a bridge, run the --link command that `peer link` shows to its owner"]
     output.print_result(
-        invocation, value, lambda: lines if found else ["Nobody waits to be admitted"]
+        invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
     )
 
 
 def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:
-    def ask(shown: str) -> bool:
+    """Return a prompt that confirms a fingerprint. It declines if there is no terminal."""
+
+    def ask(fingerprint: str) -> bool:
         if not sys.stdin.isatty():
             return False
-        return click.confirm(f"Does the owner of {name} read out {shown}?", err=True)
+        return click.confirm(
+            f"Has the owner of {name} confirmed the fingerprint {fingerprint}?", err=True
+        )
 
     return ask
 
 
 def _make_lookalike_prompt(name: str) -> Callable[[str], bool]:
-    """Ask at a terminal; elsewhere the warning beside what is signed has to do."""
+    """Return a prompt for a confusable name. Without a terminal, the preview's warning suffices."""
 
-    def ask(other: str) -> bool:
-        question = f"{name} looks like {other}, who is another member. Admit it all the same?"
+    def ask(member: str) -> bool:
+        question = f"{name} looks like the existing member {member}. Admit it anyway?"
         return not sys.stdin.isatty() or click.confirm(question, err=True)
 
     return ask

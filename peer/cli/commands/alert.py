@@ -1,8 +1,8 @@
-"""`peer alert`: publish that you are in trouble, or that it is over."""
+"""`peer alert`: publish or resolve an alert."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import click
 
@@ -10,9 +10,7 @@ from peer.cli.arguments import parse_item_id, require_text, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from soma_protocol.messages import Severity
+from soma_protocol.messages import Severity
 
 
 @click.command(
@@ -25,27 +23,27 @@ if TYPE_CHECKING:
     "--severity",
     type=click.Choice(["info", "warn", "critical"]),
     default="warn",
-    help="How bad it is  [default: warn]",
+    help="Severity of the problem  [default: warn]",
 )
 @click.option(
     "--over",
     "over",
     metavar="ID",
     callback=parse_item_id,
-    help="Say that the trouble of this earlier alert is over",
+    help="Mark this earlier alert as resolved",
 )
 @common_options
 def command(invocation: Invocation, text: str | None, severity: str, over: str | None) -> None:
-    """Tell everybody that you are in trouble, or (--over ID) that it is over.
+    """Alert all peers to a problem, or mark an alert as resolved with --over ID.
 
-    The others see it in `peer status` until it is over; a critical alert needs a person. What your
-    own checks find (settings `checks.*`) is published, and ended, automatically.
+    Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
+    Failed self-checks (settings `checks.*`) are published and resolved automatically.
     """
     if over is not None:
-        said = "it is over" if text is None else require_text(text)
-        output.print_sent(invocation, invocation.open_peer().resolve_alert(over, said))
+        message = "resolved" if text is None else require_text(text)
+        output.print_sent(invocation, invocation.open_peer().resolve_alert(over, message))
         return
-    said = require_text(text)
+    message = require_text(text)
     output.print_sent(
-        invocation, invocation.open_peer().alert(said, severity=cast("Severity", severity))
+        invocation, invocation.open_peer().alert(message, severity=cast("Severity", severity))
     )

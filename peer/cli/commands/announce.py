@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import click
 
-from peer.cli.arguments import require_text, text_options, topic_option, validate_topics
+from peer.cli.arguments import require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.validation import validate_goal_ids, validate_topics
 from peer.formatting import output
 
 
 @click.command(
     epilog=output.format_examples(
-        'peer announce "I sort the alloys" --topic metal',
-        'peer announce "I sort the alloys" --goal clean-stock',
+        'peer announce "sorting the alloys" --topic metal',
+        'peer announce "sorting the alloys" --goal clean-stock',
     )
 )
 @text_options
@@ -23,7 +24,7 @@ from peer.formatting import output
     "goals",
     multiple=True,
     metavar="ID",
-    help="Which goal it serves (`peer goal list`); repeat it for several",
+    help="The goal that the work serves (`peer goal list`); repeatable",
 )
 @common_options
 def command(
@@ -32,21 +33,20 @@ def command(
     topics: tuple[str, ...],
     goals: tuple[str, ...],
 ) -> None:
-    """Publish what you are working on, so that nobody does it twice.
+    """Publish what you are working on, so that others do not duplicate it.
 
-    If the network has goals, work that serves none of them is published as well, but marked.
+    If the network has goals, work that serves none of them is still published but is flagged.
     """
-    from peer.core.validation import validate_goal_ids
-
-    said = require_text(text)
-    about = validate_topics(topics)
-    serves = validate_goal_ids(goals)
+    message = require_text(text)
+    valid_topics = validate_topics(topics)
+    goal_ids = validate_goal_ids(goals)
     peer = invocation.open_peer()
-    what = peer.announce(said, topics=about, goals=serves)
-    output.print_sent(invocation, what, flag=what.flag)
-    if what.flag is not None:
-        known = ", ".join(goal.id for goal in peer.goals())
-        odd = "it serves no goal" if what.flag == "no-goal" else "it names an unknown goal"
+    sent = peer.announce(message, topics=valid_topics, goals=goal_ids)
+    output.print_sent(invocation, sent, flag=sent.flag)
+    if sent.flag is not None:
+        known_goals = ", ".join(goal.id for goal in peer.goals())
+        problem = "it serves no goal" if sent.flag == "no-goal" else "it names an unknown goal"
         output.print_note(
-            f"marked, because {odd}; name one with --goal: {output.sanitize_line(known)}"
+            f"the announcement is flagged because {problem}; name one with --goal: "
+            f"{output.sanitize_line(known_goals)}"
         )

@@ -1,19 +1,18 @@
-"""`peer approvals`: what waits for a steward's approval."""
+"""`peer approvals`: list approval requests."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.views.models import Approval
+from peer.formatting.messages import format_quoted_text
+from peer.views.models import Approval
 
 PREVIEW_LINES = 6
 
@@ -23,53 +22,60 @@ PREVIEW_LINES = 6
         "peer approvals", "peer approvals --as core --json", "peer approvals --all"
     )
 )
-@click.option("--all", "everything", is_flag=True, help="Also what was answered, or is over")
+@click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
 @common_options
-def command(invocation: Invocation, everything: bool) -> None:
-    """List what waits for a steward's approval, oldest first.
+def command(invocation: Invocation, include_all: bool) -> None:
+    """List the requests that need a steward's approval, oldest first.
 
-    A steward sees what peers ask for, as of the last tick of the steward's mailbox. A peer sees
-    what it has asked for.
+    A steward sees the requests received by the last tick of the steward's mailbox. A peer sees its
+    own requests.
     """
-    from peer.api.peer import Peer
-
     peer = Peer(*invocation.find_approval_identity(), exit_on_hang=True)
-    found = [one for one in peer.approvals() if everything or one.state in ("open", "invalid")]
-    output.print_result(invocation, found, lambda: _format_approvals(found, peer.status().notices))
+    approvals = [
+        approval
+        for approval in peer.approvals()
+        if include_all or approval.state in ("open", "invalid")
+    ]
+    output.print_result(
+        invocation, approvals, lambda: _format_approvals(approvals, peer.status().notices)
+    )
 
 
 def _format_approvals(approvals: list[Approval], notices: tuple[str, ...]) -> Iterator[str]:
+    """Yield each request, the commands to decide it, and any queued notices for stewards."""
     if not approvals:
         yield "No pending approvals"
-    for one in approvals:
-        yield from _format_approval(one)
-    if any(one.state == "open" and one.request for one in approvals):
+    for approval in approvals:
+        yield from _format_approval(approval)
+    if any(approval.state == "open" and approval.request for approval in approvals):
         yield output.dim("peer approve ID · peer deny ID --because TEXT · peer read REQUEST")
     for notice in notices:
         yield f"in the next digest for stewards: {output.sanitize_line(notice)}"
 
 
 def _format_approval(approval: Approval) -> Iterator[str]:
-    from peer.formatting.messages import format_quoted_text
-
-    who = output.sanitize_line(approval.sender)
+    """Yield one request with its text, attachments, decision and expiry."""
+    sender = output.sanitize_line(approval.sender)
     kind = output.sanitize_line(approval.kind)
-    wish = f"{who} asks to {approval.effect} {kind} → {output.sanitize_line(approval.to)}"
+    summary = f"{sender} asks to {approval.effect} {kind} → {output.sanitize_line(approval.to)}"
     if approval.effect == "run":
-        wish = f"{who} wants to run, by {kind}:"
+        summary = f"{sender} asks to run a task with method {kind}:"
     state = output.bold(approval.state) if approval.state == "open" else approval.state
-    short = approval.id[: output.ID_CHARS]
-    yield f"{output.bold(short)}  {state}  {wish}"
+    short_id = approval.id[: output.ID_CHARS]
+    yield f"{output.bold(short_id)}  {state}  {summary}"
     if approval.text:
         yield from format_quoted_text(
             approval.text, PREVIEW_LINES, f"peer read {(approval.request or approval.id)[:8]}"
         )
     for file in approval.attachments:
-        yield f"  + {output.sanitize_line(file['name']) or 'attachment'}  {output.format_size(file['size'])}"
+        yield (
+            f"  + {output.sanitize_line(file['name']) or 'attachment'}  "
+            f"{output.format_size(file['size'])}"
+        )
     if approval.encrypted:
-        yield "    encrypted for its reader; nobody else can see what it says"
+        yield "    encrypted; only the recipient can read it"
     if approval.because:
-        yield f"    because: {output.sanitize_line(approval.because)}"
+        yield f"    reason: {output.sanitize_line(approval.because)}"
     if approval.signed:
         yield f"    {approval.signed}"
     request = f", request {approval.request[: output.ID_CHARS]}" if approval.request else ""

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli.arguments import parse_peer, require_text, text_options, topic_option, validate_topics
+from peer.cli.arguments import parse_peer, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.validation import validate_topics
 from peer.formatting import output
 
 
@@ -17,7 +18,7 @@ from peer.formatting import output
     "--first",
     multiple=True,
     metavar="NAME",
-    help="Whom to ask first; by default those who most likely know",
+    help="Peer to ask first; repeatable  [default: the likely experts]",
 )
 @common_options
 def command(
@@ -26,15 +27,15 @@ def command(
     topics: tuple[str, ...],
     first: tuple[str, ...],
 ) -> None:
-    """Ask everybody a question; answers come to your inbox.
+    """Ask all peers a question; answers arrive in your inbox.
 
-    Peers that know something about its topics answer automatically. `peer knowledge experts TOPIC`
-    shows who would be asked first.
+    Peers with knowledge of the topics answer automatically. `peer knowledge experts TOPIC` shows
+    which peers would be asked first.
     """
-    said = require_text(text)
-    about = validate_topics(topics)
+    question = require_text(text)
+    valid_topics = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
-    sent = invocation.open_outbox().ask(said, topics=about, first=names)
+    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names)
     output.print_sent(invocation, sent, first=list(sent.first))
     if not invocation.json:
         asked = (
@@ -42,4 +43,4 @@ def command(
             if sent.first
             else ""
         )
-        output.print_note(f"{asked}answers come to `peer inbox`")
+        output.print_note(f"{asked}answers will appear in `peer inbox`")

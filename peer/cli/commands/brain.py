@@ -1,4 +1,4 @@
-"""`peer brain`: where the brain of a peer is, and what is in it."""
+"""`peer brain`: show the files that define a peer's identity, goals and skills."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.governance.refresh import read_local_documents
+from peer.tasks import brain
+from peer.tasks.methods import list_skills
 
 
 @click.command(epilog=output.format_examples("peer brain", "peer config set brain.every 60"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Show who this peer is, what it is after, and what it can do.
+    """Show this peer's identity files, goals and skills.
 
-    These are files in a folder of yours: edit them. All agents of this peer are told IDENTITY.md
-    and SOUL.md; GOALS.md is what it is after by itself, and each folder in skills a method for
-    `peer do --method NAME TEXT`.
+    These are files that you can edit. Every agent of this peer is given IDENTITY.md and SOUL.md.
+    GOALS.md lists the goals that the peer pursues on its own. Each folder in skills/ is a method
+    for `peer do --method NAME TEXT`.
     """
-    from peer.tasks import brain, queue
-
     peer = invocation.open_context()
-    read_local_documents(peer)  # a goal of a moment ago
+    read_local_documents(peer)  # Pick up a goal that was signed since the last tick.
     folder = brain.initialize_brain(peer)
     value = {
         "folder": folder,
         "goals": brain.load_goals(peer),
-        "skills": queue.list_skills(peer),
+        "skills": list_skills(peer),
         "every": peer.settings.brain.every,
         "empty": [name for name in brain.FILES if not brain.read_brain_file(peer, name)],
     }
@@ -38,12 +38,13 @@ def command(invocation: Invocation) -> None:
 
 
 def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
+    """Yield the brain's folder, empty files, goals, skills and planning interval."""
     yield output.bold(summary["folder"])
     if summary["empty"]:
-        yield f"  empty   {', '.join(summary['empty'])}: write into them in plain words"
-    for id_, text in summary["goals"].items():
-        yield f"  goal    {id_}: {output.sanitize_line(text)}"
+        yield f"  empty   {', '.join(summary['empty'])}; fill them in with plain text"
+    for goal_id, text in summary["goals"].items():
+        yield f"  goal    {goal_id}: {output.sanitize_line(text)}"
     yield f"  skills  {', '.join(summary['skills']) or 'none'}"
     every = summary["every"]
-    thinks = f"at most every {every} minutes" if every else "when asked: `peer think`"
-    yield f"  thinks  {thinks if summary['goals'] else 'once it has a goal'}"
+    frequency = f"at most every {every} minutes" if every else "when asked: `peer think`"
+    yield f"  thinks  {frequency if summary['goals'] else 'once it has a goal'}"

@@ -1,8 +1,9 @@
-"""`peer completion`: the script that makes a shell complete our commands."""
+"""`peer completion`: print a shell completion script."""
 
 from __future__ import annotations
 
 import click
+from click.shell_completion import get_completion_class
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -19,15 +20,13 @@ from peer.formatting import output
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @common_options
 def command(invocation: Invocation, shell: str) -> None:
-    """Print the completion script of SHELL, to be saved where the shell looks for it."""
-    from click.shell_completion import get_completion_class
-
+    """Print the completion script for SHELL; save it in the shell's completion directory."""
     root = click.get_current_context().find_root()
     program = root.info_name or "peer"
-    form = get_completion_class(shell)
-    assert form is not None
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
     variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
-    script = form(root.command, {}, program, variable).source()
+    script = completion_class(root.command, {}, program, variable).source()
     output.print_result(
         invocation, {"shell": shell, "script": script}, lambda: [output.Verbatim(script)]
     )

@@ -1,4 +1,4 @@
-"""`peer config show / set / path`: the settings of an identity."""
+"""`peer config`: show and change a peer's settings."""
 
 from __future__ import annotations
 
@@ -13,6 +13,11 @@ from peer.cli.options import common_options
 from peer.core import settings, settings_editor
 from peer.core.settings import ResolvedSetting
 from peer.formatting import output
+from peer.formatting.terminal import wrap_line
+from peer.governance.authorization import get_authorization
+from peer.scheduling.install import find_installed_scheduler
+from peer.tasks.environment import record_user_path
+from peer.worker import select_engine
 from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
@@ -28,16 +33,16 @@ _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "answer.with")
 def command(invocation: Invocation) -> None:
     """Show and change the settings of a peer.
 
-    An option of a command wins over the environment, that over settings.toml, that over defaults.
+    The order of precedence is: command-line options, the environment, settings.toml, defaults.
     """
 
 
 @command.command(
-    epilog=output.format_examples("peer config show", "peer config show --as core --json")
+    "show", epilog=output.format_examples("peer config show", "peer config show --as core --json")
 )
 @common_options
-def show(invocation: Invocation) -> None:
-    """List every setting, what it means, and where its value is from."""
+def show_settings(invocation: Invocation) -> None:
+    """List every setting with its meaning, its value and the source of the value."""
     folder, _ = invocation.identity()
     rows = [_setting_to_json(setting) for setting in settings.resolve_settings(folder, os.environ)]
     output.print_result(invocation, rows, lambda: _format_settings(folder, rows))
@@ -55,23 +60,26 @@ def show(invocation: Invocation) -> None:
 @click.argument("value", required=False)
 @click.option("--default", "default", is_flag=True, help="Remove the line from settings.toml")
 @common_options
-def set_(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
-    """Set NAME to VALUE in settings.toml; every other line stays as it is."""
+def set_setting(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
+    """Set NAME to VALUE in settings.toml, leaving all other lines unchanged."""
     if (value is None) != default:
-        raise UsageError(f"give a value, `peer config set {name} VALUE`, or --default to remove it")
-    from peer.cli.commands.schedule import find_installed_scheduler
+        raise UsageError(
+            f"specify either a value, as in `peer config set {name} VALUE`, or --default to reset "
+            "it"
+        )
 
     folder, identity = invocation.identity()
     if value is None:
         path = settings_editor.unset_setting(folder, name)
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
-    if name in ("brain.every", "telegram.chat", "answer.with"):  # then ticks alone add tasks
-        from peer.tasks.launcher import record_user_path
-
+    # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
+    if name in ("brain.every", "telegram.chat", "answer.with"):
         record_user_path(invocation.open_context())
     row = next(
-        _setting_to_json(s) for s in settings.resolve_settings(folder, os.environ) if s.name == name
+        _setting_to_json(setting)
+        for setting in settings.resolve_settings(folder, os.environ)
+        if setting.name == name
     )
     output.print_committed(
         invocation, row, lambda: [f"{name} is now {_format_value(row['value'])}, in {path}"]
@@ -79,31 +87,35 @@ def set_(invocation: Invocation, name: str, value: str | None, default: bool) ->
     if invocation.json:
         return
     if row["origin"] == "environment":
-        output.print_note(f"but the environment variable {row['environment']} is set, and wins")
+        output.print_note(
+            f"warning: the environment variable {row['environment']} overrides this setting"
+        )
     if name in _ENGINE_SETTINGS:
-        for doubt in _check_engine_setting(invocation, name, str(row["value"])):
-            output.print_note(doubt)
-    timed = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
-    if timed and find_installed_scheduler(folder, identity) is not None:
-        output.print_note("run `peer schedule install` to tell the scheduler")
+        for warning in _check_engine_setting(invocation, name, str(row["value"])):
+            output.print_note(warning)
+    affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
+    if affects_schedule and find_installed_scheduler(folder, identity) is not None:
+        output.print_note("run `peer schedule install` to apply the new schedule")
 
 
 def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
-    """Why a setting that names agents will not do what somebody may expect of it."""
-    from peer.governance.authorization import get_authorization
-    from peer.worker import select_engine
-
+    """Yield warnings about a setting that names engines and will have no effect."""
     peer = invocation.open_context()
-    for agent in (one.partition(":")[0] for one in value.split()):
+    for agent in (entry.partition(":")[0] for entry in value.split()):
         if agent not in select_engine.list_engine_names(peer):
-            yield f"but no agent is called {agent}; `peer engines` lists them"
+            yield f"warning: unknown engine {agent}; run `peer engines` to list them"
     if name == "answer.with" and value and get_authorization(peer).is_mailbox:
-        yield f"but {peer.name} is a steward, for whom no agent answers; --as names another peer"
+        yield (
+            f"warning: agents never answer for the steward {peer.name}; select another peer with "
+            "--as"
+        )
 
 
-@command.command(epilog=output.format_examples("peer config path", "peer config path --as core"))
+@command.command(
+    "path", epilog=output.format_examples("peer config path", "peer config path --as core")
+)
 @common_options
-def path(invocation: Invocation) -> None:
+def print_settings_path(invocation: Invocation) -> None:
     """Print the path of settings.toml, whether it exists or not."""
     folder, _ = invocation.identity()
     file = os.path.join(folder, settings.SETTINGS_FILE)
@@ -116,19 +128,18 @@ def _setting_to_json(setting: ResolvedSetting) -> dict[str, Any]:
 
 
 def _format_settings(folder: str, rows: list[dict[str, Any]]) -> Iterator[str]:
-    from peer.formatting.terminal import wrap_line
-
+    """Yield each setting with its value, source and description."""
     columns = min(output.get_terminal_width() or MAX_COLUMNS, MAX_COLUMNS) - 4
     for row in rows:
         origin = "" if row["origin"] == "default" else f"  from {row['origin']}"
-        usual = (
+        default_note = (
             "" if row["value"] == row["default"] else f", default {_format_value(row['default'])}"
         )
         value = output.sanitize_line(_format_value(row["value"]))
-        yield f"{output.bold(row['name'])}  {value}{output.dim(origin + usual)}"
+        yield f"{output.bold(row['name'])}  {value}{output.dim(origin + default_note)}"
         yield from (f"    {text}" for text in wrap_line(row["means"], columns))
-    yield "to change one: peer config set NAME VALUE"
-    yield f"they are in {os.path.join(folder, settings.SETTINGS_FILE)}"
+    yield "to change a setting: peer config set NAME VALUE"
+    yield f"settings file: {os.path.join(folder, settings.SETTINGS_FILE)}"
 
 
 def _format_value(value: object) -> str:

@@ -1,11 +1,14 @@
-"""`peer demo`: watch five peers work."""
+"""`peer demo`: run a demonstration network."""
 
 from __future__ import annotations
 
 import click
 
+from peer.cli.arguments import parse_directory
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.demo import clusters as cluster_demo
+from peer.demo.run import run_demo
 from peer.formatting import output
 from soma_protocol.errors import UsageError
 
@@ -23,28 +26,24 @@ from soma_protocol.errors import UsageError
     metavar="N",
     help="1: five peers in one folder; 3: three teams that help each other  [1]",
 )
-@click.option("--nats", is_flag=True, help="The three teams meet on a NATS server, not in folders")
+@click.option(
+    "--nats", is_flag=True, help="Connect the three teams through NATS instead of folders"
+)
 @common_options
 def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) -> None:
-    """Let five peers work for a while in a new folder DIR, and show what happens.
+    """Run a demo of five peers in the new folder DIR and show what they do.
 
-    Without DIR a temporary folder is used, and kept for you to look at. Your own home is not
-    touched.
+    Without DIR, a temporary folder is used and kept for you to inspect. Your own home is not
+    changed.
     """
-    from peer.cli.arguments import parse_directory
-
     folder = None if dir is None else parse_directory(dir)
-    say = output.print_note if invocation.json else click.echo
+    print_line = output.print_note if invocation.json else click.echo
     if clusters == "3":
-        from peer.demo import clusters as teams
-
-        code = teams.run_cluster_demo(folder, say, nats=nats)
+        code = cluster_demo.run_cluster_demo(folder, print_line, nats=nats)
     elif nats:
-        raise UsageError("--nats belongs to --clusters 3")
+        raise UsageError("--nats requires --clusters 3")
     else:
-        from peer.demo import run
-
-        code = run.run_demo(folder, say)
+        code = run_demo(folder, print_line)
     if invocation.json:
         output.print_json({"ok": code == 0})
     raise click.exceptions.Exit(code)

@@ -1,11 +1,11 @@
-"""`peer deny ID`: a steward says no."""
+"""`peer deny ID`: deny one request or proposal as a steward."""
 
 from __future__ import annotations
 
 import click
 
 from peer.cli.arguments import because_option, id_argument, require_single_line
-from peer.cli.commands.approve import decide_request
+from peer.cli.decisions import decide_request
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import passphrase_option
@@ -20,10 +20,10 @@ from peer.formatting import output
 @passphrase_option
 @common_options
 def command(invocation: Invocation, id: str, because: str, passphrase_file: str | None) -> None:
-    """Deny the request ID of `peer approvals`, or a proposal of `peer vote list`.
+    """Deny the request ID from `peer approvals`, or veto a proposal from `peer vote list`.
 
-    The peer is told why, and does not send it. That also works for something that was approved and
-    has not been sent yet.
+    The peer is given the reason and does not send the item. This also works for an item that was
+    approved but has not been sent yet.
     """
     decide_request(
         invocation,

@@ -1,22 +1,24 @@
-"""`peer doctor`: what is wrong, and how to mend it."""
+"""`peer doctor`: diagnose and fix problems with a home and its shared folder."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.clock import SystemClock
+from peer.core.text import format_count
 from peer.formatting import output
+from peer.health.doctor.checks import get_exit_code, run_diagnostics
+from peer.health.doctor.findings import Finding, FixResult, apply_fixes
+from peer.integrations.agents.doctor import check_connections
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
-if TYPE_CHECKING:
-    from peer.health.doctor.findings import Finding, FixResult
-
 MAX_FIX_ROUNDS = 3
-LEVEL_LABELS = {"ok": "ok  ", "warn": "look", "bad": "BAD "}
+LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "BAD "}
 
 
 @click.command(
@@ -30,49 +32,43 @@ LEVEL_LABELS = {"ok": "ok  ", "warn": "look", "bad": "BAD "}
 def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock, packages and Python.
 
-    It says how to fix what is wrong. --fix does so where that is safe: permissions of the home,
-    your own files in the shared folder, leftovers of a killed process. It exits with 0 if nothing
-    is wrong, 5 if the shared folder is, else 1.
+    Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
+    own files in the shared folder, and leftovers of a killed process. Exits with 0 if there is no
+    problem, 5 for a problem with the shared folder, and 1 otherwise.
     """
-    from peer.health.doctor.findings import apply_fixes
-
     if dry_run and not fix:
-        raise UsageError("--dry-run belongs to --fix; without that, nothing is changed anyway")
-    found = _run_checks(invocation)
-    mended: list[FixResult] = []
+        raise UsageError("--dry-run requires --fix; without --fix nothing is changed")
+    findings = _run_checks(invocation)
+    fix_results: list[FixResult] = []
     for _ in range(MAX_FIX_ROUNDS if fix and not dry_run else 0):
-        # Where one thing is mended, others can be looked at.
-        done = [one for one in apply_fixes(found) if one not in mended]
-        mended += done
-        found = _run_checks(invocation) if done else found
-    from peer.health.doctor.checks import get_exit_code
+        # One fix can make further checks possible.
+        applied = [result for result in apply_fixes(findings) if result not in fix_results]
+        fix_results += applied
+        findings = _run_checks(invocation) if applied else findings
 
-    code = get_exit_code(found)
+    code = get_exit_code(findings)
     value: dict[str, Any] = {
         "ok": code == 0,
-        "checks": [_finding_to_json(finding) for finding in found],
+        "checks": [_finding_to_json(finding) for finding in findings],
     }
     if fix:
-        value["mended"] = [one._asdict() for one in mended]
-    output.print_result(invocation, value, lambda: _format_findings(found, mended, fix))
+        value["mended"] = [result._asdict() for result in fix_results]
+    output.print_result(invocation, value, lambda: _format_findings(findings, fix_results, fix))
     raise click.exceptions.Exit(code)
 
 
 def _run_checks(invocation: Invocation) -> list[Finding]:
-    from peer.core.clock import SystemClock
-    from peer.health.doctor.checks import run_diagnostics
-    from peer.integrations.agents.doctor import check_connections
-
-    faults: list[HomeError] = []
+    """Run the diagnostics for the selected peers and their connected agents."""
+    errors: list[HomeError] = []
     try:
-        mine = invocation.identities(faults)
+        identities = invocation.identities(errors)
     except NotFoundError:
         if invocation.is_name_explicit:
             raise
-        mine = []  # a machine that nobody has set up yet can be looked at too
-    names = {name for _, identity in mine for name in (identity.name, identity.address)}
+        identities = []  # A machine without any peer can still be checked.
+    names = {name for _, identity in identities for name in (identity.name, identity.address)}
     return [
-        *run_diagnostics(invocation.home, mine, SystemClock(), faults),
+        *run_diagnostics(invocation.home, identities, SystemClock(), errors),
         *check_connections(names),
     ]
 
@@ -90,24 +86,28 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
 def _format_findings(
     findings: list[Finding], fix_results: list[FixResult], fix: bool
 ) -> Iterator[str]:
-    widest = max(len(finding.check) for finding in findings)
+    """Yield the applied fixes, each finding with its remedy, and a summary."""
+    name_width = max(len(finding.check) for finding in findings)
     colours = {"ok": output.style_success, "warn": output.bold, "bad": output.style_error}
     for check, text, error in fix_results:
-        said = f"could not be fixed: {error}" if error else "fixed"
+        outcome = f"could not be fixed: {error}" if error else "fixed"
         mark = (output.style_error if error else output.style_success)("fix ")
-        yield f"{mark}  {check.ljust(widest)}  {output.sanitize_line(f'{text}: {said}')}"
-    for check, level, text, mend, _, safe in findings:
-        yield f"{colours[level](LEVEL_LABELS[level])}  {check.ljust(widest)}  {output.sanitize_line(text)}"
-        if mend:
-            yield f"{' ' * (widest + 8)}→ {output.sanitize_line(mend)}"
+        yield f"{mark}  {check.ljust(name_width)}  {output.sanitize_line(f'{text}: {outcome}')}"
+    for check, level, text, remedy, _, safe in findings:
+        yield (
+            f"{colours[level](LEVEL_LABELS[level])}  {check.ljust(name_width)}  "
+            f"{output.sanitize_line(text)}"
+        )
+        if remedy:
+            yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
         if safe and not fix_results:
-            would = "--fix would do this" if fix else "`peer doctor --fix` does this"
-            yield f"{' ' * (widest + 8)}→ {would}"
-    wrong = sum(finding.level == "bad" for finding in findings)
-    looks = sum(finding.level == "warn" for finding in findings)
-    but = (
-        f", but {output.format_count(looks, 'thing is', 'things are')} worth a look"
-        if looks
-        else ""
-    )
-    yield f"{output.format_count(wrong, 'thing')} to fix" if wrong else f"Everything is fine{but}"
+            fix_hint = "--fix would do this" if fix else "`peer doctor --fix` does this"
+            yield f"{' ' * (name_width + 8)}→ {fix_hint}"
+    problems = sum(finding.level == "bad" for finding in findings)
+    warnings = sum(finding.level == "warn" for finding in findings)
+    if problems:
+        yield f"{format_count(problems, 'problem')} to fix"
+    elif warnings:
+        yield f"Everything is fine, apart from {format_count(warnings, 'warning')}"
+    else:
+        yield "Everything is fine"

@@ -14,17 +14,19 @@ from peer.formatting import output
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Delete something that you published, from the shared folder and from everybody's home.
+    """Delete an item that you published from the shared folder and from every peer's home.
 
-    The others delete it at their next tick, and see "erased by its author". What somebody has read
-    or copied cannot be taken back. Messages cannot be erased; `peer outbox cancel` takes back one
-    that has not left this home.
+    Other peers delete it at their next tick and show "erased by its author". Copies that have
+    already been read or saved cannot be recalled. Direct messages cannot be erased; `peer outbox
+    cancel` cancels one that has not left this home.
     """
-    done = invocation.open_peer().erase(id)
-    if done.by is None:
-        said = f"{done.id} was erased before"
-    elif done.state == "queued":
-        said = f"{done.id} is erased here, and in the shared folder as soon as it can be reached"
+    erasure = invocation.open_peer().erase(id)
+    if erasure.by is None:
+        summary = f"{erasure.id} was already erased"
+    elif erasure.state == "queued":
+        summary = (
+            f"{erasure.id} is erased locally, and from the shared folder once that is reachable"
+        )
     else:
-        said = f"{done.id} is erased; the others delete it at their next tick"
-    output.print_committed(invocation, done, lambda: [said])
+        summary = f"{erasure.id} is erased; other peers delete it at their next tick"
+    output.print_committed(invocation, erasure, lambda: [summary])

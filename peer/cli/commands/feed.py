@@ -1,9 +1,8 @@
-"""`peer feed`: what was published, newest first."""
+"""`peer feed`: list published items."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,9 +10,8 @@ from peer.cli.arguments import parse_peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.mail.message import Message
+from peer.formatting.messages import format_message
+from peer.mail.message import Message
 
 PREVIEW_LINES = 6
 
@@ -23,30 +21,33 @@ PREVIEW_LINES = 6
 )
 @click.argument("name", required=False)
 @click.option(
-    "--limit", type=click.IntRange(1, 10_000), default=50, help="At most so many  [default: 50]"
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=50,
+    help="Maximum number of results  [default: 50]",
 )
 @common_options
 def command(invocation: Invocation, name: str | None, limit: int) -> None:
-    """List what everybody, or NAME, published, newest first, as of your last tick."""
+    """List the items published by all peers or by NAME, newest first, as of your last tick."""
     author = None if name is None else parse_peer(name)
     messages = invocation.open_peer().feed(author, limit=limit)
     output.print_result(invocation, messages, lambda: _format_feed(messages, author))
 
 
 def _format_feed(messages: list[Message], author: str | None) -> Iterator[str]:
+    """Yield a preview of each published item."""
     if not messages:
         yield f"Nothing published by {author} yet" if author else "Nothing published yet"
         return
-    from peer.formatting.messages import format_message
 
-    erased = {one.id for one in messages if one.erased}
-    # What was erased says so itself; that somebody said so need not stand beside it.
-    shown = [
-        one
-        for one in messages
-        if "erases" not in one.more or not erased.issuperset(one.more["erases"])
+    erased = {message.id for message in messages if message.erased}
+    # An erased item is labelled as such, so its erasure notice would be redundant.
+    visible = [
+        message
+        for message in messages
+        if "erases" not in message.more or not erased.issuperset(message.more["erases"])
     ]
-    for number, message in enumerate(shown):
+    for number, message in enumerate(visible):
         if number:
             yield ""
         yield from format_message(message, PREVIEW_LINES)

@@ -1,4 +1,4 @@
-"""`peer halt`: a steward stops a peer, a cluster or everybody."""
+"""`peer halt`: stop a peer, a cluster or the whole network as a steward."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import shlex
 
 import click
 
-from peer.cli.arguments import because_option, parse_duration_ms, require_single_line
+from peer.cli.arguments import because_option, require_single_line
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
+from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.stewards.halts import resolve_scope, sign_halt
 from soma_protocol.names import describe_scope
 
 
@@ -23,9 +25,9 @@ from soma_protocol.names import describe_scope
 @because_option()
 @click.option(
     "--for",
-    "span",
+    "duration",
     metavar="TIME",
-    help="For how long, such as 90m or 12h  [default: until `peer resume`]",
+    help="Length of the halt, such as 90m or 12h  [default: until `peer resume`]",
 )
 @passphrase_option
 @common_options
@@ -33,40 +35,38 @@ def command(
     invocation: Invocation,
     scope: str | None,
     because: str,
-    span: str | None,
+    duration: str | None,
     passphrase_file: str | None,
 ) -> None:
-    """Stop SCOPE (a peer, a cluster or a region) or, without it, the whole network.
+    """Halt SCOPE (a peer, a cluster or a region), or the whole network if it is omitted.
 
     Halted peers still receive messages, but process and send nothing until `peer resume`. With
-    --for, each peer goes on after that time, counted from the tick in which it saw the order.
+    --for, each peer resumes that long after the tick in which it saw the order.
     """
-    from peer.stewards.halts import resolve_scope, sign_halt
-
-    why = require_single_line(because, "the reason")
-    ms = None if span is None else parse_duration_ms(span, "the pause")
+    reason = require_single_line(because, "the reason")
+    duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
     signing = open_signing_with_ring(
         invocation, open_key_ring(invocation, passphrase_file), allow_offline=True
     )
-    named = resolve_scope(signing, scope)
-    order = sign_halt(signing, named, why, ms)
+    resolved_scope = resolve_scope(signing, scope)
+    order = sign_halt(signing, resolved_scope, reason, duration_ms)
     value = {
-        "order": "halt" if ms is None else "pause",
-        "scope": named,
-        "because": why,
+        "order": "halt" if duration_ms is None else "pause",
+        "scope": resolved_scope,
+        "because": reason,
         "digest": order.digest,
     }
-    whom = f"{describe_scope(named)} is"
-    lift = f"peer resume {shlex.quote(scope)}" if scope else "peer resume"
-    how = "halted" if ms is None else f"paused for {span}"
+    subject = f"{describe_scope(resolved_scope)} is"
+    resume_command = f"peer resume {shlex.quote(scope)}" if scope else "peer resume"
+    state = "halted" if duration_ms is None else f"paused for {duration}"
     lines = [
-        f"{whom} {how}; peers obey at their next tick",
-        "who has confirmed it: peer network show",
-        f"to lift it: {lift}",
+        f"{subject} {state}; peers obey at their next tick",
+        "to see who has confirmed it: peer network show",
+        f"to lift it: {resume_command}",
     ]
     if signing.is_offline:
         lines[:1] = [
-            f"{whom} {how} for the peers of this machine",
-            "the shared folder is away or damaged; their next tick there tells the others",
+            f"{subject} {state} for the peers of this machine",
+            "the shared folder is unavailable; these peers publish the order once it is back",
         ]
     output.print_committed(invocation, value, lambda: lines)

@@ -1,4 +1,4 @@
-"""`peer heartbeat`: the sign of life of a member, and when the next one is due."""
+"""`peer heartbeat`: show a member's latest heartbeat."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.text import format_minute
 from peer.formatting import output
+from peer.formatting.status import format_next_tick, format_tick_time
+from peer.health.heartbeats import describe_heartbeat
 
 
 @click.command(epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json"))
 @click.argument("name", required=False)
 @common_options
 def command(invocation: Invocation, name: str | None) -> None:
-    """Show the heartbeat of NAME, or yours: what every tick leaves for the others to see.
+    """Show the latest heartbeat of NAME, or your own. Every tick publishes one.
 
-    It is read from the shared folder now; where that is impossible, this shows what your last tick
-    saw.
+    The heartbeat is read from the shared folder. If that fails, the one seen by your last tick is
+    shown.
     """
-    from peer.health.heartbeats import describe_heartbeat
-
-    found = describe_heartbeat(invocation.open_context(), name)
-    if found["fault"]:
-        output.print_note(f"peer: {output.sanitize_line(found['fault'])}")
-    output.print_result(invocation, found, lambda: _format_heartbeat(found))
+    heartbeat = describe_heartbeat(invocation.open_context(), name)
+    if heartbeat["fault"]:
+        output.print_note(f"peer: {output.sanitize_line(heartbeat['fault'])}")
+    output.print_result(invocation, heartbeat, lambda: _format_heartbeat(heartbeat))
 
 
 def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
+    """Yield the fields of a heartbeat, one per line."""
     name = output.bold(heartbeat["name"])
     due = format_next_tick(heartbeat["next_tick"], heartbeat["next_tick_s"])
     if heartbeat["seq"] is None:
@@ -39,36 +39,25 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
         return
     state = f", seems {heartbeat['state']}" if "state" in heartbeat else ""
     yield f"{name}  tick {heartbeat['seq']}: {output.sanitize_line(heartbeat['lifecycle'])}{state}"
-    yield f"  last tick  {format_tick_time(heartbeat['last_tick'])}, {output.format_age(heartbeat['last_tick_s'])}"
+    yield (
+        f"  last tick  {format_tick_time(heartbeat['last_tick'])}, "
+        f"{output.format_age(heartbeat['last_tick_s'])}"
+    )
     yield f"  next tick  {due}"
     yield f"  epoch      {heartbeat['epoch']}"
     if heartbeat["source"] == "remembered":
-        yield "  (as your last tick saw it; the shared folder has none to believe now)"
+        yield "  (as of your last tick; the shared folder has no valid heartbeat now)"
         return
     if heartbeat["halted"]:
         yield "  halted     by a steward"
     feed = heartbeat["feed"]
     yield f"  feed       {'page ' + str(feed['seq']) if feed else 'nothing published yet'}"
-    yield f"  mail for   {output.sanitize_line(' '.join(heartbeat['mail'])) or 'nobody to fetch here'}"
+    yield (f"  mail for   {output.sanitize_line(' '.join(heartbeat['mail'])) or 'no peer'}")
     heads = ", ".join(f"{_get_document_kind(head)} {head['number']}" for head in heartbeat["heads"])
-    yield f"  knows      {output.sanitize_line(heads) or 'no documents of stewards'}"
+    yield f"  knows      {output.sanitize_line(heads) or 'no steward documents'}"
     yield f"  software   {output.sanitize_line(heartbeat['software'])}"
 
 
 def _get_document_kind(head: dict[str, Any]) -> str:
-    """`roster` of `soma/roster/1`."""
+    """Extract the kind from a document type: `soma/roster/1` gives `roster`."""
     return str(head["of"]).removeprefix("soma/").partition("/")[0]
-
-
-def format_next_tick(timestamp: str | None, seconds: int | None) -> str:
-    """When the next tick is due, and in how many seconds that is, as a person says it."""
-    if seconds is None:
-        return "not announced yet"
-    if seconds < 0:
-        return f"was due {format_tick_time(timestamp)}, {output.format_age(-seconds)}"
-    return f"by {format_tick_time(timestamp)}, in {output.format_duration(seconds)}"
-
-
-def format_tick_time(timestamp: str | None) -> str:
-    """An instant of JSON, to the minute."""
-    return "never" if timestamp is None else f"{format_minute(timestamp)} UTC"

@@ -1,4 +1,4 @@
-"""`peer hook`: what the program of an agent calls by itself; see `peer.integrations.agents.hooks`."""
+"""`peer hook`: handle a hook event from an agent CLI; see `peer.integrations.agents.hooks`."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ from typing import Any
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import GIVEN_OPTIONS_KEY, common_options
+from peer.cli.options import common_options
+from peer.core import lock
 from peer.formatting import output
+from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from peer.tasks.environment import TASK_VARIABLE
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
@@ -28,14 +31,12 @@ _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 @click.argument("event", type=click.Choice(list(hooks.EVENTS)))
 @common_options
 def command(invocation: Invocation, event: str) -> None:
-    """Answer a hook of an agent's program; `peer connect` writes these commands into its settings.
+    """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 
-    The program's JSON comes on stdin, the answer goes to stdout, and nothing where there is nothing
-    to say. A session starts with what there is to know, a turn that ends with unread messages goes
-    on with them, and no tool of a halted agent is called.
+    The event's JSON is read from stdin and the response, if any, is written to stdout. A new
+    session gets a briefing, a turn that ends with unread messages continues with them, and a halted
+    agent's tool calls are denied.
     """
-    from peer.tasks.launcher import TASK_VARIABLE
-
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)
         watchdog.start()
@@ -44,9 +45,8 @@ def command(invocation: Invocation, event: str) -> None:
         finally:
             watchdog.cancel()
             watchdog.join()
-    elif (
-        TASK_VARIABLE not in os.environ
-    ):  # An agent that runs a task is not shown the peer's messages.
+    elif TASK_VARIABLE not in os.environ:
+        # An agent that runs a task is not shown the peer's messages.
         _answer_hook(invocation, event)
 
 
@@ -77,24 +77,23 @@ def _ignore_inherited_settings(invocation: Invocation) -> None:
 
 
 def _answer_hook(invocation: Invocation, event: str) -> None:
-    from peer.core import lock
-
+    """Print the hook's response, then mark the messages in it as read."""
     _ignore_inherited_settings(invocation)
     peer = invocation.open_peer()
-    said = _read_hook_input()
-    shows = event in ("Stop", "AfterAgent")
-    with lock.try_acquire(peer.folder if shows else None, "hook.lock") as alone:
-        if not alone:
-            return  # another session of this agent is being shown the same
-        found = hooks.handle_hook(peer, event, said)
-        if found.output is not None:
-            output.print_json(found.output)
+    payload = _read_hook_input()
+    shows_messages = event in ("Stop", "AfterAgent")
+    with lock.try_acquire(peer.folder if shows_messages else None, "hook.lock") as acquired:
+        if not acquired:
+            return  # Another session of this agent is being shown the same messages.
+        response = hooks.handle_hook(peer, event, payload)
+        if response.output is not None:
+            output.print_json(response.output)
             output.ensure_output_written()
-            peer.mark_read(found.shown_messages)
+            peer.mark_read(response.shown_messages)
 
 
 def _read_hook_input() -> dict[str, Any]:
-    """What the client says; nothing of it is needed where it cannot be understood."""
+    """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
     if sys.stdin.isatty():
         return {}
     try:

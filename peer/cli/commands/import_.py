@@ -1,4 +1,4 @@
-"""`peer import`: let an exported peer go on here."""
+"""`peer import`: restore an exported peer on this machine."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.membership.export import import_peer
 from peer.storage.paths import expand_user_path
 
 
@@ -14,13 +15,14 @@ from peer.storage.paths import expand_user_path
 @click.argument("file", type=expand_user_path)
 @common_options
 def command(invocation: Invocation, file: str) -> None:
-    """Continue the peer in FILE on this machine; --network names the shared folder here."""
-    from peer.membership.export import import_peer
-
+    """Import the peer in FILE; --network gives the shared folder's path on this machine."""
     _, identity = import_peer(invocation.home, file, invocation.network)
     lines = [
-        f"{output.bold(identity.name)} continues here, in {output.sanitize_line(identity.share)}",
-        f"delete {output.sanitize_line(file)} now, which holds its key",
+        (
+            f"{output.bold(identity.name)} was imported and uses "
+            f"{output.sanitize_line(identity.share)}"
+        ),
+        f"delete {output.sanitize_line(file)} now, because it contains the peer's key",
         f"next: peer tick --as {identity.name}",
     ]
     value = {"peer": identity.name, "share": identity.share}

@@ -1,4 +1,4 @@
-"""`peer inbox`: what has not been read yet."""
+"""`peer inbox`: list unread messages."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.text import format_count
 from peer.formatting import output
 
 if TYPE_CHECKING:
@@ -22,39 +23,38 @@ PREVIEW_LINES = 6
         "peer inbox", "peer inbox --as librarian --json", "peer inbox --all"
     )
 )
-@click.option("--all", "everything", is_flag=True, help="Also messages that were read before")
+@click.option("--all", "include_all", is_flag=True, help="Include messages that were already read")
 @click.option(
     "--limit",
     type=click.IntRange(1),
     default=20,
     metavar="N",
-    help="How many, the newest  [default: 20]",
+    help="Show only the newest N messages  [default: 20]",
 )
-@click.option("--mark-read", is_flag=True, help="Mark what is shown as read")
-@click.option("--offline", is_flag=True, help="Do not look into the shared folder first")
+@click.option("--mark-read", is_flag=True, help="Mark the listed messages as read")
+@click.option("--offline", is_flag=True, help="Do not check the shared folder for new messages")
 @common_options
 def command(
-    invocation: Invocation, everything: bool, limit: int, mark_read: bool, offline: bool
+    invocation: Invocation, include_all: bool, limit: int, mark_read: bool, offline: bool
 ) -> None:
-    """List unread messages to you, and to all; urgent ones first, then the oldest.
+    """List unread direct and broadcast messages: urgent ones first, then the oldest.
 
-    What has arrived is taken in first. Listing marks nothing as read: `peer read`, `peer reply` and
-    --mark-read do. What others published is in `peer feed`. With --json the oldest come first.
+    New messages are received first. Listing does not mark a message as read; `peer read`, `peer
+    reply` and --mark-read do. Published items are in `peer feed`. With --json, the oldest comes
+    first.
     """
     peer = invocation.open_inbox()
-    messages = peer.inbox(unread=not everything, limit=limit, offline=offline)
+    messages = peer.inbox(unread=not include_all, limit=limit, offline=offline)
     if peer.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
-    left = 0
+    omitted = 0
     if len(messages) == limit:
-        left = peer.home.messages.count_inbox(include_read=everything) - limit
+        omitted = peer.home.messages.count_inbox(include_read=include_all) - limit
     output.print_result(
-        invocation, messages, lambda: _format_inbox(messages, peer.name, everything, left)
+        invocation, messages, lambda: _format_inbox(messages, peer.name, include_all, omitted)
     )
-    if left > 0 and invocation.json:
-        output.print_note(
-            f"peer: {output.format_count(left, 'older message')} left out; see --limit"
-        )
+    if omitted > 0 and invocation.json:
+        output.print_note(f"peer: {format_count(omitted, 'older message')} left out; see --limit")
     if mark_read:
         output.ensure_output_written()
         peer.mark_read(messages)
@@ -63,20 +63,25 @@ def command(
 def _format_inbox(
     messages: list[Message], name: str, include_read: bool, omitted: int
 ) -> Iterator[str]:
-    what = "message" if include_read else "unread message"
+    """Yield a count, a preview of each message, and suggested commands."""
+    noun = "message" if include_read else "unread message"
     if not messages:
-        yield f"No {what}s for {name}"
+        yield f"No {noun}s for {name}"
         return
     from peer.formatting.messages import format_message, is_urgent
 
     newest = f"; the {len(messages)} newest:" if omitted else ""
-    yield f"{output.format_count(len(messages) + omitted, what)} for {name}{newest}"
+    yield f"{format_count(len(messages) + omitted, noun)} for {name}{newest}"
     for message in sorted(messages, key=lambda message: not is_urgent(message)):
         yield ""
         yield from format_message(message, PREVIEW_LINES)
-    first = messages[0].id[: output.ID_CHARS]
+    first_id = messages[0].id[: output.ID_CHARS]
     yield ""
     if any(message.kind == "request" for message in messages):
         yield output.dim("  peer approvals")
-    for next_ in (f"peer read {first}", f"peer reply {first} -", "peer inbox --mark-read"):
-        yield output.dim(f"  {next_}")
+    for suggestion in (
+        f"peer read {first_id}",
+        f"peer reply {first_id} -",
+        "peer inbox --mark-read",
+    ):
+        yield output.dim(f"  {suggestion}")

@@ -1,4 +1,4 @@
-"""`peer init`: from an empty folder to a network with a mailbox, in one command."""
+"""`peer init`: create a network with a steward and a scheduled mailbox in one step."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from typing import Any
 import click
 
 from peer.cli.arguments import parse_shared_folder
-from peer.cli.commands import schedule
-from peer.cli.commands.network import create_and_describe_network
 from peer.cli.invocation import Invocation
+from peer.cli.networks import create_and_describe_network
 from peer.cli.options import common_options
+from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.cli.signing import new_passphrase_options
 from peer.formatting import output
+from peer.scheduling.install import (
+    describe_cron,
+)
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 
@@ -26,8 +29,8 @@ from soma_protocol.errors import UsageError
     epilog=output.format_examples("peer init /mnt/team/peers", "peer init --no-passphrase")
 )
 @click.argument("dir", required=False)
-@click.option("--cluster", metavar="C", help="The network's name  [default: folder and person]")
-@schedule.EVERY_OPTION
+@click.option("--cluster", metavar="C", help="The network's name  [default: FOLDER-USER]")
+@EVERY_OPTION
 @new_passphrase_options
 @common_options
 def command(
@@ -38,41 +41,47 @@ def command(
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Create a network in DIR, with you as its steward, and a mailbox for you that syncs by itself.
+    """Create a network in DIR, with you as its steward and a mailbox that syncs automatically.
 
-    DIR is a new or empty folder that all your machines can reach; without it, the one that you are
-    in. A steward's key decides who belongs to the network: you are asked for a passphrase for it,
-    unless you give one of the options.
+    DIR is a new or empty folder that all your machines can reach; it defaults to the current
+    folder. The steward's key controls membership. You are asked for its passphrase unless you give
+    one of the passphrase options.
     """
     share = parse_shared_folder(dir or invocation.network or ".")
-    me = invocation.name or _get_login_name()
-    cluster = cluster or _slugify_label(f"{os.path.basename(share)}-{me}")
+    steward = invocation.name or _get_login_name()
+    cluster = cluster or _slugify_label(f"{os.path.basename(share)}-{steward}")
     value = create_and_describe_network(
-        invocation, share, cluster, me, no_passphrase=no_passphrase, passphrase_file=passphrase_file
+        invocation,
+        share,
+        cluster,
+        steward,
+        no_passphrase=no_passphrase,
+        passphrase_file=passphrase_file,
     )
-    there = Invocation(home=invocation.home, network=share, name=me, json=invocation.json)
-    value["every"] = schedule.schedule_and_tick(invocation, there.identity()[1], every)
+    mailbox = Invocation(home=invocation.home, network=share, name=steward, json=invocation.json)
+    value["every"] = schedule_and_tick(invocation, mailbox.identity()[1], every)
     output.print_committed(invocation, value, lambda: _format_network(value))
 
 
 def _format_network(network: dict[str, Any]) -> Iterator[str]:
-    me = network["steward"]
-    yield f"{output.bold(network['cluster'])} is a network now, in {network['share']}"
-    syncs = f" that syncs {schedule.describe_cron(network['every'])}" if network["every"] else ""
-    yield f"you are {me}, its steward, with a mailbox{syncs}: `peer inbox --as {me}`"
-    yield "without your key nobody is admitted or stopped; to back it up: `peer steward backup DIR`"
+    """Yield a summary of the new network and the next steps."""
+    steward = network["steward"]
+    yield f"created the network {output.bold(network['cluster'])} in {network['share']}"
+    schedule = f" that syncs {describe_cron(network['every'])}" if network["every"] else ""
+    yield f"you are {steward}, its steward, with a mailbox{schedule}: `peer inbox --as {steward}`"
+    yield "only your key can admit or halt peers; back it up: `peer steward backup DIR`"
     yield "next, for each other machine: peer invite NAME"
 
 
 def _get_login_name() -> str:
-    """What this person is called on this machine, as a name."""
+    """Return the operating system's user name as a valid peer name."""
     try:
         return _slugify_label(getpass.getuser())
-    except (OSError, KeyError) as error:  # the latter before Python 3.13
-        raise UsageError("this machine does not know your name; give one with --as NAME") from error
+    except (OSError, KeyError) as error:  # Python before 3.13 raises KeyError.
+        raise UsageError("cannot determine your user name; specify one with --as NAME") from error
 
 
 def _slugify_label(text: str) -> str:
-    """A text as one label of an address: what may not stand there is a hyphen."""
-    plain = unicodedata.normalize("NFKD", text).encode("ascii", "ignore").decode().lower()
-    return re.sub("[^a-z0-9]+", "-", plain)[: limits.name_chars_max].strip("-")
+    """Convert text to an address label, replacing invalid characters with hyphens."""
+    ascii_text = unicodedata.normalize("NFKD", text).encode("ascii", "ignore").decode().lower()
+    return re.sub("[^a-z0-9]+", "-", ascii_text)[: limits.name_chars_max].strip("-")

@@ -1,4 +1,4 @@
-"""`peer invite`: a member on another machine, with one line to type there."""
+"""`peer invite`: admit a peer in advance and print the command that adds it elsewhere."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from shlex import quote
 
 import click
 
-from peer.cli.arguments import parse_duration_ms, parse_name
+from peer.cli.arguments import parse_name
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
 from peer.core.text import format_timestamp
+from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.stewards import invitations
 from peer.storage.paths import is_nats_url
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -25,9 +27,9 @@ from soma_protocol.errors import HumanNeededError, UsageError
     )
 )
 @click.argument("name")
-@click.option("--for", "time", metavar="TIME", help="How long the code counts  [default: 1d]")
+@click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")
 @link_option
-@click.option("--cancel", is_flag=True, help="End the code for NAME, which nobody has used")
+@click.option("--cancel", is_flag=True, help="Cancel the unused code for NAME")
 @passphrase_option
 @common_options
 def command(
@@ -39,42 +41,42 @@ def command(
     cancel: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Make NAME a member, and print the line that adds it on another machine.
+    """Admit NAME and print the command that adds it on another machine.
 
-    Whoever has this line is NAME until it was used: give it to one person, on a way that nobody
-    else reads. It is good for one machine, and `peer join` refuses it after a day. Its key counts
-    until you sign anything after that; `peer status` reminds you.
+    Until it is used, anyone who has the code can become NAME, so send it to one person over a
+    private channel. It works for one machine, and `peer join` refuses it after a day. Its key stays
+    valid until you next sign something after that; `peer status` reminds you.
     """
-    from peer.stewards import invitations
-
     name = parse_name(name)
     if cancel and (time or link):
-        raise UsageError("--for and --link belong to a new code; leave them out beside --cancel")
-    for_ms = parse_duration_ms(time or "1d", "--for")
+        raise UsageError(
+            "--for and --link apply only to a new code; remove them when using --cancel"
+        )
+    lifetime_ms = parse_duration_ms(time or "1d", "--for")
     folder, _ = invocation.steward()
     signing = open_signing(invocation, passphrase_file)
-    settle_invitations(signing, folder, cancel_name=name)  # an earlier code ends with a new one
+    settle_invitations(signing, folder, cancel_name=name)  # A new code replaces any earlier one.
     if cancel:
-        if (shown := invitations.get_active_fingerprint(signing, name)) is not None:
+        if (fingerprint := invitations.get_active_fingerprint(signing, name)) is not None:
             raise HumanNeededError(
-                f"no code for {name} counts any more, but {name} is a member, with the key {shown};"
-                f" `peer revoke {name}` takes it out"
+                f"{name} has no valid invitation code but is already a member, with the key "
+                f"{fingerprint}; remove it with `peer revoke {name}`"
             )
-        said = f"no code for {name} counts any more"
-        output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [said])
+        summary = f"{name} no longer has a valid invitation code"
+        output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
         return
-    code, waits = invitations.create_invitation(signing, folder, name, for_ms, link)
+    code, pending_error = invitations.create_invitation(signing, folder, name, lifetime_ms, link)
     share = signing.identity.share
-    there = is_nats_url(share)  # no machine is in such a folder
-    line = f"peer join {f'{quote(share)} ' if there else ''}--code {code}"
+    is_nats = is_nats_url(share)  # A NATS URL cannot be the current directory.
+    join_command = f"peer join {f'{quote(share)} ' if is_nats else ''}--code {code}"
     value = {
         "name": name,
         "code": str(code),
         "until": format_timestamp(code.expires_ms),
-        "command": line,
+        "command": join_command,
     }
-    inside = "" if there else ", in the shared folder"
-    output.print_note(f"on the other machine{inside}, within {time or '1d'}:")
-    output.print_committed(invocation, value, lambda: [line])
-    if waits is not None:
-        raise waits
+    location = "" if is_nats else ", in the shared folder"
+    output.print_note(f"on the other machine{location}, within {time or '1d'}:")
+    output.print_committed(invocation, value, lambda: [join_command])
+    if pending_error is not None:
+        raise pending_error

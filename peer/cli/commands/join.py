@@ -1,4 +1,4 @@
-"""`peer join`: make a peer of this home."""
+"""`peer join`: create a peer in this home and ask to be admitted."""
 
 from __future__ import annotations
 
@@ -6,21 +6,24 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.arguments import parse_name, parse_shared_folder
-from peer.cli.commands import schedule
 from peer.cli.invocation import Invocation
+from peer.cli.networks import warn_unverified_root
 from peer.cli.options import common_options
+from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer
+from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS
+from peer.membership.join import JoinResult, join_by_code, join_network
+from peer.scheduling.install import (
+    describe_cron,
+)
+from peer.stewards.invitations import parse_code
 from peer.storage.paths import list_identities
 from soma_protocol.errors import UsageError
-
-if TYPE_CHECKING:
-    from peer.membership.join import JoinResult
 
 
 @click.command(
@@ -32,11 +35,13 @@ if TYPE_CHECKING:
     )
 )
 @click.argument("dir", required=False)
-@click.option("--name", metavar="NAME", help="What the peer is called: a-z, 0-9 and -")
-@click.option("--root", metavar="FP", help="Fingerprint of the network, as a steward told you")
-@click.option("--code", metavar="CODE", help="What `peer invite` printed; - reads it from stdin")
-@schedule.EVERY_OPTION
-@click.option("--rekey", is_flag=True, help="NAME lost its home, and needs a new key")
+@click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
+@click.option("--root", metavar="FP", help="Root fingerprint of the network, from a steward")
+@click.option(
+    "--code", metavar="CODE", help="Invitation code from `peer invite`; - reads it from stdin"
+)
+@EVERY_OPTION
+@click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
 @common_options
 def command(
     invocation: Invocation,
@@ -48,33 +53,33 @@ def command(
     every: str | None,
     rekey: bool,
 ) -> None:
-    """Add a peer on this machine, and ask to be admitted to the network in DIR.
+    """Add a peer on this machine and ask to be admitted to the network in DIR.
 
-    With --root only that network is accepted; without it, the one in DIR is trusted on first use.
-    Joining again does no harm: it keeps the key, and tells the peer where DIR is now.
+    With --root, only that network is accepted; otherwise the one in DIR is trusted on first use.
+    Joining again is safe: it keeps the key and updates the location of DIR.
 
-    With --code the peer is a member at once. DIR is then the folder that you are in unless you name
-    another one. The code is good for one machine. Only with --code, --rekey or --every this machine
-    lets the peer sync by itself.
+    With --code, the peer is a member at once and DIR defaults to the current folder. A code works
+    for one machine. Automatic syncs are scheduled only with --code, --rekey or --every.
     """
     if code is not None:
         if name or root or rekey:
-            raise UsageError("--code says the name and the network; leave out the other options")
+            raise UsageError("--code sets the name and network; remove --name, --root and --rekey")
         _join_by_code(
             invocation, parse_shared_folder(dir or invocation.network or "."), code, every
         )
         return
     if dir is not None and _is_invitation_code(dir):
-        raise UsageError(f"that is a code, and no folder: `peer join --code {dir}`")
+        raise UsageError(
+            f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
+        )
     dir = dir or invocation.network
     name = name or invocation.name
     if dir is None or name is None:
-        raise UsageError("name the shared folder and the peer: `peer join DIR --name NAME`")
+        raise UsageError(
+            "the shared folder and a peer name are required: `peer join DIR --name NAME`"
+        )
     share = parse_shared_folder(dir)
     name = parse_name(name)
-
-    from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.join import join_network
 
     joined = join_network(
         invocation.home, share, name, root, SystemClock(), SystemEntropy(), rekey=rekey
@@ -83,25 +88,13 @@ def command(
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if not joined.pinned:
         warn_unverified_root(joined)
-    syncs = (
-        schedule.schedule_new_peer(invocation, joined.identity, every) if every or rekey else None
-    )
+    cron = schedule_new_peer(invocation, joined.identity, every) if every or rekey else None
     output.print_committed(
-        invocation, _join_to_json(joined) | {"every": syncs}, lambda: _format_join(joined, syncs)
-    )
-
-
-def warn_unverified_root(joined: JoinResult) -> None:
-    """Where nobody vouched for the network. The command is typed elsewhere, and stays as it is."""
-    output.print_line(
-        "peer: the network is trusted as it was found; ask its steward whether"
-        f" `peer network show` has the root {joined.root}",
-        err=True,
+        invocation, _join_to_json(joined) | {"every": cron}, lambda: _format_join(joined, cron)
     )
 
 
 def _is_invitation_code(text: str) -> bool:
-    from peer.stewards.invitations import parse_code
 
     with suppress(UsageError):
         return bool(parse_code(text))
@@ -109,32 +102,42 @@ def _is_invitation_code(text: str) -> bool:
 
 
 def _join_by_code(invocation: Invocation, share: str, code: str, every: str | None) -> None:
-    from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.join import join_by_code
-
+    """Join with an invitation code, schedule the peer and run its first tick."""
     text = sys.stdin.readline() if code == "-" else code
     joined = join_by_code(invocation.home, share, text, SystemClock(), SystemEntropy())
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
-    syncs = schedule.schedule_and_tick(invocation, joined.identity, every)
-    value = _join_to_json(joined) | {"every": syncs}
+    cron = schedule_and_tick(invocation, joined.identity, every)
+    value = _join_to_json(joined) | {"every": cron}
     output.print_committed(
         invocation,
         value,
-        lambda: _format_join(joined, syncs, _find_link_options(invocation.home, joined)),
+        lambda: _format_join(joined, cron, _find_link_options(invocation.home, joined)),
     )
 
 
 def _find_link_options(home: str, joined: JoinResult) -> str | None:
-    """The options that name the peer with which an invitation links who joined; None: nobody."""
-    boxes = {(one.name, one.network) for _, one in list_identities(home, "stewards", errors=[])}
-    mine = [
-        one for _, one in list_identities(home, "peers", errors=[]) if one.cluster in joined.links
+    """Return the options that select a local peer of the invitation's linked cluster, if any."""
+    mailboxes = {
+        (identity.name, identity.network)
+        for _, identity in list_identities(home, "stewards", errors=[])
+    }
+    linked_peers = [
+        identity
+        for _, identity in list_identities(home, "peers", errors=[])
+        if identity.cluster in joined.links
     ]
-    agent = next((one for one in mine if (one.name, one.network) not in boxes), None)
+    agent = next(
+        (
+            identity
+            for identity in linked_peers
+            if (identity.name, identity.network) not in mailboxes
+        ),
+        None,
+    )
     if agent is not None:
         return f"--as {agent.name}"
-    return f"--network {quote(mine[0].share)}" if mine else None
+    return f"--network {quote(linked_peers[0].share)}" if linked_peers else None
 
 
 def _join_to_json(joined: JoinResult) -> dict[str, object]:
@@ -155,17 +158,19 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
 def _format_join(
     joined: JoinResult, cron: str | None = None, link_options: str | None = None
 ) -> Iterator[str]:
+    """Yield the new peer's address, its membership state and the next step."""
     name = joined.identity.name
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit is None:
-        yield "is a member" + (f", and syncs {schedule.describe_cron(cron)}" if cron else "")
-        agent = f" {name}" if name in {one.name for one in AGENTS} else ""  # else it may take any
+        yield "is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+        # Without a name, `peer connect` picks the agent.
+        agent = f" {name}" if name in {program.name for program in AGENTS} else ""
         if link_options is not None:
             share = quote(joined.identity.share)
             yield f"next, to link the clusters: peer link add {share} {link_options}"
         else:
-            yield f"next: peer inbox --as {name} · to plug in an agent: peer connect{agent}"
+            yield f"next: peer inbox --as {name} · to connect an agent: peer connect{agent}"
     else:
         if cron:
-            yield f"syncs {schedule.describe_cron(cron)} once it is admitted"
-        yield f"next, a steward: {joined.admit}"
+            yield f"syncs {describe_cron(cron)} once it is admitted"
+        yield f"next, a steward runs: {joined.admit}"

@@ -1,4 +1,4 @@
-"""`peer leave`: say goodbye."""
+"""`peer leave`: leave the network."""
 
 from __future__ import annotations
 
@@ -9,29 +9,30 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.membership.join import leave_network
+from peer.scheduling.install import (
+    format_removal_reminder,
+)
 
 
 @click.command(epilog=output.format_examples("peer leave --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Leave the network, and tell the others, so that nobody takes you for dead.
+    """Leave the network and notify the other peers, so that they do not report you as dead.
 
-    This home keeps everything; `peer join` brings you back.
+    This home keeps all its data; run `peer join` to return.
     """
-    from peer.cli.commands import schedule
-    from peer.membership.join import leave_network
-
     folder, identity = invocation.identity()
     peer = invocation.open_context()
     seq = leave_network(peer)
     value = {"peer": peer.name, "seq": seq, "state": "left"}
-    back = f"peer join {quote(peer.identity.share)} --name {peer.name}"
+    rejoin_command = f"peer join {quote(peer.identity.share)} --name {peer.name}"
     output.print_committed(
         invocation,
         value,
         lambda: [
             f"{output.bold(peer.name)} has left the network",
-            *schedule.format_removal_reminder(invocation, folder, identity),
-            f"to come back: {back}",
+            *format_removal_reminder(invocation.home, folder, identity),
+            f"to rejoin: {rejoin_command}",
         ],
     )

@@ -1,27 +1,39 @@
-"""`peer link`: knowledge of another cluster comes here, and ours goes there."""
+"""`peer link`: manage the links over which clusters gossip knowledge and route messages."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
+from peer.api.identity import Locator
 from peer.cli.arguments import parse_name, parse_shared_folder
-from peer.cli.commands import schedule
-from peer.cli.commands.join import warn_unverified_root
 from peer.cli.invocation import Invocation
+from peer.cli.networks import warn_unverified_root
 from peer.cli.options import common_options
+from peer.cli.scheduling import schedule_new_peer
 from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
 from peer.core import settings
+from peer.core.text import format_minute
 from peer.formatting import output
+from peer.gossip.status import (
+    LinkStatus,
+    cancel_link_request,
+    create_link,
+    list_link_statuses,
+    list_unused_bridges,
+)
+from peer.governance.pinning import format_root_fingerprint
+from peer.scheduling.install import (
+    describe_cron,
+    find_installed_scheduler,
+    find_tick_runner,
+)
+from peer.stewards.admission import admit_peer, unlink_cluster
+from peer.stewards.keyring import KeyRing
+from peer.storage.paths import Identity
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
-
-if TYPE_CHECKING:
-    from peer.gossip.status import LinkStatus
-    from peer.stewards.keyring import KeyRing
-    from peer.storage.paths import Identity
 
 _PREVIEW_CHARS = 60
 
@@ -33,65 +45,72 @@ _PREVIEW_CHARS = 60
 @click.pass_context
 @common_options
 def command(invocation: Invocation, ctx: click.Context) -> None:
-    """Link two clusters, so that knowledge and messages cross.
+    """Link two clusters, so that they exchange knowledge and messages.
 
-    A link is a peer of yours in each of the two, and a steward of each says yes. Without a command
-    it lists your links.
+    A link consists of one of your peers in each cluster, acting as a bridge. A steward of each
+    cluster must admit it. Without a subcommand, list your links.
     """
     if ctx.invoked_subcommand is None:
         _print_links(invocation)
 
 
-@command.command(epilog=output.format_examples("peer link add /mnt/plant/peers --as gate"))
+@command.command("add", epilog=output.format_examples("peer link add /mnt/plant/peers --as gate"))
 @click.argument("dir")
-@click.option("--name", metavar="NAME", help="What your peer is called there  [default: cluster]")
+@click.option("--name", metavar="NAME", help="Your peer's name in that cluster  [default: cluster]")
 @passphrase_option
 @common_options
-def add(invocation: Invocation, *, dir: str, name: str | None, passphrase_file: str | None) -> None:
+def add_link(
+    invocation: Invocation, *, dir: str, name: str | None, passphrase_file: str | None
+) -> None:
     """Link your cluster with the one in DIR.
 
-    Your agent joins there, and a steward of each cluster admits it: at once where the steward's key
-    is in this home, else with the command that is printed. Where you have none but a steward's
-    mailbox, which carries nothing, a peer for the link is made. New peers sync as often as yours
-    does. Again does no harm.
+    Your agent joins that cluster, and a steward of each cluster admits it as a bridge. This happens
+    at once if the steward's key is in this home; otherwise the command for the steward is printed.
+    If you have only a steward's mailbox, which cannot be a bridge, a new peer is created. New peers
+    sync as often as yours does. Repeating the command is safe.
     """
-    from peer.api.identity import Locator
-    from peer.gossip.status import create_link, list_link_statuses
-    from peer.governance.pinning import format_root_fingerprint
-
-    agents = Locator(
+    agent_locator = Locator(
         home=invocation.home, network=invocation.network, name=invocation.name, environment={}
     )
-    mine = agents.identity()  # also for a person, who else means the own mailbox
-    joined = create_link(invocation.home, mine, parse_shared_folder(dir), name and parse_name(name))
+    local_peer = (
+        agent_locator.identity()
+    )  # Unlike `invocation`, this prefers an agent to the user's mailbox.
+    joined = create_link(
+        invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
+    )
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if joined.admit is not None:
         warn_unverified_root(joined)
-    clusters = {mine[1].cluster, joined.identity.cluster}
+    clusters = {local_peer[1].cluster, joined.identity.cluster}
 
-    def found() -> list[LinkStatus]:
+    def list_link_ends() -> list[LinkStatus]:
         return [
             end
             for end in list_link_statuses(invocation.home)
             if {end.source, end.cluster} == clusters
         ]
 
-    shares = {one.cluster: one.share for one in (mine[1], joined.identity)}
+    shares = {identity.cluster: identity.share for identity in (local_peer[1], joined.identity)}
     roots = {
-        one.cluster: format_root_fingerprint(one.network) for one in (mine[1], joined.identity)
+        identity.cluster: format_root_fingerprint(identity.network)
+        for identity in (local_peer[1], joined.identity)
     }
     rings: dict[str, KeyRing] = {}
-    for end in found():
+    for end in list_link_ends():
         if end.admit is not None or end.prove is not None:
             side = Invocation(
                 home=invocation.home, network=shares[end.cluster], name=None, json=invocation.json
             )
             _admit_bridge(side, end, roots[end.source], rings, passphrase_file)
-    done = found()
-    syncs = [*_schedule_bridges(invocation, mine, done, shares)]
-    write = f"to write to somebody there: `peer send NAME@{joined.identity.cluster} TEXT`"
-    output.print_committed(invocation, done, lambda: [*_format_links(done), *syncs, write])
+    ends = list_link_ends()
+    schedule_notes = [*_schedule_bridges(invocation, local_peer, ends, shares)]
+    send_hint = (
+        f"to message a peer in that cluster: `peer send NAME@{joined.identity.cluster} TEXT`"
+    )
+    output.print_committed(
+        invocation, ends, lambda: [*_format_links(ends), *schedule_notes, send_hint]
+    )
 
 
 def _schedule_bridges(
@@ -100,9 +119,9 @@ def _schedule_bridges(
     ends: list[LinkStatus],
     shares: dict[str, str],
 ) -> Iterator[str]:
-    """Nothing crosses unless both ends sync: let them, as often as `mine`, or say how."""
+    """Schedule both bridges like the local peer, and yield the outcome or the next step."""
     cron = (
-        schedule.find_installed_scheduler(*local_peer)
+        find_installed_scheduler(*local_peer)
         and settings.load_settings(local_peer[0], os.environ).schedule.cron
     )
     for end in ends:
@@ -110,12 +129,12 @@ def _schedule_bridges(
         side = Invocation(
             home=invocation.home, network=shares[end.cluster], name=address, json=invocation.json
         )
-        if not end.here or schedule.find_tick_runner(side):
+        if not end.here or find_tick_runner(*side.identity()):
             continue
-        if cron and schedule.schedule_new_peer(invocation, side.identity()[1], cron):
-            yield f"{address} syncs {schedule.describe_cron(cron)}"
+        if cron and schedule_new_peer(invocation, side.identity()[1], cron):
+            yield f"{address} syncs {describe_cron(cron)}"
         else:
-            yield f"next, so that it syncs: peer schedule install --as {address}"
+            yield f"next, schedule its syncs: peer schedule install --as {address}"
 
 
 def _admit_bridge(
@@ -125,21 +144,23 @@ def _admit_bridge(
     rings: dict[str, KeyRing],
     passphrase_file: str | None,
 ) -> None:
-    """Let a steward of this home say yes; where none can, the command for one is printed later.
+    """Admit a bridge if this home has the key of a steward of its cluster.
 
-    `root`: that of the other side. `rings`: the keys so far, by directory. One steward may have a
-    say on both sides, and is asked for the passphrase once.
+    Args:
+        side: Selects the cluster that admits the bridge.
+        end: The link end to admit.
+        root: The root fingerprint of the other cluster.
+        rings: Key rings by steward directory, so that a steward of both clusters is prompted once.
+        passphrase_file: A file with the steward's passphrase.
     """
-    from peer.stewards.admission import admit_peer
-
     try:
         folder, _ = side.steward()
     except (NotFoundError, UsageError):
         return
-    outer = click.get_current_context()
+    parent_context = click.get_current_context()
     try:
-        # What signs holds a lock up to the end of its context, and the other side may need it.
-        with click.Context(outer.command, parent=outer):
+        # A session holds the signing lock until its context closes, and the other side may need it.
+        with click.Context(parent_context.command, parent=parent_context):
             if folder not in rings:
                 rings[folder] = open_key_ring(side, passphrase_file)
             signing = open_signing_with_ring(side, rings[folder])
@@ -160,83 +181,88 @@ def _admit_bridge(
 
 @command.command("list", epilog=output.format_examples("peer link list", "peer link list --json"))
 @common_options
-def list_(invocation: Invocation) -> None:
-    """List your links, and what waits to cross."""
+def list_links(invocation: Invocation) -> None:
+    """List your links and the items that are waiting to be forwarded."""
     _print_links(invocation)
 
 
 def _print_links(invocation: Invocation) -> None:
-    from peer.gossip.status import list_link_statuses
 
-    found = list_link_statuses(invocation.home)
+    ends = list_link_statuses(invocation.home)
     output.print_result(
-        invocation, found, lambda: [*_format_links(found), *_format_unused_bridges(invocation)]
+        invocation, ends, lambda: [*_format_links(ends), *_format_unused_bridges(invocation)]
     )
 
 
-@command.command(epilog=output.format_examples("peer link remove plant.eu"))
+@command.command("remove", epilog=output.format_examples("peer link remove plant.eu"))
 @click.argument("cluster")
 @passphrase_option
 @common_options
-def remove(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
-    """End the link with CLUSTER, as a steward.
+def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
+    """Remove the link with CLUSTER, as a steward.
 
-    Nobody may carry between your cluster and that one any more. What came stays.
+    No bridge may forward between the two clusters afterwards. Items already received are kept.
     """
-    from peer.gossip.status import cancel_link_request
-    from peer.stewards.admission import unlink_cluster
-
     signing = open_signing(invocation, passphrase_file)
     names, _ = signing.retry_on_conflict(lambda: unlink_cluster(signing, cluster))
-    here = signing.identity.cluster
-    if not cancel_link_request(invocation.home, here, cluster) and not names:
-        raise NotFoundError(f"{here} has no link with {cluster}; `peer link` lists those it has")
+    local_cluster = signing.identity.cluster
+    if not cancel_link_request(invocation.home, local_cluster, cluster) and not names:
+        raise NotFoundError(
+            f"{local_cluster} has no link with {cluster}; run `peer link` to list its links"
+        )
     value = {"cluster": cluster, "carriers": names}
-    said = f"nobody may carry between {cluster} and {here} any more"
-    output.print_committed(invocation, value, lambda: [said, *_format_unused_bridges(invocation)])
+    summary = f"forwarding between {cluster} and {local_cluster} is no longer allowed"
+    output.print_committed(
+        invocation, value, lambda: [summary, *_format_unused_bridges(invocation)]
+    )
 
 
 def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:
-    """What to do about peers that a link has left over."""
-    from peer.gossip.status import list_unused_bridges
-
+    """Yield a removal hint for each peer whose link no longer exists."""
     for address in list_unused_bridges(invocation.home):
-        yield f"{address} joined for a link that is no more: peer leave --as {address}"
+        yield f"{address} is the bridge of a removed link; to remove it: peer leave --as {address}"
 
 
 def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
-    from peer.core.text import format_minute
-
+    """Yield the state of each link direction and its pending items."""
     if not link_ends:
         yield "No links; `peer link add DIR` links your cluster with the one in DIR"
     for end in link_ends:
-        way = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.carrier}"
+        heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.carrier}"
         if end.fault is not None:
             since = f" since {format_minute(end.away)}" if end.away else ""
-            yield output.dim(f"{end.cluster} is away{since} ({output.sanitize_line(end.fault)})")
+            yield output.dim(
+                f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.fault)})"
+            )
         if end.admit is not None:
-            yield f"{way} may not carry yet; a steward of {end.cluster}: {end.admit}"
+            yield f"{heading} is not admitted yet; a steward of {end.cluster} runs: {end.admit}"
             continue
-        others = f"; also {', '.join(end.others)}" if end.others else ""
+        other_bridges = f"; also {', '.join(end.others)}" if end.others else ""
         if not end.here:
-            yield f"{way} may carry, from another home{others}"
+            yield f"{heading} forwards from another home{other_bridges}"
             continue
         if not end.carries:
-            known = any((one.source, one.cluster) == (end.cluster, end.source) for one in link_ends)
-            make = "" if known else ": `peer link add DIR` makes it"
-            yield f"{way} waits for its other end in {end.source}{make}"
+            has_reverse = any(
+                (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
+            )
+            hint = "" if has_reverse else "; create it with `peer link add DIR`"
+            yield f"{heading} waits for its other end in {end.source}{hint}"
             continue
-        last = (
-            "no knowledge yet" if end.last is None else f"knowledge last {format_minute(end.last)}"
+        last_forward = (
+            "no knowledge yet" if end.last is None else f"last knowledge {format_minute(end.last)}"
         )
-        yield f"{way} carries: {last}, room for {end.left:,} this week{others}"
-        for one in end.waiting:
-            until = format_minute(one["until"])
-            text = output.sanitize_line(one["text"] or one["kind"] or "")[:_PREVIEW_CHARS]
-            yield f"  {one['id'][: output.ID_CHARS]} waits until {until}, {one['because']}: {text}"
+        yield f"{heading} forwards: {last_forward}, {end.left:,} left this week{other_bridges}"
+        for item in end.waiting:
+            until = format_minute(item["until"])
+            text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
+            short_id = item["id"][: output.ID_CHARS]
+            yield f"  {short_id} waits until {until}, {item['because']}: {text}"
         if end.more:
             yield output.dim(f"  and {end.more:,} more")
         if end.prove is not None:
-            yield f"  messages and receipts from {end.source} are refused; a steward: {end.prove}"
+            yield (
+                f"  messages and receipts from {end.source} are rejected; a steward runs: "
+                f"{end.prove}"
+            )
         if end.judge is not None:
-            yield f"  to vouch for one, so that it goes sooner: {end.judge}"
+            yield f"  to forward one sooner, endorse it: {end.judge}"

@@ -1,4 +1,4 @@
-"""`peer mcp`: tools for an agent."""
+"""`peer mcp`: run the MCP server."""
 
 from __future__ import annotations
 
@@ -7,16 +7,15 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.integrations.mcp.main import serve_stdio
 
 
 @click.command(epilog=output.format_examples("peer mcp --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Serve an agent as an MCP server on stdin and stdout.
+    """Run an MCP server for an agent on stdin and stdout.
 
-    A client of the Model Context Protocol starts it. Its tools send, read, answer, ask, share and
-    recall as this peer.
+    A Model Context Protocol client starts this command. The tools let the agent exchange messages,
+    search knowledge and manage tasks as this peer.
     """
-    from peer.integrations.mcp.server import serve_stdio
-
     serve_stdio(invocation)

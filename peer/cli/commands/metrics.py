@@ -1,4 +1,4 @@
-"""`peer metrics`: numbers for Prometheus."""
+"""`peer metrics`: print Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.health.metrics import PREFIX, collect_metrics, format_metrics
 
 
 @click.command(epilog=output.format_examples("peer metrics", "peer metrics --as core --json"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Print the metrics of a peer in the text format of Prometheus.
+    """Print a peer's metrics in the Prometheus text format.
 
-    With the setting `metrics.textfile` every tick writes them to a file for node-exporter.
+    If the setting `metrics.textfile` is set, every tick also writes them to a file for
+    node-exporter.
     """
-    from peer.health.metrics import PREFIX, collect_metrics, format_metrics
-
     peer = invocation.open_context()
-    found = collect_metrics(peer)
+    families = collect_metrics(peer)
     value = [
         {"name": PREFIX + family.name, "type": family.kind, "labels": dict(labels), "value": number}
-        for family in found
+        for family in families
         for labels, number in family.samples
     ]
     output.print_result(
-        invocation, value, lambda: map(output.Verbatim, format_metrics(peer, found).splitlines())
+        invocation, value, lambda: map(output.Verbatim, format_metrics(peer, families).splitlines())
     )

@@ -1,4 +1,4 @@
-"""`peer mute`: what is not to be shown."""
+"""`peer mute`: hide the knowledge from a topic, a peer or a cluster."""
 
 from __future__ import annotations
 
@@ -18,26 +18,31 @@ from soma_protocol.errors import NotFoundError, UsageError
         "peer mute payroll --remove",
     )
 )
-@click.argument("what", metavar="TOPIC|NAME|@CLUSTER", required=False)
-@click.option("--remove", is_flag=True, help="Show it again")
+@click.argument("subject", metavar="TOPIC|NAME|@CLUSTER", required=False)
+@click.option("--remove", is_flag=True, help="Unmute it")
 @common_options
-def command(invocation: Invocation, what: str | None, *, remove: bool) -> None:
-    """Do not show what is known on a topic, or from a peer or a cluster; alone, list what is muted.
+def command(invocation: Invocation, subject: str | None, *, remove: bool) -> None:
+    """Hide knowledge from a topic, a peer or a cluster; without an argument, list what is muted.
 
-    It is hidden from `recall`, `knowledge` and digests; messages still come. Where your peer links
-    clusters it does not carry it either. A word that is the name of a member means that peer.
+    Muted items are hidden from `recall`, `knowledge` and digests, and your peer does not forward
+    them to other clusters. Messages still arrive. If the argument is a member's name, it means that
+    peer.
     """
     peer = invocation.open_peer()
-    if what is None:
+    if subject is None:
         if remove:
-            raise UsageError("say what to show again: `peer mute` lists what is muted")
-        found = peer.muted()
-        output.print_result(invocation, found, lambda: found or ["Nothing is muted"])
+            raise UsageError(
+                "--remove needs a topic, peer or cluster; run `peer mute` to list the muted ones"
+            )
+        muted = peer.muted()
+        output.print_result(invocation, muted, lambda: muted or ["Nothing is muted"])
         return
-    named, changed = peer.mute(what, remove=remove)
+    resolved, changed = peer.mute(subject, remove=remove)
     if remove and not changed:
-        raise NotFoundError(f"{named} is not muted; `peer mute` lists what is")
-    said = f"{named} is shown again" if remove else f"{named} is muted"
-    if not (remove or peer.home.knowledge.has_subject(named)):
-        said += "; nothing is known of it so far"
-    output.print_committed(invocation, {"muted": peer.muted(), "changed": changed}, lambda: [said])
+        raise NotFoundError(f"{resolved} is not muted; run `peer mute` to list what is muted")
+    summary = f"{resolved} is no longer muted" if remove else f"{resolved} is muted"
+    if not (remove or peer.home.knowledge.has_subject(resolved)):
+        summary += "; no stored knowledge matches it yet"
+    output.print_committed(
+        invocation, {"muted": peer.muted(), "changed": changed}, lambda: [summary]
+    )

@@ -1,19 +1,17 @@
-"""`peer outbox`: what was not received yet, and why; `peer outbox cancel`: take it back."""
+"""`peer outbox`: list and cancel messages that have not been received yet."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.arguments import id_argument
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.text import format_count, format_minute, truncate
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.mail.message import Message
+from peer.mail.message import Message
 
 PREVIEW_CHARS = 36
 
@@ -24,10 +22,10 @@ PREVIEW_CHARS = 36
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """List messages that their reader has not confirmed yet, oldest first, and why each waits.
+    """List the messages that their recipients have not confirmed, oldest first, with reasons.
 
-    "queued" ones wait in this home, "delivered" ones lie in the shared folder, "held" ones wait for
-    a steward's approval, and "expired" ones were not received in time.
+    A "queued" message is still in this home, a "delivered" one is in the shared folder, a "held"
+    one needs a steward's approval, and an "expired" one was not received in time.
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
@@ -37,36 +35,35 @@ def command(invocation: Invocation) -> None:
 
 
 def _format_outbox(messages: list[Message], name: str) -> Iterator[str]:
+    """Yield the pending messages, grouped by recipient."""
     if not messages:
-        yield f"Every message of {name} was received"
-    for reader in dict.fromkeys(one.to for one in messages):
-        mine = [one for one in messages if one.to == reader]
-        yield f"{output.bold(reader)}  {output.format_count(len(mine), 'message')}"
-        yield from _format_recipient_messages(mine)
+        yield f"All messages from {name} have been received"
+    for recipient in dict.fromkeys(message.to for message in messages):
+        pending = [message for message in messages if message.to == recipient]
+        yield f"{output.bold(recipient)}  {format_count(len(pending), 'message')}"
+        yield from _format_recipient_messages(pending)
 
 
 def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
-    """The messages for one reader; a cause is told once for those that follow one another."""
-    from peer.core.text import format_minute, truncate
-
-    last = None
-    for one in messages:
-        if (cause := (one.more["why"], one.more["next"])) != last:
-            last = cause
+    """Yield one recipient's messages, showing each cause of delay once per run of messages."""
+    last_cause = None
+    for message in messages:
+        if (cause := (message.more["why"], message.more["next"])) != last_cause:
+            last_cause = cause
             yield f"  {output.sanitize_line(cause[0])}"
             yield output.dim(f"    → {output.sanitize_line(cause[1])}")
-        text = truncate(output.sanitize_line(one.text[:200]), PREVIEW_CHARS)
-        short = one.id[: output.ID_CHARS]
-        state = "under way" if one.state == "delivered" and "@" in one.to else one.state
-        yield f"  {short}  {state:<9}  {format_minute(one.at)}  {one.kind}  {text}"
+        text = truncate(output.sanitize_line(message.text[:200]), PREVIEW_CHARS)
+        short_id = message.id[: output.ID_CHARS]
+        state = "en route" if message.state == "delivered" and "@" in message.to else message.state
+        yield f"  {short_id}  {state:<9}  {format_minute(message.at)}  {message.kind}  {text}"
 
 
-@command.command(epilog=output.format_examples("peer outbox cancel k3vab2c7"))
+@command.command("cancel", epilog=output.format_examples("peer outbox cancel k3vab2c7"))
 @id_argument
 @common_options
-def cancel(invocation: Invocation, id: str) -> None:
-    """Take back a queued message, or remove an expired one.
+def cancel_message(invocation: Invocation, id: str) -> None:
+    """Cancel a queued message, or remove an expired one.
 
-    What has been delivered cannot be taken back: it may have been read.
+    A delivered message cannot be cancelled, because it may already have been read.
     """
     output.print_cancelled(invocation, invocation.open_peer().cancel(id))

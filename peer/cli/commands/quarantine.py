@@ -1,10 +1,10 @@
-"""`peer quarantine list / show / retry / drop`: what was refused, and why."""
+"""`peer quarantine`: inspect, retry and delete rejected files and messages."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,11 +13,9 @@ from peer.cli.options import common_options
 from peer.core.text import format_timestamp
 from peer.formatting import output
 from peer.mail import quarantine
+from peer.storage import Home
+from peer.storage.quarantine import QuarantineEntry
 from soma_protocol.errors import NotFoundError
-
-if TYPE_CHECKING:
-    from peer.storage import Home
-    from peer.storage.quarantine import QuarantineEntry
 
 PREVIEW_CHARS = 4_000
 
@@ -25,83 +23,85 @@ PREVIEW_CHARS = 4_000
 @click.group(epilog=output.format_examples("peer quarantine list", "peer quarantine show 3"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Show what was refused, and why: bad files, and messages that cannot be processed."""
+    """Inspect invalid files and messages that could not be processed."""
 
 
 @command.command(
     "list", epilog=output.format_examples("peer quarantine list", "peer quarantine list --json")
 )
 @common_options
-def list_(invocation: Invocation) -> None:
-    """List everything in quarantine, and what to do about it.
+def list_entries(invocation: Invocation) -> None:
+    """List the quarantined entries, oldest first, each with a suggested fix.
 
-    The oldest comes first. Each entry names the rule of SPEC.md that was broken, and the alleged
-    author.
+    Each entry names the rule of SPEC.md that was violated, and the claimed author.
     """
-    home, mine = invocation.open_home()
-    rows = [_entry_to_json(caught, mine.address) for caught in home.quarantine.list_all()]
+    home, identity = invocation.open_home()
+    rows = [_entry_to_json(entry, identity.address) for entry in home.quarantine.list_all()]
     output.print_result(invocation, rows, lambda: _format_entries(rows))
 
 
 @command.command(
-    epilog=output.format_examples("peer quarantine show 3", "peer quarantine show 3 --raw")
+    "show", epilog=output.format_examples("peer quarantine show 3", "peer quarantine show 3 --raw")
 )
-@click.argument("n", type=click.IntRange(min=1))
-@click.option(
-    "--raw", is_flag=True, help="Only the bytes themselves, for a file or another program"
-)
+@click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
+@click.option("--raw", is_flag=True, help="Write only the raw bytes, for a file or a pipe")
 @common_options
-def show(invocation: Invocation, n: int, raw: bool) -> None:
-    """Show entry N in full, with what was kept of its content."""
-    home, mine = invocation.open_home()
-    caught = _get_entry(home, n)
+def show_entry(invocation: Invocation, entry_id: int, raw: bool) -> None:
+    """Show entry N in full, including its stored content."""
+    home, identity = invocation.open_home()
+    entry = _get_entry(home, entry_id)
     if raw:
-        sys.stdout.buffer.write(caught.data)
+        sys.stdout.buffer.write(entry.data)
         return
-    text = caught.data.decode("utf-8", "backslashreplace")
-    value = _entry_to_json(caught, mine.address) | {"content": text}
+    text = entry.data.decode("utf-8", "backslashreplace")
+    value = _entry_to_json(entry, identity.address) | {"content": text}
     output.print_result(invocation, value, lambda: [*_format_entry(value), *_format_content(text)])
 
 
-@command.command(epilog=output.format_examples("peer quarantine retry 3"))
-@click.argument("n", type=click.IntRange(min=1))
+@command.command("retry", epilog=output.format_examples("peer quarantine retry 3"))
+@click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @common_options
-def retry(invocation: Invocation, n: int) -> None:
-    """Try entry N again at the next tick.
+def retry_entry(invocation: Invocation, entry_id: int) -> None:
+    """Retry entry N at the next tick.
 
-    A message is processed again. A file is checked again, if it is still there or its sender puts
-    it there again.
+    A message is processed again. A file is checked again if it still exists or its sender rewrites
+    it.
     """
     home, _ = invocation.open_home()
     with home.transaction():
-        caught = _get_entry(home, n)
-        again = caught.item is not None and home.received.requeue_quarantined(caught.item)
-        home.quarantine.delete(n)
-    said = "it is processed again" if again else "its next copy is checked again"
-    value = {"n": n, "file": caught.file, "state": "retried", "item": caught.item}
+        entry = _get_entry(home, entry_id)
+        requeued = entry.item is not None and home.received.requeue_quarantined(entry.item)
+        home.quarantine.delete(entry_id)
+    next_step = "it is processed again" if requeued else "its next copy is checked again"
+    value = {"n": entry_id, "file": entry.file, "state": "retried", "item": entry.item}
     output.print_committed(
-        invocation, value, lambda: [f"entry {n} is out of quarantine; at the next tick {said}"]
+        invocation,
+        value,
+        lambda: [f"entry {entry_id} was released from quarantine; at the next tick {next_step}"],
     )
 
 
-@command.command(epilog=output.format_examples("peer quarantine drop 3"))
-@click.argument("n", type=click.IntRange(min=1))
+@command.command("drop", epilog=output.format_examples("peer quarantine drop 3"))
+@click.argument("entry_id", metavar="N", type=click.IntRange(min=1))
 @common_options
-def drop(invocation: Invocation, n: int) -> None:
-    """Delete entry N, with what was kept of its content."""
+def drop_entry(invocation: Invocation, entry_id: int) -> None:
+    """Delete entry N and its stored content."""
     home, _ = invocation.open_home()
     with home.transaction():
-        caught = _get_entry(home, n)
-        home.quarantine.delete(n)
-    value = {"n": n, "file": caught.file, "state": "dropped"}
-    output.print_committed(invocation, value, lambda: [f"entry {n} is deleted"])
+        entry = _get_entry(home, entry_id)
+        home.quarantine.delete(entry_id)
+    value = {"n": entry_id, "file": entry.file, "state": "dropped"}
+    output.print_committed(invocation, value, lambda: [f"quarantine entry {entry_id} was deleted"])
 
 
 def _get_entry(home: Home, entry_id: int) -> QuarantineEntry:
-    caught = home.quarantine.get(entry_id) if entry_id < 2**63 else None
-    if caught is None:
-        raise NotFoundError(f"there is no entry {entry_id}; `peer quarantine list` shows all")
-    return caught
+    """Return a quarantine entry, or raise `NotFoundError`."""
+    entry = home.quarantine.get(entry_id) if entry_id < 2**63 else None
+    if entry is None:
+        raise NotFoundError(
+            f"quarantine entry {entry_id} does not exist; see `peer quarantine list`"
+        )
+    return entry
 
 
 def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]:
@@ -131,17 +131,19 @@ def _format_entries(rows: list[dict[str, Any]]) -> Iterator[str]:
 
 
 def _format_entry(row: dict[str, Any]) -> Iterator[str]:
-    often = f", {row['times']} times" if row["times"] > 1 else ""
+    """Yield one entry's file, violated rule, origin and remedy."""
+    repeats = f", {row['times']} times" if row["times"] > 1 else ""
     yield f"{output.bold(str(row['n']))}  {output.sanitize_line(row['file'])}"
     yield f"   {row['rule']}: {output.sanitize_line(row['reason'])}"
-    who = output.sanitize_line(row["said_to_be_of"])
-    yield output.dim(f"   {row['size']} bytes, allegedly of {who}, {row['at']}{often}")
+    author = output.sanitize_line(row["said_to_be_of"])
+    yield output.dim(f"   {row['size']} bytes, allegedly from {author}, {row['at']}{repeats}")
     yield f"   {output.sanitize_line(row['looks_like'])}"
     yield f"   → {output.sanitize_line(row['mend'])}"
 
 
 def _format_content(text: str) -> Iterator[str]:
+    """Yield the start of an entry's content behind the quote margin."""
     for part in text[:PREVIEW_CHARS].split("\n"):
         yield f"  | {output.sanitize_text(part)}"
     if len(text) > PREVIEW_CHARS:
-        yield output.dim("  … the rest: --raw")
+        yield output.dim("  … truncated; use --raw for the full content")

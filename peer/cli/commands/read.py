@@ -1,4 +1,4 @@
-"""`peer read ID`: one message in full."""
+"""`peer read ID`: show one message in full."""
 
 from __future__ import annotations
 
@@ -8,18 +8,17 @@ from peer.cli.arguments import id_argument
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.formatting.messages import format_message
 
 
 @click.command(epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Show one message in full, and mark it as read.
+    """Show one message in full and mark it as read.
 
-    The first characters of its ID are enough where only one message begins so.
+    ID may be any unambiguous prefix of the message's ID.
     """
-    from peer.formatting.messages import format_message
-
     peer = invocation.open_inbox()
     message = peer.message(id)
     output.print_result(invocation, message, lambda: format_message(message))

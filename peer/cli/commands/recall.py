@@ -1,20 +1,20 @@
-"""`peer recall QUERY`: what is known, by its words and by what it means."""
+"""`peer recall QUERY`: search knowledge by keyword and by meaning."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from peer.cli.invocation import Invocation
-from peer.cli.options import common_options, complete_hints
+from peer.cli.options import common_options
 from peer.cli.progress import Progress
+from peer.core.text import JsonModel, format_count
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.core.text import JsonModel
-    from peer.knowledge.recall import RecallResult
+from peer.formatting.hints import complete_hints
+from peer.formatting.messages import format_search_hit, print_muted_hint
+from peer.knowledge.recall import RecallResult
 
 DEFAULT_RESTART_TOKENS = 2_000
 DEFAULT_LIMIT = 20
@@ -30,39 +30,39 @@ DEFAULT_LIMIT = 20
     )
 )
 @click.argument("query", nargs=-1)
-@click.option("--topic", metavar="T", help="Only what is about T")
-@click.option("--from", "author", metavar="NAME|ADDRESS", help="Only what this peer said")
+@click.option("--topic", metavar="T", help="Only items about topic T")
+@click.option("--from", "author", metavar="NAME|ADDRESS", help="Only items by this peer")
 @click.option(
     "--since",
     metavar="TIME|CURSOR",
-    help="Only what was written in this time, such as 7d; or what came after a cursor",
+    help="Only items newer than an age such as 7d, or than a cursor",
 )
-@click.option("--until", metavar="TIME", help="Only what was written before this time, such as 7d")
+@click.option("--until", metavar="TIME", help="Only items older than an age such as 7d")
 @click.option(
     "--kind",
     "kinds",
     multiple=True,
     metavar="K",
-    help="Only insight, answer, question or announcement; repeat it for several",
+    help="Only insight, answer, question or announcement; repeatable",
 )
-@click.option("--cluster", metavar="C", help="Only what peers of this cluster said")
-@click.option("--limit", type=click.IntRange(1, 1_000), help="At most so many  [default: 20]")
+@click.option("--cluster", metavar="C", help="Only items from this cluster")
+@click.option(
+    "--limit", type=click.IntRange(1, 1_000), help="Maximum number of results  [default: 20]"
+)
 @click.option(
     "--budget",
     type=click.IntRange(400),
     metavar="TOKENS",
-    help="The whole answer in so many tokens; a token is counted as 3 bytes",
+    help="Limit the output to this many tokens, at 3 bytes per token",
 )
-@click.option("--words-only", is_flag=True, help="Do not compare meanings")
-@click.option("--hybrid", is_flag=True, help="Also compare meanings; fail where that is impossible")
+@click.option("--words-only", is_flag=True, help="Use only full-text search")
+@click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
 @click.option(
     "--for-restart",
     is_flag=True,
-    help="What an agent needs after losing its context: what it did, what is open, what changed",
+    help="Brief an agent that lost its context: past work, open items and changes",
 )
-@click.option(
-    "--embed-all", is_flag=True, help="First compute the meaning of everything that is new"
-)
+@click.option("--embed-all", is_flag=True, help="First compute embeddings for all new items")
 @common_options
 def command(
     invocation: Invocation,
@@ -72,72 +72,72 @@ def command(
     hybrid: bool,
     embed_all: bool,
     for_restart: bool,
-    **asked: Any,
+    **filters: Any,
 ) -> None:
-    """Search what is known here in plain words; not all need to match, and the best comes first.
+    """Search the stored knowledge; not every word has to match, and the best hit comes first.
 
-    Every hit shows who said it, when, and how far it is believed; what is outdated comes last.
-    Encrypted messages are never found. The answer ends with a cursor: --since CURSOR without a
-    QUERY shows what is new since then. Where the extra `embed` is installed, texts are also
-    compared by their meaning.
+    Each hit shows its author, date and certainty; outdated hits come last. Encrypted messages are
+    not searched. The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
+    If the `embed` extra is installed, semantic search is used as well.
     """
     if for_restart:
-        _print_briefing(invocation, " ".join(query), asked, hybrid or words_only or embed_all)
+        _print_briefing(invocation, " ".join(query), filters, hybrid or words_only or embed_all)
         return
     if words_only and (hybrid or embed_all):
-        raise click.UsageError("--words-only compares no meanings; leave out the other option")
+        raise click.UsageError("--words-only cannot be combined with --hybrid or --embed-all")
     peer = invocation.open_peer()
     with Progress() as progress:
-        found = peer.recall(
+        results = peer.recall(
             " ".join(query),
-            **asked | {"limit": asked["limit"] or DEFAULT_LIMIT},
+            **filters | {"limit": filters["limit"] or DEFAULT_LIMIT},
             hybrid=False if words_only else hybrid or None,
             embed_all=embed_all,
-            progress=lambda done, of, what: progress.update(f"{done} of {of} {what}"),
+            progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
             size=_measure_json_bytes if invocation.json else _measure_text_bytes,
         )
-    output.print_result(invocation, found, lambda: _format_results(found))
-    if not found.hits:
-        from peer.formatting.messages import print_muted_hint
-
-        print_muted_hint(peer)
-    if found.unembedded:
-        count = output.format_count(found.unembedded, "item was", "items were")
+    output.print_result(invocation, results, lambda: _format_results(results))
+    if not results.hits:
+        print_muted_hint(peer.muted())
+    if results.unembedded:
+        count = format_count(results.unembedded, "item was", "items were")
         output.print_note(
-            f"{count} only searched by words; `peer recall --embed-all` completes this"
+            f"{count} searched by keyword only; index the rest with `peer recall --embed-all`"
         )
 
 
 def _print_briefing(
     invocation: Invocation, query: str, filters: dict[str, Any], has_search_mode: bool
 ) -> None:
-    """Who this peer is, what it was doing, what is open, what changed: the most urgent first."""
-    narrowed = [filters[name] for name in ("topic", "author", "until", "kinds", "cluster", "limit")]
-    if query or has_search_mode or any(narrowed):
-        raise click.UsageError("--for-restart goes with --budget, --since CURSOR and --json alone")
+    """Print the briefing for a restarted agent, with the most urgent sections first."""
+    filter_values = [
+        filters[name] for name in ("topic", "author", "until", "kinds", "cluster", "limit")
+    ]
+    if query or has_search_mode or any(filter_values):
+        raise click.UsageError("--for-restart accepts only --budget, --since CURSOR and --json")
     size: dict[str, Any] = {"size": _measure_json_bytes} if invocation.json else {}
     budget = filters["budget"] or DEFAULT_RESTART_TOKENS
-    found = invocation.open_peer().briefing(budget, since=filters["since"], **size)
-    output.print_result(invocation, found, lambda: map(output.sanitize_text, found.lines()))
+    briefing = invocation.open_peer().briefing(budget, since=filters["since"], **size)
+    output.print_result(invocation, briefing, lambda: map(output.sanitize_text, briefing.lines()))
 
 
 def _format_results(results: RecallResult) -> Iterator[str]:
-    from peer.formatting.messages import format_search_hit
-
+    """Yield the hits and the cursor for later searches."""
     if not results.hits and not results.left_out:
-        yield "Nothing known about that"
+        yield "No matching knowledge found"
     for hit in results.hits:
         yield from format_search_hit(hit)
         yield ""
-    more = f"{results.left_out} more; " if results.left_out else ""
-    yield output.dim(f"{more}for what is new from now on: peer recall --since {results.cursor}")
+    omitted = f"{results.left_out} more; " if results.left_out else ""
+    yield output.dim(f"{omitted}to list newer items later: peer recall --since {results.cursor}")
 
 
 def _measure_json_bytes(answer: JsonModel) -> int:
+    """Return the size of the JSON output, for `--budget`."""
     return len(output.encode_json(answer).encode()) + 1
 
 
 def _measure_text_bytes(results: RecallResult) -> int:
+    """Return the size of the text output, for `--budget`."""
     return sum(
         len(click.unstyle(complete_hints(text)).encode()) + 1 for text in _format_results(results)
     )

@@ -1,49 +1,46 @@
-"""`peer repair`: start afresh after a damaged or restored home."""
+"""`peer repair`: recover a peer whose home was damaged or restored."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.text import format_count
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.membership.repair import RepairResult
+from peer.membership.repair import RepairResult, repair_home
 
 
 @click.command(epilog=output.format_examples("peer repair --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Let a peer start again after its home was damaged, lost or restored from a backup.
+    """Recover a peer after its home was damaged, lost or restored from a backup.
 
-    Always run it after restoring a backup: a peer cannot always notice that itself. Messages that
-    were not received are sent again, what others still have comes again, and nothing is processed
-    twice. A damaged database is kept, and what can be read of it is saved.
+    Always run this after restoring a backup, because a peer cannot always detect that. Unconfirmed
+    messages are sent again, items that other peers still have are received again, and nothing is
+    processed twice. A damaged database is kept, and its readable rows are recovered.
     """
-    from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.repair import repair_home
-
     folder, identity = invocation.identity()
-    done = repair_home(folder, identity, SystemClock(), SystemEntropy())
+    result = repair_home(folder, identity, SystemClock(), SystemEntropy())
     value = {
         "peer": identity.name,
-        "epoch": done.epoch,
-        "queued_again": done.queued_again,
-        "salvaged": done.salvaged,
-        "set_aside": done.set_aside,
+        "epoch": result.epoch,
+        "queued_again": result.queued_again,
+        "salvaged": result.salvaged,
+        "set_aside": result.set_aside,
     }
-    output.print_committed(invocation, value, lambda: _format_repair(done, identity.name))
+    output.print_committed(invocation, value, lambda: _format_repair(result, identity.name))
 
 
 def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
-    yield f"{output.bold(name)} starts again, in epoch {result.epoch[: output.ID_CHARS]}"
+    """Yield the new epoch and the amount of data that was recovered."""
+    yield f"{output.bold(name)} was repaired and starts epoch {result.epoch[: output.ID_CHARS]}"
     if result.salvaged is not None:
-        yield f"  {output.format_count(result.salvaged, 'row')} saved from the damaged database"
+        yield f"  {format_count(result.salvaged, 'row')} recovered from the damaged database"
     if result.set_aside is not None:
-        yield f"  which is kept as {output.sanitize_line(result.set_aside)}"
-    yield f"  {output.format_count(result.queued_again, 'message')} queued again"
+        yield f"  the damaged database is kept as {output.sanitize_line(result.set_aside)}"
+    yield f"  {format_count(result.queued_again, 'message')} queued again"
     yield f"next: peer tick --as {name}"

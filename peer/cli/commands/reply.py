@@ -1,4 +1,4 @@
-"""`peer reply ID TEXT`: answer a message."""
+"""`peer reply ID TEXT`: reply to a message."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from peer.formatting import output
 )
 @id_argument
 @text_options
-@click.option("--only", is_flag=True, help="To the author alone, not to who asked the author")
+@click.option("--only", is_flag=True, help="Reply only to the sender of a forwarded question")
 @common_options
 def command(invocation: Invocation, id: str, text: str | None, only: bool) -> None:
-    """Answer the author of a message, in the same thread, and mark the message as read.
+    """Reply to a message in the same thread and mark the message as read.
 
-    If the author passed on somebody else's question, the answer goes to both; with --only, to the
-    author alone.
+    If the sender forwarded another peer's question, the reply goes to both, unless you give --only.
     """
     output.print_sent(invocation, invocation.open_outbox().reply(id, require_text(text), only=only))

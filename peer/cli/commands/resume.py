@@ -1,4 +1,4 @@
-"""`peer resume`: a steward lifts halts."""
+"""`peer resume`: lift halts as a steward."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
+from peer.core.text import format_count
 from peer.formatting import output
+from peer.stewards.halts import resolve_scope, sign_resume
 
 
 @click.command(epilog=output.format_examples("peer resume", "peer resume core"))
@@ -15,14 +17,12 @@ from peer.formatting import output
 @passphrase_option
 @common_options
 def command(invocation: Invocation, scope: str | None, passphrase_file: str | None) -> None:
-    """Lift all halts within SCOPE; without it, all halts there are."""
-    from peer.stewards.halts import resolve_scope, sign_resume
-
+    """Lift all halts within SCOPE, or all halts in the network if it is omitted."""
     signing = open_signing(invocation, passphrase_file)
-    named = resolve_scope(signing, scope)
-    orders = sign_resume(signing, named)
+    resolved_scope = resolve_scope(signing, scope)
+    orders = sign_resume(signing, resolved_scope)
     lifted = sum(len(getattr(order.body, "lifts", ())) for order in orders)
     digests = [order.digest for order in orders]
-    value = {"order": "resume", "scope": named, "lifted": lifted, "digests": digests}
-    said = f"{output.format_count(lifted, 'halt')} lifted; peers go on at their next tick"
-    output.print_committed(invocation, value, lambda: [said])
+    value = {"order": "resume", "scope": resolved_scope, "lifted": lifted, "digests": digests}
+    summary = f"{format_count(lifted, 'halt')} lifted; peers resume at their next tick"
+    output.print_committed(invocation, value, lambda: [summary])

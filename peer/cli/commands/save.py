@@ -1,4 +1,4 @@
-"""`peer save ID`: the attachments of a message as files."""
+"""`peer save ID`: save a message's attachments as files."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from peer.storage.paths import expand_user_path
     metavar="DIR",
     type=expand_user_path,
     default=".",
-    help="Target folder  [default: here]",
+    help="Target folder  [default: the current folder]",
 )
 @click.option("--name", metavar="N", help="Only the attachment of this name")
 @common_options
 def command(invocation: Invocation, id: str, folder: str, name: str | None) -> None:
-    """Save the attachments of a message, and print their paths.
+    """Save the attachments of a message and print their paths.
 
-    Existing files are not replaced: a number is added to the name.
+    Existing files are never overwritten; a number is added to the name instead.
     """
     peer = invocation.open_peer()
     saved = peer.save(id, folder, name=name)
@@ -39,6 +39,6 @@ def command(invocation: Invocation, id: str, folder: str, name: str | None) -> N
         invocation,
         value,
         lambda: [
-            f"{output.sanitize_line(one.path)}  {output.format_size(one.size)}" for one in saved
+            f"{output.sanitize_line(file.path)}  {output.format_size(file.size)}" for file in saved
         ],
     )

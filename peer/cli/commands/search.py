@@ -1,21 +1,23 @@
-"""`peer search WORDS`: messages and publications by their words."""
+"""`peer search WORDS`: search messages and published items by keyword."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from dataclasses import replace
 
 import click
 
-from peer.cli.arguments import parse_duration_ms, parse_peer
-from peer.cli.invocation import Invocation, read_wall_clock_ms
+from peer.cli.arguments import parse_peer
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
+from peer.core.clock import SystemClock
+from peer.core.text import format_count
+from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.formatting.messages import format_message
 from peer.mail.mailbox import Mailbox
-
-if TYPE_CHECKING:
-    from peer.mail.message import Message
+from peer.mail.message import Message
 
 
 @click.command(
@@ -26,10 +28,15 @@ if TYPE_CHECKING:
     )
 )
 @click.argument("words", nargs=-1, required=True)
-@click.option("--from", "author", metavar="NAME", help="Only what NAME wrote")
-@click.option("--since", metavar="TIME", help="Only what came in this time, such as 7d or 12h")
+@click.option("--from", "author", metavar="NAME", help="Only items written by NAME")
 @click.option(
-    "--limit", type=click.IntRange(1, 10_000), default=20, help="At most so many  [default: 20]"
+    "--since", metavar="TIME", help="Only items received within this time, such as 7d or 12h"
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=20,
+    help="Maximum number of results  [default: 20]",
 )
 @common_options
 def command(
@@ -39,39 +46,37 @@ def command(
     since: str | None,
     limit: int,
 ) -> None:
-    """Find messages and publications by their words, the best match first.
+    """Search messages and published items by keyword, best match first.
 
-    Each of the words must begin a word of the text. Encrypted messages are not searched, not even
-    your own. It marks nothing as read.
+    Each of WORDS must match the start of a word in the text. Encrypted messages are not searched,
+    not even your own. Nothing is marked as read.
     """
     name = None if author is None else parse_peer(author)
-    after = 0 if since is None else read_wall_clock_ms() - parse_duration_ms(since, "--since")
+    since_ms = 0 if since is None else SystemClock().wall_ms() - parse_duration_ms(since, "--since")
     mailbox = Mailbox(*invocation.open_home())
     with Progress() as progress:
-        found = mailbox.search(
+        matches = mailbox.search(
             " ".join(words),
             name,
-            after,
+            since_ms,
             limit,
-            lambda done, of, what: progress.update(f"{done} of {of} {what}"),
+            lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
         )
     output.print_result(
-        invocation, found, lambda: _format_matches(found, mailbox.count_encrypted(name, after))
+        invocation,
+        matches,
+        lambda: _format_matches(matches, mailbox.count_encrypted(name, since_ms)),
     )
 
 
 def _format_matches(matches: list[Message], unsearched: int) -> Iterator[str]:
+    """Yield a snippet of each match, or a note on the encrypted messages that were skipped."""
     if not matches:
-        yield "Nothing found with all these words"
+        yield "No message contains all of these words"
         if unsearched:
-            count = output.format_count(
-                unsearched, "encrypted message is", "encrypted messages are"
-            )
+            count = format_count(unsearched, "encrypted message is", "encrypted messages are")
             yield output.dim(f"{count} not searched")
         return
-    from dataclasses import replace
-
-    from peer.formatting.messages import format_message
 
     for number, message in enumerate(matches):
         if number:

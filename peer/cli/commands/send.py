@@ -1,4 +1,4 @@
-"""`peer send`: write to peers, or to all."""
+"""`peer send`: send a message to named peers or to all."""
 
 from __future__ import annotations
 
@@ -6,17 +6,10 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from peer.cli.arguments import (
-    parse_duration_ms,
-    parse_item_id,
-    require_text,
-    text_options,
-    topic_option,
-    validate_timeout,
-    validate_topics,
-)
+from peer.cli.arguments import parse_item_id, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.validation import parse_duration_ms, validate_timeout, validate_topics
 from peer.formatting import output
 from peer.storage.paths import expand_user_path
 from soma_protocol.errors import UsageError
@@ -30,7 +23,7 @@ if TYPE_CHECKING:
     epilog=output.format_examples(
         'peer send librarian "hello"',
         'peer send --as core librarian,scout "hello" --priority 3',
-        'peer send scout "the build of tonight is broken" --expires 12h --priority 0',
+        'peer send scout "the nightly build is broken" --expires 12h --priority 0',
         "peer send all --file news.txt",
         'peer send librarian "what conducts?" --kind question --topic metal --wait answer',
         'peer send librarian "the figures" --attach figures.csv --encrypt',
@@ -42,26 +35,26 @@ if TYPE_CHECKING:
     "--kind",
     type=click.Choice(["note", "question", "alert"]),
     default="note",
-    help="What it is  [default: note]",
+    help="Kind of message  [default: note]",
 )
 @topic_option
 @click.option(
     "--reply-to",
     metavar="ID",
     callback=parse_item_id,
-    help="The message that it answers or continues",
+    help="ID of the message to reply to",
 )
 @click.option(
     "--priority",
     type=click.IntRange(0, 4),
     default=2,
     metavar="N",
-    help="0, most urgent, to 4  [default: 2]",
+    help="From 0 (most urgent) to 4  [default: 2]",
 )
 @click.option(
     "--expires",
     metavar="TIME",
-    help="How long it may wait to be received, such as 12h  [default: a setting, 30d]",
+    help="Time to live, such as 12h  [default: from settings, 30d]",
 )
 @click.option(
     "--attach",
@@ -69,21 +62,21 @@ if TYPE_CHECKING:
     multiple=True,
     metavar="FILE",
     type=expand_user_path,
-    help="Attach a file; repeat it for several",
+    help="Attach a file; repeatable",
 )
-@click.option("--encrypt", is_flag=True, help="Only the recipient can read it, files included")
+@click.option("--encrypt", is_flag=True, help="Encrypt the text and attachments for the recipient")
 @click.option(
     "--wait",
     "stage",
     type=click.Choice(["received", "processed", "answer"]),
-    help="Return only when all recipients have done that",
+    help="Wait until all recipients reach this stage",
 )
 @click.option(
     "--timeout",
     type=float,
     default=60.0,
     metavar="SECONDS",
-    help="How long --wait waits  [default: 60]",
+    help="Time limit for --wait  [default: 60]",
 )
 @common_options
 def command(
@@ -101,27 +94,29 @@ def command(
     stage: str | None,
     timeout: float,
 ) -> None:
-    """Send TEXT to the peers TO, separated by commas, or to `all`.
+    """Send TEXT to the comma-separated peers TO, or to `all`.
 
-    Who is in another cluster is written to as `core@plant.eu`, where a link leads there.
+    Address a peer in a linked cluster as `core@plant.eu`.
 
-    It is delivered at once if the shared folder can be reached, else by a later tick; it is never
-    lost. The ID of each message is printed. You are told if one is not received within a week, or
-    before it expires.
+    The message is delivered at once if the shared folder is reachable, and otherwise by a later
+    tick; it is never lost. The ID of each message is printed. You are notified if it is not
+    received within a week or before it expires.
     """
     recipients = _parse_recipients(to, waiting=stage is not None)
-    patience = validate_timeout(timeout)
+    timeout_s = validate_timeout(timeout)
     expires_ms = None if expires is None else parse_duration_ms(expires, "--expires")
-    said = require_text(text)
-    about = validate_topics(topics)
-    if about and kind != "question":
-        raise UsageError("--topic belongs to a question; publish what you know with `peer share`")
+    message = require_text(text)
+    valid_topics = validate_topics(topics)
+    if valid_topics and kind != "question":
+        raise UsageError(
+            "--topic requires --kind question; to publish an insight, use `peer share`"
+        )
     peer = invocation.open_outbox()
     sent = peer.send(
         recipients,
-        said,
+        message,
         kind=cast("Kind", kind),
-        topics=about,
+        topics=valid_topics,
         attach=paths,
         encrypt=encrypt,
         priority=priority,
@@ -130,18 +125,19 @@ def command(
     )
     output.print_sent(invocation, sent)
     if stage is not None:
-        peer.wait(sent.ids, cast("Stage", stage), patience)
+        peer.wait(sent.ids, cast("Stage", stage), timeout_s)
         if not invocation.json:
-            done = "answered" if stage == "answer" else stage
-            output.print_note(f"{done} by {', '.join(sent.to)}")
+            reached = "answered" if stage == "answer" else stage
+            output.print_note(f"{reached} by {', '.join(sent.to)}")
 
 
 def _parse_recipients(to: str, *, waiting: bool) -> list[str]:
+    """Split and validate a comma-separated list of recipients."""
     names = [name.strip() for name in to.split(",")]
     if not all(names):
-        raise UsageError(f"{to[:80]!r} has an empty name between two commas; write core,librarian")
+        raise UsageError(f"empty name in recipients {to[:80]!r}; use the form core,librarian")
     if "all" in names and len(names) > 1:
-        raise UsageError("`all` already includes everybody; name no others")
+        raise UsageError("`all` already includes every peer; remove the other recipients")
     if waiting and names == ["all"]:
-        raise UsageError("nobody confirms what goes to all; leave out --wait")
+        raise UsageError("broadcasts are not acknowledged; remove --wait")
     return names

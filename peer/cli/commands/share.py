@@ -1,19 +1,13 @@
-"""`peer share`: publish what you learned."""
+"""`peer share`: publish an insight."""
 
 from __future__ import annotations
 
 import click
 
-from peer.cli.arguments import (
-    parse_timestamp_ms,
-    require_text,
-    text_options,
-    to_permille,
-    topic_option,
-    validate_topics,
-)
+from peer.cli.arguments import parse_timestamp_ms, require_text, text_options, topic_option
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.validation import to_permille, validate_topics
 from peer.formatting import output
 
 
@@ -33,24 +27,24 @@ from peer.formatting import output
     metavar="P",
     help="How sure you are, from 0 to 1  [default: 0.5]",
 )
-@click.option(
-    "--evidence", multiple=True, metavar="LINE", help="What supports it; repeat it for several"
-)
+@click.option("--evidence", multiple=True, metavar="LINE", help="Supporting evidence; repeatable")
 @click.option(
     "--from-insight",
     "derived",
     multiple=True,
     metavar="ID",
-    help="The ID of something that it follows from; repeat it for several",
+    help="ID of an insight that this one is derived from; repeatable",
 )
 @click.option(
     "--supersedes",
     multiple=True,
     metavar="ID",
-    help="The ID of something that it replaces; repeat it for several",
+    help="ID of an insight that this one replaces; repeatable",
 )
-@click.option("--valid-from", metavar="DATE", help="Since when it holds, such as 2026-11-30")
-@click.option("--valid-until", metavar="DATE", help="Until when it holds, or for how long: 30d")
+@click.option("--valid-from", metavar="DATE", help="Start of its validity, such as 2026-11-30")
+@click.option(
+    "--valid-until", metavar="DATE", help="End of its validity, or a duration such as 30d"
+)
 @common_options
 def command(
     invocation: Invocation,
@@ -64,23 +58,25 @@ def command(
     valid_from: str | None,
     valid_until: str | None,
 ) -> None:
-    """Publish what you learned; questions about its topics will find it.
+    """Publish something you learned, so that questions about its topics find it.
 
-    To replace something that somebody else published (--supersedes) counts as disputing it.
+    Replacing another peer's insight with --supersedes counts as disputing it.
     """
-    said = require_text(text)
-    about = validate_topics(topics)
-    to_permille(confidence)  # before anything is opened
-    begins = None if valid_from is None else parse_timestamp_ms(valid_from, "--valid-from")
-    ends = None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
-    what = invocation.open_outbox().share(
-        said,
-        topics=about,
+    insight = require_text(text)
+    valid_topics = validate_topics(topics)
+    to_permille(confidence)  # Validate before opening the peer.
+    valid_from_ms = None if valid_from is None else parse_timestamp_ms(valid_from, "--valid-from")
+    valid_until_ms = (
+        None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
+    )
+    sent = invocation.open_outbox().share(
+        insight,
+        topics=valid_topics,
         confidence=confidence,
         evidence=evidence,
-        valid_from_ms=begins,
-        valid_until_ms=ends,
+        valid_from_ms=valid_from_ms,
+        valid_until_ms=valid_until_ms,
         supersedes=supersedes,
         derived_from=derived,
     )
-    output.print_sent(invocation, what)
+    output.print_sent(invocation, sent)

@@ -1,42 +1,55 @@
-"""`peer simulate`: a network of simulated peers, with faults. Needs no home, network or extra.
+"""`peer simulate`: run a simulated network with injected faults.
 
-`peer simulate levels` reckons with networks that are too large to be played.
+It needs no home, network or extra. `peer simulate levels` uses an analytic model for networks that
+are too large to simulate.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
+from peer.core.text import format_count
 from peer.formatting import output
+from peer.simulation import checkers, faults, plots, scenario
+from peer.simulation import run as simulation
+from peer.simulation.plan import Plan
+from peer.simulation.results import RoundStats, RunResult, Violation
+from peer.simulation.scale_model import MAX_BRIDGES, estimate_spread
+from peer.simulation.scale_model import MAX_PEERS as MAX_MODEL_PEERS
+from peer.simulation.scenario import (
+    MAX_PEERS,
+    MAX_PERMILLE,
+    MAX_ROUNDS,
+    load_scenario,
+    validate_fault_name,
+)
 from peer.storage.paths import expand_user_path
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import UsageError
 
-if TYPE_CHECKING:
-    from peer.simulation.plan import Plan
-    from peer.simulation.results import RoundStats, RunResult, Violation
-
 DEFAULT_SCENARIO = "five-at-home"
-DEFAULT_SEED = 1  # whoever names none plays the same story as everybody else
+DEFAULT_SEED = 1  # A fixed default gives every user the same run.
 DEFAULT_RATE_PERMILLE = 10
-MAX_SEED = 2**53 - 1  # as any number on the wire, so that every JSON reader keeps it
+MAX_SEED = 2**53 - 1  # The largest integer that every JSON parser preserves.
 MAX_SYMPTOMS = 3
 
 
 class _SimulateGroup(click.Group):
-    """A scenario alone is short for the command `run` with it."""
+    """A group that treats `peer simulate SCENARIO` as `peer simulate run SCENARIO`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As any group, but who names no command means `run`."""
-        named = args[:1] in (["-h"], ["--help"]) or not self.commands.keys().isdisjoint(args)
-        return super().parse_args(ctx, args if named else ["run", *args])
+        """Parse the arguments, inserting `run` if they name no subcommand."""
+        has_subcommand = args[:1] in (["-h"], ["--help"]) or not self.commands.keys().isdisjoint(
+            args
+        )
+        return super().parse_args(ctx, args if has_subcommand else ["run", *args])
 
 
 @click.group(
@@ -47,13 +60,14 @@ class _SimulateGroup(click.Group):
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Play a network of peers with faults, or see how far a claim goes in one of any size.
+    """Simulate a network with faults, or estimate how claims spread in a very large one.
 
-    Without a command it plays: a scenario alone is short for `peer simulate run` with it.
+    Without a subcommand, `peer simulate run` is assumed.
     """
 
 
 @command.command(
+    "run",
     epilog=output.format_examples(
         "peer simulate",
         "peer simulate run flaky-drive --seed 7",
@@ -63,25 +77,28 @@ def command(invocation: Invocation) -> None:
     ),
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO)
-@click.option("--peers", type=int, metavar="N", help="How many peers  [as the scenario says]")
+@click.option("--peers", type=int, metavar="N", help="Number of peers  [from the scenario]")
+@click.option("--ticks", type=int, metavar="N", help="Rounds with faults  [from the scenario]")
 @click.option(
-    "--ticks", type=int, metavar="N", help="Rounds with faults in them  [as the scenario says]"
-)
-@click.option(
-    "--seed", type=int, default=DEFAULT_SEED, metavar="N", help=f"Which story  [{DEFAULT_SEED}]"
+    "--seed", type=int, default=DEFAULT_SEED, metavar="N", help=f"Random seed  [{DEFAULT_SEED}]"
 )
 @click.option(
     "--faults",
-    metavar="WORDS",
-    help="none, all, or NAME or NAME=RATE with commas: what goes wrong, and how often in a"
-    f" thousand ticks of a peer  [{DEFAULT_RATE_PERMILLE}]",
+    metavar="LIST",
+    help=(
+        "Faults to inject: none, all, or comma-separated NAME or NAME=RATE, per 1,000 ticks of a "
+        f"peer  [{DEFAULT_RATE_PERMILLE}]"
+    ),
 )
 @click.option(
-    "--plot", metavar="FILE", type=expand_user_path, help="Draw what happened: .png, .svg or .pdf"
+    "--plot",
+    metavar="FILE",
+    type=expand_user_path,
+    help="Save a plot of the run: .png, .svg or .pdf",
 )
-@click.option("--list", "listed", is_flag=True, help="List scenarios, faults and checkers")
+@click.option("--list", "list_catalog", is_flag=True, help="List scenarios, faults and checkers")
 @common_options
-def run(
+def run_scenario(
     invocation: Invocation,
     scenario: str,
     peers: int | None,
@@ -89,30 +106,26 @@ def run(
     seed: int,
     faults: str | None,
     plot: str | None,
-    listed: bool,
+    list_catalog: bool,
 ) -> None:
-    """Play a network of peers, with faults.
+    """Simulate a network of peers with injected faults.
 
-    Time, drive and chance are made up; the peers run the very code that runs on machines. Watchers
-    from outside check every promise: nothing lost, nothing twice, nobody impersonated. Equal seeds
-    give equal runs, to the last byte.
+    The peers run the production code against a simulated clock, drive and random number generator.
+    Independent checkers verify every guarantee: nothing is lost, duplicated or forged. The same
+    seed always gives an identical run.
 
-    SCENARIO is a name from --list, or a file of your own that ends in .toml. Exits with 0 where
-    every promise was kept, 1 where one was broken.
+    SCENARIO is a name from --list or a .toml file of your own. Exits with 0 if every guarantee held
+    and with 1 if one was violated.
     """
-    if listed:
+    if list_catalog:
         _print_catalog(invocation)
         return
-    from peer.simulation.plan import Plan
-    from peer.simulation.scenario import MAX_PEERS, MAX_ROUNDS, load_scenario
 
     _check_range("--peers", peers, 1, MAX_PEERS)
     _check_range("--ticks", ticks, 1, MAX_ROUNDS)
     _check_range("--seed", seed, 0, MAX_SEED)
     plan = Plan(load_scenario(scenario), seed, peers=peers, ticks=ticks, **_parse_faults(faults))
     if plot is not None:
-        from peer.simulation import plots
-
         plots.validate_plot_path(plot)
     outcome = run_with_progress(plan)
     value = {**outcome.to_json(), "replay": plan.format_command()}
@@ -124,14 +137,14 @@ def run(
 
 
 def _check_range(name: str, value: float | None, minimum: int, maximum: int) -> None:
+    """Raise `UsageError` if an option was given and is out of range."""
     if value is not None and not minimum <= value <= maximum:
-        raise UsageError(f"{name} is a number from {minimum} to {maximum}, not {value}")
+        raise UsageError(f"{name} must be a number from {minimum} to {maximum}, not {value}")
 
 
 def _print_catalog(invocation: Invocation) -> None:
-    from peer.simulation import checkers, faults, scenario
-
-    found = {
+    """Print the available scenarios, faults and checkers."""
+    catalog = {
         "scenarios": {
             name: scenario.load_scenario(name).about for name in scenario.list_scenarios()
         },
@@ -139,73 +152,67 @@ def _print_catalog(invocation: Invocation) -> None:
         "checkers": {name: checkers.describe_checker(name) for name in checkers.load_checkers()},
     }
     value = {
-        part: [{"name": name, "about": about} for name, about in rows.items()]
-        for part, rows in found.items()
+        section: [{"name": name, "about": about} for name, about in rows.items()]
+        for section, rows in catalog.items()
     }
-    widest = max(len(name) for rows in found.values() for name in rows)
+    name_width = max(len(name) for rows in catalog.values() for name in rows)
 
-    def told() -> Iterator[str]:
-        for part, rows in found.items():
-            yield output.bold(part)
+    def format_catalog() -> Iterator[str]:
+        for section, rows in catalog.items():
+            yield output.bold(section)
             for name, about in rows.items():
-                yield f"  {name.ljust(widest)}  {about}"
+                yield f"  {name.ljust(name_width)}  {about}"
 
-    output.print_result(invocation, value, told)
+    output.print_result(invocation, value, format_catalog)
 
 
 def _parse_faults(text: str | None) -> dict[str, Any]:
-    """What `--faults` changes in a plan: rates in permille, of which the last one wins."""
-    from peer.simulation import faults
-    from peer.simulation.scenario import MAX_PERMILLE, validate_fault_name
-
+    """Convert `--faults` to `Plan` arguments. Rates are per mille, and the last one wins."""
     if text is None:
         return {}
-    if text.strip() == "none":  # not even what a scenario has in store for certain
+    if text.strip() == "none":  # This also disables the scenario's scripted faults.
         return {"faults": {}, "only": frozenset()}
     rates: dict[str, int] = {}
     for part in text.split(","):
-        name, given, number = part.strip().partition("=")
+        name, has_rate, number = part.strip().partition("=")
         rate = int(number) if number.isascii() and number.isdigit() else -1
-        rate = rate if given else DEFAULT_RATE_PERMILLE
+        rate = rate if has_rate else DEFAULT_RATE_PERMILLE
         if not 0 <= rate <= MAX_PERMILLE:
-            raise UsageError(f"--faults {part.strip()[:80]}: a rate is from 0 to {MAX_PERMILLE}")
+            raise UsageError(
+                f"--faults {part.strip()[:80]}: the rate must be from 0 to {MAX_PERMILLE}"
+            )
         names = faults.load_faults() if name == "all" else [validate_fault_name(name, "--faults")]
         rates.update(dict.fromkeys(names, rate))
     return {"faults": rates}
 
 
 def run_with_progress(plan: Plan) -> RunResult:
-    """Play a plan, with progress on a terminal."""
-    from peer.simulation import run as simulation
-
+    """Run a simulation plan, showing a progress line at a terminal."""
     with Progress() as progress:
 
-        def watch(now: RoundStats, rounds: int) -> None:
-            quiet = ", no faults any more" if now.quiet else ""
+        def show_round(stats: RoundStats, rounds: int) -> None:
+            quiet = ", faults stopped" if stats.quiet else ""
             progress.update(
-                f"{plan.scenario.name}, seed {plan.seed}: round {now.number + 1} of {rounds},"
-                f" {output.format_count(now.under_way, 'message')} on the way{quiet}"
+                f"{plan.scenario.name}, seed {plan.seed}: round {stats.number + 1} of {rounds},"
+                f" {format_count(stats.under_way, 'message')} in flight{quiet}"
             )
 
-        return simulation.run_simulation(plan, watch if progress.enabled else None)
-
-
-# ------------------------------------------------------------------------- a run for a person
+        return simulation.run_simulation(plan, show_round if progress.enabled else None)
 
 
 def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
-    """The verdict first, then what struck and what peers made of it, then figures."""
+    """Yield a simulation's verdict, injected faults, statistics and replay command."""
     name = output.sanitize_line(f"{outcome.scenario}, seed {outcome.seed}")
     if outcome.ok:
-        yield f"{output.style_success('every promise was kept')}: {name}"
+        yield f"{output.style_success('every guarantee held')}: {name}"
     else:
-        yield f"{output.style_error('A PROMISE WAS BROKEN')}: {name}"
+        yield f"{output.style_error('A GUARANTEE WAS VIOLATED')}: {name}"
     yield from (
         output.style_error(f"  {format_violation(violation)}") for violation in outcome.violations
     )
     rounds = outcome.ticks + outcome.quiet
     yield output.dim(
-        f"{output.format_count(len(outcome.names), 'peer')}, {output.format_count(rounds, 'round')} of"
+        f"{format_count(len(outcome.names), 'peer')}, {format_count(rounds, 'round')} of"
         f" {_format_duration(outcome.every_ms)} ({_format_duration(rounds * outcome.every_ms)}),"
         f" the last {outcome.quiet} without faults"
     )
@@ -213,52 +220,55 @@ def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
         yield ""
         yield from _format_faults(outcome)
     yield ""
-    for what, text in [*_format_statistics(outcome), ("again", replay_command)]:
-        yield f"{output.dim(what.ljust(8))}  {text}"
+    for label, text in [*_format_statistics(outcome), ("replay", replay_command)]:
+        yield f"{output.dim(label.ljust(8))}  {text}"
 
 
 def format_violation(violation: Violation) -> str:
-    """What was broken, when, and at whom."""
-    who = f", {violation.who}" if violation.who else ""
+    """Format an invariant violation as one line with its checker, round and peer."""
+    peer = f", {violation.who}" if violation.who else ""
     return output.sanitize_line(
-        f"{violation.checker}, round {violation.round}{who}: {violation.text}"
+        f"{violation.checker}, round {violation.round}{peer}: {violation.text}"
     )
 
 
 def _format_faults(outcome: RunResult) -> list[str]:
-    struck = Counter(strike.fault for strike in outcome.strikes)
+    """Format a table of the injected faults and the symptoms that peers reported."""
+    counts = Counter(injection.fault for injection in outcome.strikes)
     rows = []
-    for fault, times in sorted(struck.items(), key=lambda row: (-row[1], row[0])):
-        seen = Counter(outcome.answers.get(fault, {})).most_common()
-        texts = [f"{word} {count}" for word, count in seen[:MAX_SYMPTOMS]]
-        rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(seen) > MAX_SYMPTOMS))))
-    return output.format_table(
-        ("FAULT", "STRUCK", "SEEN AT PEERS IN THAT ROUND AND THE NEXT"), rows
-    )
+    for fault, times in sorted(counts.items(), key=lambda row: (-row[1], row[0])):
+        symptoms = Counter(outcome.answers.get(fault, {})).most_common()
+        texts = [f"{symptom} {count}" for symptom, count in symptoms[:MAX_SYMPTOMS]]
+        rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(symptoms) > MAX_SYMPTOMS))))
+    return output.format_table(("FAULT", "INJECTED", "SYMPTOMS IN THAT ROUND AND THE NEXT"), rows)
 
 
 def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
+    """Yield labelled statistics on messages, latency, tasks, I/O and storage."""
     if not outcome.rounds:
         return
     last = outcome.rounds[-1]
     waits = outcome.waits
-    rest = f"{last.under_way} not processed in the end" if last.under_way else "all processed"
-    yield "messages", f"{last.promised} promised, {rest}"
+    remainder = f"{last.under_way} not processed in the end" if last.under_way else "all processed"
+    yield "messages", f"{last.promised} sent, {remainder}"
     if waits:
-        half = waits[len(waits) // 2]
-        most = waits[len(waits) * 95 // 100]
-        yield "waits", f"half within {half} rounds, 95 % within {most}, the longest {waits[-1]}"
+        median = waits[len(waits) // 2]
+        p95 = waits[len(waits) * 95 // 100]
+        yield "latency", f"half within {median} rounds, 95 % within {p95}, the longest {waits[-1]}"
     if (count := Counter(outcome.totals))["tasks"]:
-        lost = f"{count['agents_rounds_double']} of the {count['agents_rounds']} rounds of agents"
-        yield "tasks", f"{count['tasks']}; two were at {count['tasks_double']}, which cost {lost}"
-    ticks = sum(one.ticks for one in outcome.rounds)
+        wasted = f"{count['agents_rounds_double']} of the {count['agents_rounds']} agent rounds"
+        yield (
+            "tasks",
+            f"{count['tasks']}; {count['tasks_double']} ran twice at once, wasting {wasted}",
+        )
+    ticks = sum(stats.ticks for stats in outcome.rounds)
     if ticks:
-        calls = sum(one.calls for one in outcome.rounds) / ticks
-        read = _format_size(sum(one.read_bytes for one in outcome.rounds) / ticks)
-        written = _format_size(sum(one.written_bytes for one in outcome.rounds) / ticks)
-        yield "work", f"{ticks} ticks; in each {calls:.3g} calls, {read} read, {written} written"
-    files = f"{output.format_count(last.files, 'file')}, {_format_size(last.share_bytes)}"
-    yield "drive", f"{files} in the end; in homes {_format_size(last.home_bytes)}"
+        calls = sum(stats.calls for stats in outcome.rounds) / ticks
+        read = _format_size(sum(stats.read_bytes for stats in outcome.rounds) / ticks)
+        written = _format_size(sum(stats.written_bytes for stats in outcome.rounds) / ticks)
+        yield "work", f"{ticks} ticks; per tick {calls:.3g} calls, {read} read, {written} written"
+    files = f"{format_count(last.files, 'file')}, {_format_size(last.share_bytes)}"
+    yield "drive", f"{files} at the end; {_format_size(last.home_bytes)} in homes"
     yield "digest", outcome.digest[:16]
 
 
@@ -277,40 +287,40 @@ def _format_duration(duration_ms: int) -> str:
     return f"{duration_ms / 1000:.3g} s"
 
 
-# ------------------------------------------------------------------------- networks of any size
-
-
 @command.command(
+    "levels",
     epilog=output.format_examples(
         "peer simulate levels", "peer simulate levels --peers 1e6 --bridges 5"
-    )
+    ),
 )
-@click.option("--peers", type=float, default=1e10, metavar="N", help="Up to how many  [1e10]")
-@click.option("--bridges", type=int, default=3, metavar="N", help="Bridges of each link  [3]")
-@click.option("--seed", type=int, hidden=True)  # whatever simulates takes one; nothing is drawn
+@click.option("--peers", type=float, default=1e10, metavar="N", help="Largest network size  [1e10]")
+@click.option("--bridges", type=int, default=3, metavar="N", help="Bridges per link  [3]")
+# Accepted for consistency with `run`; the model is deterministic.
+@click.option("--seed", type=int, hidden=True)
 @common_options
-def levels(invocation: Invocation, peers: float, bridges: int, seed: int | None) -> None:
-    """Show how fast a claim spreads in a network of any size.
+def estimate_scaling(invocation: Invocation, peers: float, bridges: int, seed: int | None) -> None:
+    """Estimate how fast a claim spreads by gossip in networks of increasing size.
 
-    Clusters of up to 1,000 are linked by bridges into regions, and these into larger ones. Times
-    are ticks from when a claim is published until half of all peers know it, and 99.99 %. Each
-    tick of a peer, and of a bridge, reads so much beside what its own cluster publishes.
+    Bridges link clusters of up to 1,000 peers into regions, and regions into larger ones. Times are
+    the ticks from publication until 50 % and 99.99 % of peers have the claim. Sizes are the bytes
+    that a peer or a bridge reads per tick, beyond what its own cluster publishes.
 
-    Nothing is played: the figures follow from the hops on the way of a claim. Every peer misses a
-    fifth of its ticks.
+    Nothing is simulated: the figures follow from the number of hops. The model assumes that every
+    peer misses a fifth of its ticks.
     """
-    from peer.simulation.scale_model import MAX_BRIDGES, MAX_PEERS, estimate_spread
-
-    _check_range("--peers", peers, 2, MAX_PEERS)
+    _check_range("--peers", peers, 2, MAX_MODEL_PEERS)
     _check_range("--bridges", bridges, 1, MAX_BRIDGES)
     sizes = [10**power for power in range(3, 12) if 10**power < peers]
-    found = [estimate_spread(size, bridges).to_json() for size in [*sizes, int(peers)]]
+    networks = [estimate_spread(size, bridges).to_json() for size in [*sizes, int(peers)]]
     output.print_result(
-        invocation, {"bridges": bridges, "networks": found}, lambda: _format_spread_table(found)
+        invocation,
+        {"bridges": bridges, "networks": networks},
+        lambda: _format_spread_table(networks),
     )
 
 
 def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
+    """Format one row of estimates per network size."""
     header = (
         "PEERS",
         "LEVELS",
@@ -318,18 +328,18 @@ def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
         "99.99 %",
         "A PEER READS",
         "A BRIDGE",
-        "OUT OF REACH WITHOUT 0, 10, 20 % OF BRIDGES",
+        "UNREACHED WITHOUT 0, 10, 20 % OF BRIDGES",
     )
     rows = [
         (
-            f"{one['peers']:,}",
-            f"{one['levels']}",
-            f"{one['half_ticks']:.1f}",
-            f"{one['nearly_all_ticks']:.1f}",
-            _format_size(one["peer_bytes"]),
-            _format_size(one["bridge_bytes"]) if one["bridge_bytes"] else "",
-            ", ".join(f"{100 * share:.2g} %" for share in one["out_of_reach"].values()),
+            f"{network['peers']:,}",
+            f"{network['levels']}",
+            f"{network['half_ticks']:.1f}",
+            f"{network['nearly_all_ticks']:.1f}",
+            _format_size(network["peer_bytes"]),
+            _format_size(network["bridge_bytes"]) if network["bridge_bytes"] else "",
+            ", ".join(f"{100 * share:.2g} %" for share in network["out_of_reach"].values()),
         )
-        for one in networks
+        for network in networks
     ]
     return output.format_table(header, rows)

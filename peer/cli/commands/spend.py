@@ -1,20 +1,21 @@
-"""`peer spend`: what agents used up, in tokens and money."""
+"""`peer spend`: show the token usage and cost of tasks."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from peer.cli.arguments import parse_age_ms
-from peer.cli.invocation import Invocation, read_wall_clock_ms
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.clock import SystemClock
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.storage.tasks import SessionUsage
+from peer.storage import open_home_in
+from peer.storage.tasks import SessionUsage
+from peer.tasks.budgets import format_dollars
+from peer.views.usage import summarize_usage
 
 Json = dict[str, Any]
 
@@ -24,71 +25,51 @@ Json = dict[str, Any]
     "--by",
     type=click.Choice(["model", "label", "peer"]),
     default="model",
-    help="What to add up by; `peer`: all of this home  [default: model]",
+    help="Grouping; `peer` covers every peer of this home  [default: model]",
 )
-@click.option("--since", default="7d", metavar="TIME", help="How far back  [default: 7d]")
+@click.option("--since", default="7d", metavar="TIME", help="Period to cover  [default: 7d]")
 @common_options
 def command(invocation: Invocation, by: str, since: str) -> None:
-    """Show what agents used up for tasks.
+    """Show the tokens and money that agents spent on tasks.
 
-    Money is what the engine says it would cost by the token; a subscription covers it.
+    The cost is the engine's own per-token estimate, even if a subscription covers it.
     """
-    since_ms = read_wall_clock_ms() - parse_age_ms(since)
-    tokens = Counter[str]()
-    micros = Counter[str]()
-    total_tokens = total_micros = 0
-    for name, bill in _load_usage(invocation, since_ms, all_peers=by == "peer"):
-        model = f"{bill.engine} {bill.model}".rstrip()
-        keys = {"model": (model,), "peer": (name,), "label": bill.labels or ("(none)",)}[by]
-        for key in keys:
-            tokens[key] += bill.tokens
-            micros[key] += bill.micro_usd
-        total_tokens = total_tokens + bill.tokens
-        total_micros = total_micros + bill.micro_usd
-    value = {
-        "by": [
-            {by: key, "tokens": tokens[key], "cost": micros[key] / 1_000_000}
-            for key in sorted(tokens, key=lambda one: (-micros[one], -tokens[one], one))
-        ],
-        "tokens": total_tokens,
-        "cost": total_micros / 1_000_000,
-    }
+    since_ms = SystemClock().wall_ms() - parse_age_ms(since)
+    value = summarize_usage(_load_usage(invocation, since_ms, all_peers=by == "peer"), by)
     output.print_result(invocation, value, lambda: _format_usage(value, by, since))
 
 
 def _load_usage(
     invocation: Invocation, since_ms: int, *, all_peers: bool
 ) -> Iterator[tuple[str, SessionUsage]]:
-    """Whose agent each was, and what it used up."""
-    from peer.storage import open_home_in
-
+    """Yield each agent session's usage together with the name of its peer."""
     if not all_peers:
         peer = invocation.open_peer()
-        yield from ((peer.name, bill) for bill in peer.home.tasks.list_usage(since_ms))
+        yield from ((peer.name, usage) for usage in peer.home.tasks.list_usage(since_ms))
         return
-    everywhere = Invocation(
+    any_peer = Invocation(
         home=invocation.home, network=invocation.network, name=None, json=invocation.json
     )
-    for folder, identity in everywhere.identities([]):
+    for folder, identity in any_peer.identities([]):
         home = open_home_in(folder)
-        yield from ((identity.address, bill) for bill in home.tasks.list_usage(since_ms))
+        yield from ((identity.address, usage) for usage in home.tasks.list_usage(since_ms))
         home.close()
 
 
 def _format_usage(summary: Json, by: str, since: str) -> list[str]:
-    from peer.tasks.budgets import format_dollars
-
+    """Format the usage as a table with a total."""
     if not summary["by"]:
-        return [f"no agent did a task in the last {since}"]
-    rows = [(one[by], one["tokens"], one["cost"]) for one in summary["by"]]
-    if by == "model":  # another peer tells what it used up, and not with what
+        return [f"no agent ran a task in the last {since}"]
+    rows = [(group[by], group["tokens"], group["cost"]) for group in summary["by"]]
+    if by == "model":  # A remote peer reports its usage but not its model.
         rows = [
-            (f"unknown, done by {name}" if "@" in name.split(" ")[0] else name, used, cost)
-            for name, used, cost in rows
+            (f"unknown, done by {name}" if "@" in name.split(" ")[0] else name, tokens, cost)
+            for name, tokens, cost in rows
         ]
     if len(rows) > 1:
-        rows.append(("in all", summary["tokens"], summary["cost"]))
+        rows.append(("total", summary["tokens"], summary["cost"]))
     cells = [
-        (name, f"{used:,}", format_dollars(round(cost * 1_000_000))) for name, used, cost in rows
+        (name, f"{tokens:,}", format_dollars(round(cost * 1_000_000)))
+        for name, tokens, cost in rows
     ]
     return output.format_table((by.upper(), "TOKENS", "COST"), cells)

@@ -1,4 +1,4 @@
-"""`peer squad`: which members do each other's tasks."""
+"""`peer squad`: manage the groups of members that run each other's tasks."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from collections.abc import Iterator
 import click
 
 from peer.cli.invocation import Invocation
+from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
 from peer.formatting import output
+from peer.stewards.admission import update_squad
 
 
 @click.group(
@@ -18,37 +20,37 @@ from peer.formatting import output
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Say which members do each other's tasks.
+    """Manage squads, whose members run each other's tasks.
 
-    `peer do --squad dev TEXT` gives a task to whoever of the squad dev is free. Agents of its
-    members work for each other without a steward's yes for each task.
+    `peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
+    squad do not need a steward's approval.
     """
     context = click.get_current_context()
     if context.invoked_subcommand is None:
-        context.invoke(list_)
+        context.invoke(list_squads)
 
 
-@command.command(epilog=output.format_examples("peer squad add dev core scout"))
+@command.command("add", epilog=output.format_examples("peer squad add dev core scout"))
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
 @common_options
-def add(
+def add_members(
     invocation: Invocation, squad: str, names: tuple[str, ...], passphrase_file: str | None
 ) -> None:
-    """Let members join SQUAD, as a steward. The first one makes it."""
+    """Add members to SQUAD as a steward, creating the squad if needed."""
     _change_members(invocation, squad, names, passphrase_file, joins=True)
 
 
-@command.command(epilog=output.format_examples("peer squad remove dev scout"))
+@command.command("remove", epilog=output.format_examples("peer squad remove dev scout"))
 @click.argument("squad")
 @click.argument("names", nargs=-1, required=True)
 @passphrase_option
 @common_options
-def remove(
+def remove_members(
     invocation: Invocation, squad: str, names: tuple[str, ...], passphrase_file: str | None
 ) -> None:
-    """Let members leave SQUAD, as a steward. What they do for it already goes on."""
+    """Remove members from SQUAD as a steward. Their running tasks continue."""
     _change_members(invocation, squad, names, passphrase_file, joins=False)
 
 
@@ -60,24 +62,23 @@ def _change_members(
     *,
     joins: bool,
 ) -> None:
-    from peer.stewards.admission import update_squad
-
+    """Sign a roster that adds members to a squad or removes them."""
     signing = open_signing(invocation, passphrase_file)
     changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=joins))
     value = {"squad": squad, "changed": changed}
-    said = f"{', '.join(changed) or 'nobody new'} {'joined' if joins else 'left'} {squad}"
-    output.print_committed(invocation, value, lambda: [f"{said}; peers see it at their next tick"])
+    summary = f"{', '.join(changed) or 'no further member'} {'joined' if joins else 'left'} {squad}"
+    output.print_committed(
+        invocation, value, lambda: [f"{summary}; peers see it at their next tick"]
+    )
 
 
 @command.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))
 @common_options
-def list_(invocation: Invocation) -> None:
-    """List the squads, and who is in them."""
-    from peer.cli.commands.network import load_network_summary
-
-    found = load_network_summary(invocation)
+def list_squads(invocation: Invocation) -> None:
+    """List the squads and their members."""
+    network = load_network_summary(invocation)
     squads = dict[str, list[str]]()
-    for member in (*found["members"], *found["mailboxes"]):
+    for member in (*network["members"], *network["mailboxes"]):
         for squad in member["squads"]:
             squads.setdefault(squad, []).append(member["name"])
     output.print_result(invocation, squads, lambda: _format_squads(squads))
@@ -85,6 +86,6 @@ def list_(invocation: Invocation) -> None:
 
 def _format_squads(squads: dict[str, list[str]]) -> Iterator[str]:
     if not squads:
-        yield "No squads; a steward makes one with `peer squad add SQUAD NAME`"
+        yield "No squads; a steward can create one with `peer squad add SQUAD NAME`"
     for squad, names in sorted(squads.items()):
         yield f"{output.bold(squad)}  {', '.join(sorted(names))}"

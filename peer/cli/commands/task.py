@@ -1,20 +1,25 @@
-"""`peer task`: show, watch, steer, stop and judge one task; `drain` stops all that wait."""
+"""`peer task`: show, watch, control and review tasks."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from shlex import quote
 
 import click
 
 from peer.cli.arguments import id_argument, require_text, text_options
-from peer.cli.invocation import Invocation, read_wall_clock_ms
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.task_log import follow_task, get_log_path, read_last_lines
+from peer.core.clock import SystemClock
+from peer.core.text import format_count
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.views.models import Task
+from peer.formatting.tasks import format_taken_task, format_task_details
+from peer.storage.paths import make_private_folder
+from peer.tasks import queue
+from peer.tasks.paths import get_task_dir
+from peer.views.models import Task
 
 
 @click.group(
@@ -26,153 +31,150 @@ if TYPE_CHECKING:
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Show, watch, steer, stop and judge one task.
+    """Show, watch, control and review one task.
 
-    Of an ID the beginning is enough. `peer tasks` lists them.
+    ID may be a prefix of the task's ID. `peer tasks` lists the tasks.
     """
 
 
 @command.command(
-    epilog=output.format_examples("peer task show k3vab2c7", "peer task show k3va --json")
+    "show", epilog=output.format_examples("peer task show k3vab2c7", "peer task show k3va --json")
 )
 @id_argument
 @common_options
-def show(invocation: Invocation, id: str) -> None:
-    """Show a task with all that is known of it.
+def show_task(invocation: Invocation, id: str) -> None:
+    """Show the details of a task.
 
-    Its state, who was at it and what that cost, notes, files, result.
+    These include its state, attempts, cost, notes, files and result.
     """
-    from peer.formatting.tasks import format_task_details
-
-    found = invocation.open_peer().task(id)
-    output.print_result(invocation, found, lambda: format_task_details(found))
+    task = invocation.open_peer().task(id)
+    output.print_result(invocation, task, lambda: format_task_details(task))
 
 
-@command.command(epilog=output.format_examples("peer task watch k3vab2c7"))
+@command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))
 @id_argument
 @common_options
-def watch(invocation: Invocation, id: str) -> None:
-    """Show live what its agent does.
+def watch_task(invocation: Invocation, id: str) -> None:
+    """Follow a task's output live.
 
-    It ends with the task, or with Ctrl-C, and then the task goes on without you. At a terminal
-    each line that you type is a note for its agent.
+    Watching ends when the task does, or with Ctrl-C, which leaves the task running. At a terminal,
+    each line that you type is sent to the agent as a note.
     """
-    from peer.cli.task_log import follow_task
-
     follow_task(invocation, invocation.open_peer(), id)
 
 
 @command.command(
-    epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
+    "tail", epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
 )
 @id_argument
-@click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="How many lines")
+@click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="Number of lines")
 @common_options
-def tail(invocation: Invocation, id: str, lines: int) -> None:
-    """Print the last lines of what was done."""
-    from peer.cli.task_log import get_log_path, read_last_lines
-
-    found = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
+def tail_task_log(invocation: Invocation, id: str, lines: int) -> None:
+    """Print the last lines of a task's log."""
+    log_lines = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
     if invocation.json:
-        output.print_json({"lines": found})
-    for line in () if invocation.json else found:  # as it stands: no command in it is ours
+        output.print_json({"lines": log_lines})
+    # The log is untrusted, so commands in it are not completed.
+    for line in () if invocation.json else log_lines:
         click.echo(output.sanitize_text(line))
 
 
 @command.command(
-    epilog=output.format_examples('peer task tell k3vab2c7 "leave the old plans alone"')
+    "tell", epilog=output.format_examples('peer task tell k3vab2c7 "leave the old plans alone"')
 )
 @id_argument
 @text_options
 @common_options
-def tell(invocation: Invocation, id: str, text: str | None) -> None:
-    """Say TEXT to the agent that does a task, or will."""
+def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
+    """Send TEXT as a note to the agent that runs or will run a task."""
     task = invocation.open_peer().tell_task(id, require_text(text))
-    when = "its agent hears it soon" if task.state == "running" else "its agent will hear it"
-    if task.state == "running" and "@" in (task.agent or ""):  # by another peer, or by hand
-        other = task.keeper or task.who
-        when = (
-            "is noted"
-            if other == "you"
-            else f"{output.sanitize_line(other)} hears it with its next tick"
+    summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
+    # The task runs on another peer, or a user took it.
+    if task.state == "running" and "@" in (task.agent or ""):
+        remote = task.keeper or task.who
+        summary = (
+            "note saved"
+            if remote == "you"
+            else f"{output.sanitize_line(remote)} receives the note at its next tick"
         )
-    _print_task_change(invocation, task, when)
+    _print_task_change(invocation, task, summary)
 
 
-@command.command(epilog=output.format_examples("peer task stop k3vab2c7"))
+@command.command("stop", epilog=output.format_examples("peer task stop k3vab2c7"))
 @id_argument
-@click.option("--because", "why", default="", metavar="TEXT", help="Why")
+@click.option("--because", "reason", default="", metavar="TEXT", help="The reason for stopping it")
 @common_options
-def stop(invocation: Invocation, id: str, why: str) -> None:
-    """End a task, or put away one that failed.
+def stop_task(invocation: Invocation, id: str, reason: str) -> None:
+    """Stop a task, or dismiss one that failed.
 
-    An agent that is at it is ended, too.
+    An agent that is running the task is terminated.
     """
-    _print_task_change(invocation, invocation.open_peer().stop_task(id, why), "is stopped")
+    _print_task_change(invocation, invocation.open_peer().stop_task(id, reason), "is stopped")
 
 
-@command.command(epilog=output.format_examples("peer task retry k3vab2c7"))
+@command.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))
 @id_argument
 @common_options
-def retry(invocation: Invocation, id: str) -> None:
-    """Begin a task again that failed or was stopped.
+def retry_task(invocation: Invocation, id: str) -> None:
+    """Restart a task that failed or was stopped.
 
-    What failed only because it waited for this one begins again, too.
+    Tasks that failed only because they depended on this one are restarted too.
     """
-    _print_task_change(invocation, invocation.open_peer().retry_task(id), "begins again")
+    _print_task_change(invocation, invocation.open_peer().retry_task(id), "is queued again")
 
 
-@command.command(epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
+@command.command("take", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
 @click.argument("id", default="")
 @common_options
-def take(invocation: Invocation, id: str) -> None:
-    """Do a task yourself: no agent begins it here.
+def take_task(invocation: Invocation, id: str) -> None:
+    """Claim a task to do yourself, so that no local agent starts it.
 
-    Without an ID the most urgent. One that another peer keeps is asked for first. At the end type
-    `peer task done`, or `peer task fail`.
+    Without ID, the most urgent task is claimed. Another peer's task is requested from that peer
+    first. Finish with `peer task done` or `peer task fail`.
     """
-    from peer.formatting.tasks import format_taken_task
-
     task = invocation.open_peer().take_task(id)
     output.print_committed(invocation, task, lambda: format_taken_task(task))
 
 
 @command.command(
-    epilog=output.format_examples('peer task done k3vab2c7 "north and harbour name it"')
+    "done", epilog=output.format_examples('peer task done k3vab2c7 "north and harbour name it"')
 )
 @id_argument
 @text_options
 @common_options
-def done(invocation: Invocation, id: str, text: str | None) -> None:
-    """Hand in TEXT as the result of a task that you took."""
+def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Submit TEXT as the result of a task that you took."""
     task = invocation.open_peer().finish_task(id, require_text(text))
     _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
 
 
-@command.command(epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'))
+@command.command(
+    "fail", epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"')
+)
 @id_argument
 @text_options
 @common_options
-def fail(invocation: Invocation, id: str, text: str | None) -> None:
-    """Give up a task that you took, and say why.
+def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Report that a task that you took has failed, with TEXT as the reason.
 
-    Somebody else tries it then, as after any failure.
+    The task is then retried, as after any other failure.
     """
     task = invocation.open_peer().fail_task(id, require_text(text))
-    _print_task_change(invocation, task, f"is given up{_format_sync_note(task)}")
+    _print_task_change(invocation, task, f"is reported as failed{_format_sync_note(task)}")
 
 
 def _format_sync_note(task: Task) -> str:
+    """Return a suffix that says when the submitting peer is notified, if there is one."""
     return (
-        f"; {output.sanitize_line(task.keeper)} hears it with its next tick" if task.keeper else ""
+        f"; {output.sanitize_line(task.keeper)} is notified at its next tick" if task.keeper else ""
     )
 
 
-@command.command(epilog=output.format_examples("peer task accept k3vab2c7"))
+@command.command("accept", epilog=output.format_examples("peer task accept k3vab2c7"))
 @id_argument
 @common_options
-def accept(invocation: Invocation, id: str) -> None:
-    """Take a result that waits for you."""
+def accept_result(invocation: Invocation, id: str) -> None:
+    """Accept a result that is waiting for your review."""
     _print_task_change(invocation, invocation.open_peer().accept_task(id), "is done")
 
 
@@ -183,79 +185,80 @@ def accept(invocation: Invocation, id: str) -> None:
 @id_argument
 @text_options
 @common_options
-def return_(invocation: Invocation, id: str, text: str | None) -> None:
-    """Give a result back, and say why.
+def return_result(invocation: Invocation, id: str, text: str | None) -> None:
+    """Reject a result, with TEXT as feedback.
 
-    Its agent goes on where it was, and is told TEXT.
+    The agent resumes its work and receives TEXT.
     """
     task = invocation.open_peer().return_task(id, require_text(text))
-    _print_task_change(invocation, task, "is returned, and its agent goes on")
+    _print_task_change(invocation, task, "was returned to its agent for more work")
 
 
 @command.command(
-    epilog=output.format_examples("peer task drain --dry-run", "peer task drain --label docs")
+    "drain",
+    epilog=output.format_examples("peer task drain --dry-run", "peer task drain --label docs"),
 )
-@click.option("--label", default="", metavar="L", help="Only those with this label")
-@click.option("--dry-run", "dry", is_flag=True, help="Only say how many that are")
+@click.option("--label", default="", metavar="L", help="Only tasks with this label")
+@click.option("--dry-run", is_flag=True, help="Only count the tasks")
 @common_options
-def drain(invocation: Invocation, label: str, dry: bool) -> None:
-    """Stop all tasks that have not begun.
+def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
+    """Stop all tasks that have not started.
 
-    Before that they are saved in a file. `peer task retry ID` brings one back.
+    The tasks are first saved to a file. `peer task retry ID` restores one.
     """
-    from peer.storage.paths import make_private_folder
-    from peer.tasks import queue
-
     peer = invocation.open_peer()
-    found = peer.home.tasks.list_by_state(queue.PENDING_STATES, label)
+    pending = peer.home.tasks.list_by_state(queue.PENDING_STATES, label)
     path = None
-    if found and not dry:
-        folder = queue.get_task_dir(peer.context, "")
+    if pending and not dry_run:
+        folder = get_task_dir(peer.context, "")
         make_private_folder(folder)
-        path = os.path.join(folder, f"stopped-{read_wall_clock_ms()}.jsonl")
-        found = queue.drain_pending_tasks(peer.context, label, path)
-    count = output.format_count(len(found), "task")
-    said = f"{count} would be stopped" if path is None else f"{count} stopped, and saved in {path}"
-    value = {"ids": [one.id for one in found], "saved": path, "dry_run": dry}
-    output.print_committed(invocation, value, lambda: [output.sanitize_line(said)])
+        path = os.path.join(folder, f"stopped-{SystemClock().wall_ms()}.jsonl")
+        pending = queue.drain_pending_tasks(peer.context, label, path)
+    count = format_count(len(pending), "task")
+    summary = (
+        f"{count} would be stopped" if path is None else f"{count} stopped, and saved in {path}"
+    )
+    value = {"ids": [task.id for task in pending], "saved": path, "dry_run": dry_run}
+    output.print_committed(invocation, value, lambda: [output.sanitize_line(summary)])
 
 
 @command.command(
+    "fetch",
     epilog=output.format_examples(
         "peer task fetch k3vab2c7",
-        "peer task fetch k3vab2c7 --branch mended",
+        "peer task fetch k3vab2c7 --branch fixed",
         "peer task fetch k3vab2c7 --into ~/other-clone",
     ),
 )
 @id_argument
 @click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
-@click.option("--branch", metavar="NAME", help="Name of the branch there")
+@click.option("--branch", metavar="NAME", help="Name of the branch to create")
 @common_options
-def fetch(invocation: Invocation, id: str, into: str | None, branch: str | None) -> None:
-    """Bring the commits and files that a task made.
+def fetch_task_result(
+    invocation: Invocation, id: str, into: str | None, branch: str | None
+) -> None:
+    """Copy the commits and files that a task produced.
 
-    Commits are on a branch of the repository that the task was about. Nothing that is there is
-    written over.
+    Commits go on a branch of the task's repository. Existing branches and files are never
+    overwritten.
     """
-    from shlex import quote
-
     with invocation.open_peer() as peer:
-        made = peer.fetch(id, into, branch)
+        fetched = peer.fetch(id, into, branch)
 
-    def lines() -> Iterator[str]:
-        yield from made.files
-        if made.branch:
-            git = f"git -C {quote(made.repo)}"
-            name = quote(made.branch)
-            yield f"branch {made.branch} in {made.repo}; see what it changes, and take it:"
+    def format_fetched() -> Iterator[str]:
+        yield from fetched.files
+        if fetched.branch:
+            git = f"git -C {quote(fetched.repo)}"
+            name = quote(fetched.branch)
+            yield f"branch {fetched.branch} in {fetched.repo}; review and merge it with:"
             yield f"  {git} diff HEAD...{name}"
             yield f"  {git} merge {name}"
 
-    output.print_committed(invocation, made, lines)
+    output.print_committed(invocation, fetched, format_fetched)
 
 
 def _print_task_change(invocation: Invocation, task: Task, summary: str) -> None:
-    """What was decided, and holds."""
+    """Print the task's ID and a summary of the change that was saved."""
     output.print_committed(
         invocation, task, lambda: [f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"]
     )

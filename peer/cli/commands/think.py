@@ -1,4 +1,4 @@
-"""`peer think`: one cycle of the brain."""
+"""`peer think`: run one planning cycle of a peer's brain."""
 
 from __future__ import annotations
 
@@ -8,29 +8,28 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.formatting import output
+from peer.governance.refresh import read_local_documents
+from peer.storage.task_options import TaskOptions
+from peer.tasks import brain, queue
+from peer.worker.select_engine import predict_engine
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.tasks import THINK
 
-_TRIGGER_TEXT = "a person asked what to do next"
+_TRIGGER_TEXT = "the user asked what to do next"
 
 
 @click.command(epilog=output.format_examples("peer think", "peer think --dry-run"))
-@click.option("--dry-run", is_flag=True, help="Show what the brain would be told, and ask no agent")
+@click.option("--dry-run", is_flag=True, help="Print the planning prompt without running an agent")
 @common_options
 def command(invocation: Invocation, dry_run: bool) -> None:
-    """Let this peer think about what to do next by itself, and do it.
+    """Let this peer choose its next task from its goals.
 
-    It looks at its goals, at what happened and at what came of its last tasks, and adds one task or
-    none. With the setting brain.every it thinks by itself; `peer brain` shows where its goals are.
+    An agent reviews the goals, recent events and recent results, and adds at most one task. The
+    setting brain.every runs this automatically. `peer brain` shows where the goals are stored.
     """
-    from peer.governance.refresh import read_local_documents
-    from peer.storage.task_options import TaskOptions
-    from peer.tasks import brain, queue
-    from peer.worker.select_engine import predict_engine
-    from soma_protocol.tasks import THINK
-
     peer = invocation.open_peer()
     folder = brain.initialize_brain(peer.context)
-    read_local_documents(peer.context)  # a goal of a moment ago
+    read_local_documents(peer.context)  # Pick up a goal that was signed since the last tick.
     if dry_run:
         text = brain.build_planning_prompt(peer.context, _TRIGGER_TEXT)
         output.print_result(
@@ -41,17 +40,17 @@ def command(invocation: Invocation, dry_run: bool) -> None:
         raise UsageError(f"{peer.name} has no goal yet; write one into {folder}/GOALS.md")
     agent = predict_engine(peer.context, TaskOptions())
     if queue.has_active_brain_cycle(peer.context):
-        raise SomaError("it is thinking already; `peer tasks --label think` shows it")
+        raise SomaError("a planning cycle is already running; see `peer tasks --label think`")
     task = peer.do(_TRIGGER_TEXT, method=THINK, options=TaskOptions(labels=("think",)))
-    short = task.id[: output.ID_CHARS]
-    with Progress() as live:
-        live.update(f"{agent} is thinking · `peer task watch {short}`")
+    short_id = task.id[: output.ID_CHARS]
+    with Progress() as progress:
+        progress.update(f"{agent} is thinking · `peer task watch {short_id}`")
         task = peer.wait_for(task, 3_600, wait_if_deferred=False)
     if task.held:
         raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
-    if task.state == "waiting":  # for minutes or hours, and the person asked for now
+    if task.state == "waiting":  # The delay could last hours, and the user wanted an answer now.
         peer.stop_task(task.id, task.why)
     if task.state != "done":
-        why = task.why or task.state
-        raise SomaError(f"{agent} came to no decision: {why}; see `peer task tail {short}`")
+        reason = task.why or task.state
+        raise SomaError(f"{agent} came to no decision: {reason}; see `peer task tail {short_id}`")
     output.print_result(invocation, task, lambda: [output.sanitize_line(task.result or "")])

@@ -1,9 +1,8 @@
-"""`peer thread ID`: a conversation."""
+"""`peer thread ID`: show a conversation."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,27 +10,25 @@ from peer.cli.arguments import id_argument
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
+from peer.formatting.messages import format_message
+from peer.mail.message import Message
 
-if TYPE_CHECKING:
-    from peer.mail.message import Message
-
-MAX_INDENT_LEVELS = 8  # deeper ones stand below each other: a screen is not wider
+MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 
 
 @click.command(epilog=output.format_examples("peer thread k3vab2c7"))
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Show the whole conversation that a message belongs to, answers below what they answer.
+    """Show the conversation that a message belongs to, with each reply below its parent.
 
-    It marks nothing as read.
+    Nothing is marked as read.
     """
     messages = invocation.open_peer().thread(id)
     output.print_result(invocation, messages, lambda: _format_thread(messages))
 
 
 def _format_thread(messages: list[Message]) -> Iterator[str]:
-    from peer.formatting.messages import format_message
 
     for number, message in enumerate(messages):
         if number:

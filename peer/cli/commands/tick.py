@@ -1,21 +1,29 @@
-"""`peer tick`: one heartbeat session."""
+"""`peer tick`: sync once with the shared folder.
+
+Schedulers run this often, so imports that a plain tick does not need are deferred.
+"""
 
 from __future__ import annotations
 
 import os
-from collections import Counter
-from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.api.runtime import RuntimeApi
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.clock import sleep_ms
+from peer.core.settings import load_settings
 from peer.formatting import output
+from peer.formatting.ticks import (
+    format_tick_report,
+    label_identities,
+)
+from peer.storage import open_home_in
 from soma_protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
@@ -23,26 +31,25 @@ if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
     from peer.storage.paths import Identity
 
-MAX_PROBLEMS = 10
 EXIT_HUMAN_NEEDED = 6
 
 
 @click.command(
     epilog=output.format_examples("peer tick", "peer tick --as core --json", "peer tick --all")
 )
-@click.option("--all", "everybody", is_flag=True, help="Every peer of this home in turn")
+@click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
 @click.option(
-    "--spread", is_flag=True, help="Wait a while first, so that not all peers come at once"
+    "--spread", is_flag=True, help="Add a per-peer delay, so that peers do not sync at once"
 )
 @common_options
-def command(invocation: Invocation, everybody: bool, spread: bool) -> None:
-    """Sync with the shared folder once: receive, process and deliver, then show a sign of life.
+def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
+    """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 
-    It can be repeated or killed at any time. With --all, --json prints a list of reports, in which
-    a peer that could not sync has an `error`, and the exit code is the highest one; who has left or
-    moved is passed over. --spread is for schedulers (setting `schedule.spread_s`).
+    A tick can safely be repeated or killed. With --all, peers that have left or moved are skipped
+    and the highest exit code is returned; --json then prints a list of reports, with an `error`
+    field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
     """
-    if everybody:
+    if all_peers:
         _tick_all(invocation, spread)
         return
     folder, identity = invocation.identity()
@@ -54,42 +61,41 @@ def command(invocation: Invocation, everybody: bool, spread: bool) -> None:
 
 
 def _tick_all(invocation: Invocation, spread: bool) -> None:
-    done: list[dict[str, Any]] = []
-    worst = waited = 0
-    faults: list[HomeError] = []
-    mine = [one for one in invocation.identities(faults) if _is_active_here(one[0])]
-    called = label_identities(mine)
-    for delay, folder, identity in _order_by_delay(mine, spread):
-        sleep_ms(delay - waited)
-        waited = delay
-        who = {"peer": identity.name, "network": identity.network}
+    """Tick every active peer of the home and exit with the highest exit code."""
+    reports: list[dict[str, Any]] = []
+    exit_code = waited_ms = 0
+    errors: list[HomeError] = []
+    identities = [entry for entry in invocation.identities(errors) if _is_active_here(entry[0])]
+    labels = label_identities(identities)
+    for delay_ms, folder, identity in _order_by_delay(identities, spread):
+        sleep_ms(delay_ms - waited_ms)
+        waited_ms = delay_ms
+        peer_fields = {"peer": identity.name, "network": identity.network}
         try:
             report = _run_tick(folder, identity)
         except (SomaError, OSError) as error:
             code = getattr(error, "exit_code", 1)
-            done.append(who | {"error": str(error)})
-            output.print_note(f"peer: {called[folder]}: {output.sanitize_line(str(error))}")
+            reports.append(peer_fields | {"error": str(error)})
+            output.print_note(f"peer: {labels[folder]}: {output.sanitize_line(str(error))}")
         else:
-            done.append(report.to_json() | who)
+            reports.append(report.to_json() | peer_fields)
             if not invocation.json:
                 output.print_committed(
-                    invocation, report, partial(format_tick_report, report, called[folder])
+                    invocation, report, partial(format_tick_report, report, labels[folder])
                 )
-            code = _report_exit_code(report, called[folder])
-        worst = max(worst, code)
-    for fault in faults:
-        done.append({"peer": None, "error": str(fault)})
-        output.print_note(f"peer: {output.sanitize_line(str(fault))}")
-        worst = max(worst, fault.exit_code)
+            code = _report_exit_code(report, labels[folder])
+        exit_code = max(exit_code, code)
+    for home_error in errors:
+        reports.append({"peer": None, "error": str(home_error)})
+        output.print_note(f"peer: {output.sanitize_line(str(home_error))}")
+        exit_code = max(exit_code, home_error.exit_code)
     if invocation.json:
-        output.print_committed(invocation, done, list)
-    raise click.exceptions.Exit(worst)
+        output.print_committed(invocation, reports, list)
+    raise click.exceptions.Exit(exit_code)
 
 
 def _is_active_here(folder: str) -> bool:
-    """Whether an identity neither left the network nor moved; its tick says what else is wrong."""
-    from peer.storage import open_home_in
-
+    """Return whether a peer has neither left nor moved. Its tick reports a damaged home."""
     try:
         with closing(open_home_in(folder)) as home:
             return not home.state.get_many("left", "moved")
@@ -98,90 +104,46 @@ def _is_active_here(folder: str) -> bool:
 
 
 def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
-    """(ms to wait from the beginning, directory, identity), the shortest wait first."""
-    found = [
+    """Return the delay in milliseconds, directory and identity of each peer, earliest first."""
+    entries = [
         (_prepare_spread_delay_ms(folder, identity) if spread else 0, folder, identity)
         for folder, identity in identities
     ]
-    return sorted(found, key=lambda one: one[0])
+    return sorted(entries, key=lambda entry: entry[0])
 
 
 def _prepare_spread_delay_ms(folder: str, identity: Identity) -> int:
-    """What a scheduler's call waits for; its log is kept small by the way.
+    """Trim the scheduler's log and return the peer's jitter in milliseconds.
 
-    Whose settings are damaged waits for nothing: its tick says what is wrong.
+    Invalid settings give no delay, and the tick then reports the error.
     """
     from peer.core.schedule import Timetable
-    from peer.core.settings import load_settings
     from peer.scheduling.log import trim_log
 
     trim_log(folder)
     try:
-        said = load_settings(folder, os.environ).schedule
+        schedule = load_settings(folder, os.environ).schedule
     except UsageError:
         return 0
-    table = Timetable(said.cron, said.zone, said.active_hours, said.spread_s, identity.address)
-    return table.jitter_ms()
+    timetable = Timetable(
+        schedule.cron, schedule.zone, schedule.active_hours, schedule.spread_s, identity.address
+    )
+    return timetable.jitter_ms()
 
 
 def _run_tick(folder: str, identity: Identity) -> TickReport:
-    from peer.api.runtime import RuntimeApi
-
+    """Run one tick, showing a progress line at a terminal."""
     with Progress() as progress:
         return RuntimeApi(folder, identity, exit_on_hang=True).tick(
-            lambda done, of, what: progress.update(f"{identity.name}  {done:,} of {of:,} {what}")
+            lambda done, total, unit: progress.update(
+                f"{identity.name}  {done:,} of {total:,} {unit}"
+            )
         )
 
 
 def _report_exit_code(report: TickReport, label: str | None = None) -> int:
-    """The exit code of a tick that came to its end; what a human must do is said aloud."""
+    """Return a completed tick's exit code, printing any action that a human must take."""
     if report.human is None:
         return 0
     output.print_note(f"peer: {f'{label}: ' if label else ''}{output.sanitize_line(report.human)}")
     return EXIT_HUMAN_NEEDED
-
-
-def label_identities(identities: Identities) -> dict[str, str]:
-    """What to call the identity of each directory; with its shared folder where names repeat."""
-    names = Counter(identity.name for _, identity in identities)
-    return {
-        folder: one.name
-        if names[one.name] == 1
-        else f"{one.name} on {output.sanitize_line(one.share)}"
-        for folder, one in identities
-    }
-
-
-def format_tick_report(report: TickReport, label: str | None = None) -> Iterator[str]:
-    """A tick in words: a line, and one for each problem."""
-    name = output.bold(label or report.peer)
-    if report.state == "busy":
-        yield f"{name}  busy: another tick of this peer is running"
-    elif report.state == "away":
-        yield f"{name}  away: the folder of this link is not there; `peer link` says since when"
-    elif not report.seq:
-        yield f"{name}  paused" + ("" if report.human else "; see `peer attention`")
-    else:
-        yield f"{name}  tick {report.tick}: {_format_counters(report)}; {_format_neighbour_states(report)}"
-    for problem in report.problems[:MAX_PROBLEMS]:
-        yield f"  ! {output.sanitize_line(problem)}"
-    if len(report.problems) > MAX_PROBLEMS:
-        yield f"  ! and {len(report.problems) - MAX_PROBLEMS} more: peer tick --json"
-
-
-def _format_counters(report: TickReport) -> str:
-    counts = (
-        (report.received, "received"),
-        (report.processed, "processed"),
-        (report.quarantined, "quarantined"),
-        (report.delivered, "delivered"),
-        (report.published, "published"),
-    )
-    return ", ".join(f"{number} {what}" for number, what in counts if number) or "nothing new"
-
-
-def _format_neighbour_states(report: TickReport) -> str:
-    states = Counter(row["state"] for row in report.peers)
-    if not states:
-        return "no other members yet, stewards aside"
-    return "others: " + ", ".join(f"{number} {state}" for state, number in states.most_common())

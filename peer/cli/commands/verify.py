@@ -1,18 +1,15 @@
-"""`peer verify ID`: whether a steward signed it."""
+"""`peer verify ID`: verify that stewards signed a goal, a halt or an approval."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.stewards.verify import SignatureProof
+from peer.stewards.verify import SignatureProof
 
 
 @click.command(
@@ -21,27 +18,30 @@ if TYPE_CHECKING:
 @click.argument("id")
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Prove that stewards signed a goal, a halt or an approval, and that it is in force.
+    """Verify that stewards signed a goal, a halt or an approval, and that it is in effect.
 
-    ID is that of a goal, an order, a request or a message, as other commands show it. This home
-    checks every signature from its root on, and needs no shared folder. It exits with 1 if no
-    steward signed it, whatever its text claims, if it was denied, or if it is over.
+    ID identifies a goal, an order, a request or a message, as shown by other commands. Every
+    signature is checked back to the pinned root, without the shared folder. Exits with 1 if no
+    steward signed it, whatever its text claims, or if it was denied or has ended.
     """
-    found = invocation.open_peer().verify(id)
-    output.print_result(invocation, found, lambda: _format_proof(found))
-    if not found.proven:
+    proof = invocation.open_peer().verify(id)
+    output.print_result(invocation, proof, lambda: _format_proof(proof))
+    if not proof.proven:
         raise click.exceptions.Exit(1)
 
 
 def _format_proof(proof: SignatureProof) -> Iterator[str]:
-    says = output.sanitize_line(proof.says)
+    """Yield the verdict and the chain of signed documents."""
+    summary = output.sanitize_line(proof.says)
     yield (
-        f"{output.style_success('signed by stewards')}: {says}"
+        f"{output.style_success('signed by stewards')}: {summary}"
         if proof.proven
-        else output.style_error(says)
+        else output.style_error(summary)
     )
     rows = [
-        (one.document, by["name"], by["fingerprint"]) for one in proof.chain for by in one.signed_by
+        (link.document, signer["name"], signer["fingerprint"])
+        for link in proof.chain
+        for signer in link.signed_by
     ]
     if rows:
         yield from (

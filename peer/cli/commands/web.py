@@ -1,18 +1,21 @@
-"""`peer web`: what agents do, in a browser."""
+"""`peer web`: serve the dashboard and open it in a browser."""
 
 from __future__ import annotations
 
 import os
 import sys
+import webbrowser
 from contextlib import suppress
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.version import format_install_command
+from peer.core import lock
 from peer.formatting import output
-from soma_protocol.errors import SomaError
+from peer.integrations import a2a
+from peer.web import auth, background
 
 DEFAULT_PORT = 8420
 
@@ -26,12 +29,11 @@ DEFAULT_PORT = 8420
     default=DEFAULT_PORT,
     help=f"[default: {DEFAULT_PORT}]",
 )
-@click.option("--no-open", is_flag=True, help="Print the link, and open no browser")
+@click.option("--no-open", is_flag=True, help="Print the login link without opening a browser")
 @click.option(
     "--plain-address",
     is_flag=True,
-    help="Use 127.0.0.1, for Safari; then every program with a page on this machine is sent your"
-    " cookie",
+    help="Use 127.0.0.1, for Safari; every local web server is then sent your cookie",
 )
 @click.option(
     "--a2a",
@@ -39,7 +41,7 @@ DEFAULT_PORT = 8420
     is_flag=True,
     help="Print a new token for an A2A client instead of a link; this revokes the previous token",
 )
-@click.option("--kept", is_flag=True, hidden=True)  # by `peer run --web`
+@click.option("--kept", is_flag=True, hidden=True)  # Set by `peer run --web`.
 @common_options
 def command(
     invocation: Invocation,
@@ -50,32 +52,28 @@ def command(
     for_a2a: bool,
     kept: bool,
 ) -> None:
-    """Open your network in a browser: who is well, what needs you, what was said, known and done.
+    """Open the dashboard, which shows peers, issues, messages, knowledge and tasks.
 
-    The link lets one browser in, once, within two minutes; that browser stays welcome for 30 days.
-    Nobody else can reach the pages: they are on this machine alone. Where they are open already,
-    this prints another link. It needs the extra `web`.
+    The login link works once, within two minutes, and the browser then stays logged in for 30 days.
+    The dashboard is reachable only from this machine. If it is already running, this prints a new
+    link.
     """
-    try:
-        from peer.web import server
-    except ImportError as error:
-        raise SomaError(f"this needs a web server: {format_install_command('web')}") from error
-    from peer.api.peer import Peer
-    from peer.core import lock
-    from peer.integrations import a2a
-    from peer.web import auth, background
+    from peer.web import server  # Deferred: the web framework is slow to import.
 
     folder, identity = invocation.find_approval_identity()
-    with lock.try_acquire(folder, lock.WEB_LOCK) as mine:
+    with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
             if for_a2a:
                 a2a.check_client_peer(peer)
             clock = peer.context.clock
             entropy = peer.context.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
-            here = f"{server.ADDRESS if plain_address else host}:{port}"
-            listening = server.open_listening_socket(port) if mine else None
-            address = auth.sync_dashboard_address(peer.home, here if mine else None) or here
+            own_address = f"{server.ADDRESS if plain_address else host}:{port}"
+            server_socket = server.open_listening_socket(port) if is_server else None
+            address = (
+                auth.sync_dashboard_address(peer.home, own_address if is_server else None)
+                or own_address
+            )
             if for_a2a:
                 token = auth.issue_a2a_token(peer.home, clock, entropy)
                 credential = {"url": f"http://{address}/a2a", "token": token}
@@ -85,23 +83,21 @@ def command(
         output.print_committed(invocation, credential | {"name": identity.name}, credential.values)
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
             output.print_note(
-                "peer: the pages are open under another address; end the `peer web` or `peer run"
-                " --web` that keeps them, and type this again"
+                "peer: the dashboard is already running at another address; stop the `peer web` "
+                "or `peer run --web` that serves it, then try again"
             )
         if not (no_open or for_a2a) and sys.stdout.isatty():
             _open_browser(credential["link"])
-        if listening is not None:
+        if server_socket is not None:
             if sys.stdin.isatty():
-                output.print_note("Ctrl-C ends it")
+                output.print_note("press Ctrl-C to stop the dashboard")
             if kept:
                 background.exit_with_parent()
-            server.serve_dashboard(server.Dashboard(folder, identity, address), listening)
+            server.serve_dashboard(server.Dashboard(folder, identity, address), server_socket)
 
 
 def _open_browser(link: str) -> None:
-    """In a window, where there are any: what reads in this terminal would take it away."""
-    import webbrowser
-
+    """Open a link in a graphical browser only; a text browser would take over the terminal."""
     if sys.platform == "win32":
         # `webbrowser` would also try browsers that it finds in the current directory.
         with suppress(OSError):

@@ -1,20 +1,18 @@
-"""`peer why ID`: where a belief comes from."""
+"""`peer why ID`: show the evidence for and against a claim."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.arguments import id_argument
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.text import Row, format_minute
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    from peer.core.text import Row
-    from peer.knowledge.provenance import ClaimExplanation
+from peer.formatting.messages import format_claim
+from peer.knowledge.provenance import ClaimExplanation
 
 _OPINION_LABELS = {
     "claims": "claims it",
@@ -30,62 +28,74 @@ _PREVIEW_CHARS = 200
 @id_argument
 @common_options
 def command(invocation: Invocation, id: str) -> None:
-    """Explain how certain a claim is: who is for and against it, and what it rests on.
+    """Explain a claim's certainty: its endorsements, disputes and sources.
 
-    How much a word counts depends on how far you rely on its author (`peer reputation`): your own
-    counts fully, that of a stranger by half.
+    Each opinion is weighted by its author's reputation (`peer reputation`). Your own counts fully,
+    and an unknown peer's counts half.
     """
-    found = invocation.open_peer().why(id)
-    output.print_result(invocation, found, lambda: _format_explanation(found))
+    explanation = invocation.open_peer().why(id)
+    output.print_result(invocation, explanation, lambda: _format_explanation(explanation))
 
 
 def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
-    from peer.formatting.messages import format_claim
-
+    """Yield the claim, the opinions on it, related claims and its forwarding state."""
     yield from format_claim(explanation)
     yield ""
     yield (
-        f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, {explanation.disbelief:.2f} against"
-        f" it, {explanation.uncertainty:.2f} unknown"
+        f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, "
+        f"{explanation.disbelief:.2f} against it, {explanation.uncertainty:.2f} unknown"
     )
-    for word in explanation.words:
-        sign = "+" if word["support"] >= word["dispute"] else "-"
-        worth = max(word["support"], word["dispute"])
-        said = f"{sign} {worth:.2f}" if word["counts"] else "0"
+    for opinion in explanation.words:
+        sign = "+" if opinion["support"] >= opinion["dispute"] else "-"
+        weight = max(opinion["support"], opinion["dispute"])
+        signed_weight = f"{sign} {weight:.2f}" if opinion["counts"] else "0"
         text = (
-            output.sanitize_line(word["text"])[:_PREVIEW_CHARS] if word["link"] != "claims" else ""
+            output.sanitize_line(opinion["text"])[:_PREVIEW_CHARS]
+            if opinion["link"] != "claims"
+            else ""
         )
         note = f": {text}" if text else ""
-        trust = output.dim(f"(trust {word['trust']:.2f})")
-        yield f"  {said:<8} {output.sanitize_line(word['from'])} {_OPINION_LABELS[word['link']]}{note}  {trust}"
+        trust = output.dim(f"(trust {opinion['trust']:.2f})")
+        yield (
+            f"  {signed_weight:<8} {output.sanitize_line(opinion['from'])} "
+            f"{_OPINION_LABELS[opinion['link']]}{note}  {trust}"
+        )
     yield from _format_omitted(explanation, "words")
     yield from _format_sources(explanation.rests_on, 1)
-    yield from (f"  replaced by {_format_reference(one)}" for one in explanation.replaced_by)
+    yield from (f"  replaced by {_format_reference(item)}" for item in explanation.replaced_by)
     yield from _format_omitted(explanation, "replaced_by")
-    yield from (f"  led to {_format_reference(one)}" for one in explanation.led_to)
+    yield from (f"  led to {_format_reference(item)}" for item in explanation.led_to)
     yield from _format_omitted(explanation, "led_to")
-    from peer.core.text import format_minute
 
-    for one in explanation.carried:
-        if one["until"] is None:
-            yield f"  carried to {one['to']}"
+    for item in explanation.carried:
+        if item["until"] is None:
+            yield f"  forwarded to {item['to']}"
         else:
-            yield f"  waits until {format_minute(one['until'])} to go to {one['to']}, {one['because']}"
+            yield (
+                f"  waits until {format_minute(item['until'])} to be forwarded to {item['to']}, "
+                f"{item['because']}"
+            )
 
 
 def _format_omitted(explanation: ClaimExplanation, section: str) -> Iterator[str]:
-    if more := explanation.more[section]:
-        yield output.dim(f"  and {more:,} more")
+    """Yield the number of entries left out of a section, if any."""
+    if count := explanation.more[section]:
+        yield output.dim(f"  and {count:,} more")
 
 
 def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
+    """Yield the tree of claims that a claim is based on."""
     for row in rows:
         yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
         yield from _format_sources(row["rests_on"], level + 1)
 
 
 def _format_reference(row: Row) -> str:
-    short = row["id"][: output.ID_CHARS]
+    """Format a related claim as its short ID, author and preview."""
+    short_id = row["id"][: output.ID_CHARS]
     if row["from"] is None:
-        return f"{short}, which is not known here"
-    return f"{short} of {output.sanitize_line(row['from'])}: {output.sanitize_line(row['text'])[:_PREVIEW_CHARS]}"
+        return f"{short_id}, which has not been received"
+    return (
+        f"{short_id} by {output.sanitize_line(row['from'])}: "
+        f"{output.sanitize_line(row['text'])[:_PREVIEW_CHARS]}"
+    )

@@ -1,4 +1,4 @@
-"""`peer work`: do the tasks that wait."""
+"""`peer work`: run pending tasks."""
 
 from __future__ import annotations
 
@@ -6,22 +6,24 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.context import open_peer
+from peer.core.text import format_count
 from peer.formatting import output
+from peer.tasks.environment import apply_user_path
+from peer.worker.loop import run_worker
+from peer.worker.methods import make_task_runner
 
 
 @click.command(epilog=output.format_examples("peer work", "peer work --as core"))
 @common_options
 def command(invocation: Invocation) -> None:
-    """Do tasks until none is left.
+    """Run pending tasks until none is left.
 
-    Nobody has to type this: `peer do` and every tick start a worker by themselves.
+    You rarely need this command: `peer do` and every tick start a worker automatically.
     """
-    from peer.core.context import open_peer
-    from peer.tasks.launcher import apply_user_path
-    from peer.worker.loop import run_worker
-    from peer.worker.methods import make_task_runner
-
     peer = open_peer(*invocation.identity())
     apply_user_path(peer)
-    done = run_worker(peer, make_task_runner)
-    output.print_result(invocation, {"done": done}, lambda: [output.format_count(done, "task")])
+    task_count = run_worker(peer, make_task_runner)
+    output.print_result(
+        invocation, {"done": task_count}, lambda: [format_count(task_count, "task")]
+    )

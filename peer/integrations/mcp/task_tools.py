@@ -1,8 +1,11 @@
-"""The tools of an agent that does a task: what `peer mcp` offers where PEER_TASK names an attempt.
+"""The MCP tools for an agent that runs a task, used when PEER_TASK names an attempt.
 
-Rules: they stand in place of those of an open session, and none of them reads mail. A task that
-somebody else caused has three of them. They work on the home that keeps the task, and speak as
-PEER_AGENT, where that lends its name. A call of an attempt that is over does nothing and says so.
+They replace the tools of an interactive session, and none of them reads the peer's messages. A task
+submitted by another peer gets only `finish`, `read_notes` and `recall`. The tools act on the home
+that owns the task; those that send act as PEER_AGENT, if it is set. Every call is refused once the
+attempt has ended.
+
+The docstring of a tool is the description that the model reads, so it is kept short.
 """
 
 from __future__ import annotations
@@ -13,21 +16,27 @@ from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
+from peer.api.identity import Locator
 from peer.api.peer import Peer
-from peer.cli.invocation import Invocation
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp import server
+from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
+from peer.knowledge.visibility import filter_visible
 from peer.mail.send import build_insight, send_items
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.storage.tasks import Task
+from peer.tasks import queue, submit
 from peer.tasks.context_files import collect_context_files
-from peer.tasks.launcher import AGENT_VARIABLE
+from peer.tasks.environment import AGENT_VARIABLE
+from peer.tasks.methods import list_skills
+from peer.tasks.paths import SKILLS
 from peer.tasks.permissions import get_access_level
 from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
+from peer.views.task_notes import format_note
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.tasks import THINK
@@ -35,40 +44,49 @@ from soma_protocol.tasks import THINK
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
 
-    from peer.storage.tasks import Task
 
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
 MAX_RESULT_CHARS = 4_000
 MAX_HITS = 20
 
 
-def build_task_tools(invocation: Invocation, attempt: str) -> list[Tool]:
-    """The tools for an attempt, which is named as `peer.worker.attempt.format_attempt_id` does."""
+def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
+    """Return the MCP tools that the agent of a task attempt is allowed to use.
+
+    Args:
+        locator: Selects the home and the peer that the agent sends messages as.
+        attempt: The value of PEER_TASK, in the form `address/task_id:attempt_number`.
+    """
     address, _, name = attempt.partition("/")
-    keeper = server.ToolRunner(
-        Invocation(home=invocation.home, network=invocation.network, name=address, json=False)
+    owner_runner = server.ToolRunner(
+        Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
     )
-    speaker = server.ToolRunner(invocation) if os.environ.get(AGENT_VARIABLE) else None
-    one = _AttemptTools(name, keeper, speaker)
-    keeper.precondition = one.check_running
-    work: list[server.ToolHandler] = [one.finish, one.read_notes]
-    if one.task.method == THINK or get_access_level(keeper.get_peer().context, one.task) != "own":
-        return [*map(keeper.make_tool, work), keeper.make_tool(one.recall)]
-    recall = one.recall if list_readers(keeper.get_peer().context, one.task) else server.recall
-    work += [one.add_task, one.tell_task, recall, read_skill]
-    if speaker is None:
-        return [*map(keeper.make_tool, work)]
-    speaker.precondition = one.check_running
-    said: list[server.ToolHandler] = [
+    agent_runner = server.ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
+    tools = _AttemptTools(name, owner_runner, agent_runner)
+    owner_runner.precondition = tools.check_running
+    handlers: list[server.ToolHandler] = [tools.finish, tools.read_notes]
+    if (
+        tools.task.method == THINK
+        or get_access_level(owner_runner.get_peer().context, tools.task) != "own"
+    ):
+        return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
+    recall = (
+        tools.recall if list_readers(owner_runner.get_peer().context, tools.task) else server.recall
+    )
+    handlers += [tools.add_task, tools.tell_task, recall, read_skill]
+    if agent_runner is None:
+        return [*map(owner_runner.make_tool, handlers)]
+    agent_runner.precondition = tools.check_running
+    sending_handlers: list[server.ToolHandler] = [
         server.send_message,
         server.ask,
         server.share_insight,
     ]
-    return [*map(keeper.make_tool, work), *map(speaker.make_tool, said)]
+    return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]
 
 
 class _AttemptTools:
-    """The attempt whose agent calls; its methods are tools that need to know which that is."""
+    """The tools that act on the calling agent's own task attempt."""
 
     def __init__(
         self,
@@ -82,72 +100,69 @@ class _AttemptTools:
 
     @property
     def task(self) -> Task:
-        """Its task, as it is now."""
+        """The current state of the attempt's task."""
         return self._owner_runner.get_peer().home.tasks.get(self._id)
 
     def check_running(self) -> None:
-        """UsageError where the attempt is over."""
+        """Raise `UsageError` if this attempt is no longer the running one."""
         task = self.task
         if task.state != "running" or str(task.attempt) != self._attempt:
-            raise UsageError(f"this attempt is over, its task is {task.state}; stop here")
+            raise UsageError(
+                f"this attempt has ended and the task is {task.state}; stop working on it"
+            )
 
     def finish(self, peer: Peer, text: str, files: str = "", learned: str = "") -> Iterator[str]:
-        """Hand in the result of your task, then end your turn.
+        """Submit the result of your task, then end your turn.
 
         `files`: regular files in your working directory, one path per line. `learned`: advice for
         similar tasks, in a sentence or two.
         """
         task = self.task
         text = validate_text(text)
-        made: dict[str, object] = {}
+        metadata: dict[str, object] = {}
         if paths := [line.strip() for line in files.splitlines() if line.strip()]:
-            made["files"] = collect_result_files(peer.context, task, paths)
+            metadata["files"] = collect_result_files(peer.context, task, paths)
         if learned.strip():
-            made["learned"] = learned = validate_text(learned)
+            metadata["learned"] = learned = validate_text(learned)
             if self._agent_runner is not None and get_access_level(peer.context, task) == "own":
                 yield from _publish_lesson(self._agent_runner.get_peer(), task, learned)
         with peer.home.transaction():
-            done = peer.home.tasks.submit_result(
-                task.id, task.attempt, text, canonical.encode(made).decode()
+            accepted = peer.home.tasks.submit_result(
+                task.id, task.attempt, text, canonical.encode(metadata).decode()
             )
-        if not done:
+        if not accepted:
             self.check_running()
-        yield "Handed in; end your turn"
+        yield "Result submitted; end your turn"
 
     def read_notes(self, peer: Peer) -> Iterator[str]:
         """Show your task's notes, earlier results, check output and the tasks that you added."""
-        from peer.worker.prompt import format_note
-
         tasks = peer.home.tasks
         task = self.task
         notes = tasks.list_notes(task)
-        added = tasks.list_subtasks(task)
+        subtasks = tasks.list_subtasks(task)
         with peer.home.transaction():
             tasks.mark_notes_delivered(notes)
         for note in notes:
             text = format_note(peer.context, task, note)
             yield text if note.sender else f"Your owner: {text}"
         context_files = collect_context_files(peer.context, task)
-        if added or context_files:
+        if subtasks or context_files:
             yield UNTRUSTED_NOTICE
         for name, text in context_files.items():
             yield f"{name}.txt"
             yield from format_quoted_text(text[:MAX_RESULT_CHARS])
-        for other in added:
-            yield f"{other.id[:ID_CHARS]}  {other.state}  {other.reason}".rstrip()
-            yield from format_quoted_text((other.result or "")[:MAX_RESULT_CHARS])
-        if not (notes or added or context_files):
+        for subtask in subtasks:
+            yield f"{subtask.id[:ID_CHARS]}  {subtask.state}  {subtask.reason}".rstrip()
+            yield from format_quoted_text((subtask.result or "")[:MAX_RESULT_CHARS])
+        if not (notes or subtasks or context_files):
             yield "No notes"
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
-        """Search what is known here, in plain words; the best comes first."""
-        from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
-        from peer.knowledge.visibility import filter_visible
-
+        """Search this peer's knowledge; the best match comes first."""
         visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
         search = KnowledgeSearch(peer.home, peer.address, peer.context.clock.wall_ms(), visible)
         hits = search.run(Query(text=query, limit=MAX_HITS), ignore_progress, lambda answer: 0).hits
-        yield UNTRUSTED_NOTICE if hits else "Nothing known about that"
+        yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:
             yield from format_search_hit(hit)
 
@@ -160,47 +175,48 @@ class _AttemptTools:
         on: str = "",
         squad: str = "",
     ) -> Iterator[str]:
-        """Have something done in the background by another agent, who knows only this text.
+        """Submit a background task for another agent, which sees only this text.
 
-        `after`: ids of tasks that must be done first; their results are told, too. `method`: a
-        skill, or empty. `on`: another peer does it; `squad`: whoever of that squad is free. The
-        same once more adds nothing.
+        `after`: IDs of tasks to wait for; it gets their results. `method`: a skill, or empty. `on`:
+        a peer to run it. `squad`: a squad to run it. Repeating a call adds no second task.
         """
-        by = self.task
-        same = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
-        task = queue.add_task(
+        parent = self.task
+        digest = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
+        task = submit.add_task(
             peer.context,
             text,
             method=method,
             after=after.split(),
-            parent=by,
-            key=f"{by.id}:{same}",
+            parent=parent,
+            key=f"{parent.id}:{digest}",
             options=TaskOptions(on=on, squad=squad),
         )
-        yield f"{task.id[:ID_CHARS]}  {task.state}; `read_notes` tells its result"
+        yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
 
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
-        """Tell something to the agent of a task that you added, or that added yours."""
-        mine = self.task
+        """Send a note to the agent of a task that you added, or of the task that added yours."""
+        own_task = self.task
         other = peer.home.tasks.get(id)
-        if mine not in peer.home.tasks.list_ancestry(
+        if own_task not in peer.home.tasks.list_ancestry(
             other
-        ) and other not in peer.home.tasks.list_ancestry(mine):
-            raise UsageError(f"{id} has nothing to do with your task")
+        ) and other not in peer.home.tasks.list_ancestry(own_task):
+            raise UsageError(f"{id} is neither a parent nor a subtask of your task")
         queue.add_note(peer.context, other.id, text)
-        yield "It will be told"
+        yield "The note will be delivered"
 
 
 def _publish_lesson(author: Peer, task: Task, learned: str) -> Iterator[str]:
-    """Publish what was learned from a task, once: it stands in a thread that is called like it."""
+    """Publish a task's lesson at most once, in a thread named after the task's ID."""
 
-    def once() -> None:
+    def check_unpublished() -> None:
         if author.home.messages.list_thread(task.id):
             raise _AlreadyPublishedError
 
     try:
         body = build_insight(learned, (), 0.5)
-        send_items(author.context, ["all"], [body], thread=task.id, in_transaction=once)
+        send_items(
+            author.context, ["all"], [body], thread=task.id, in_transaction=check_unpublished
+        )
     except _AlreadyPublishedError:
         return
     except SomaError as error:
@@ -208,17 +224,17 @@ def _publish_lesson(author: Peer, task: Task, learned: str) -> Iterator[str]:
 
 
 class _AlreadyPublishedError(Exception):
-    """It was published before."""
+    """Aborts the transaction if the task's lesson has already been published."""
 
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
-    """How something is done here; without a name, which skills there are."""
-    skills = queue.list_skills(peer.context)
+    """Show the instructions of a skill; without a name, list the available skills."""
+    skills = list_skills(peer.context)
     if name not in skills:
         if name:
-            raise UsageError(f"no skill is called {name[:40]!r}; there are: {', '.join(skills)}")
+            raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(skills)}")
         yield "\n".join(skills) or "No skills"
         return
-    folder = os.path.join(peer.folder, queue.SKILLS, name)
+    folder = os.path.join(peer.folder, SKILLS, name)
     with open(os.path.join(folder, "SKILL.md"), encoding="utf-8", errors="replace") as file:
         yield f"(from {folder})\n{file.read()}"

@@ -1,0 +1,91 @@
+"""Create and describe networks, for the commands that share these steps."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.cli.arguments import parse_name
+from peer.cli.invocation import Invocation
+from peer.cli.signing import (
+    obtain_new_passphrase,
+    open_documents,
+)
+from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.context import open_peer
+from peer.formatting import output
+from peer.governance.pinning import format_root_fingerprint
+from peer.membership.join import JoinResult, create_network_with_mailbox
+from peer.stewards.create_network import CreatedNetwork, check_not_a_network
+from peer.views.status import describe_network_for_peer, describe_network_for_steward
+
+
+def create_and_describe_network(
+    invocation: Invocation,
+    share: str,
+    cluster: str,
+    steward: str,
+    *,
+    no_passphrase: bool,
+    passphrase_file: str | None,
+) -> dict[str, Any]:
+    """Create a network with one steward and a mailbox, and return its JSON summary.
+
+    Args:
+        invocation: Selects the home.
+        share: The new or empty shared folder.
+        cluster: The address of the first cluster.
+        steward: The steward's name.
+        no_passphrase: Store the steward's key unencrypted.
+        passphrase_file: A file with the key's passphrase. Without one, the user is prompted.
+    """
+    steward = parse_name(steward)
+    check_not_a_network(share)  # Fail before asking for a passphrase.
+    passphrase = obtain_new_passphrase(steward, no_passphrase=no_passphrase, file=passphrase_file)
+    created = create_network_with_mailbox(
+        invocation.home, share, cluster, steward, passphrase, SystemClock(), SystemEntropy()
+    )
+    return network_to_json(created, share, encrypted=passphrase is not None)
+
+
+def network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> dict[str, Any]:
+    """Return the `--json` summary of a newly created network or cluster.
+
+    Args:
+        created: The new network.
+        share: Its shared folder.
+        encrypted: Whether the steward's key has a passphrase.
+    """
+    return {
+        "network": created.network,
+        "root": format_root_fingerprint(created.network),
+        "cluster": created.cluster,
+        "steward": created.steward,
+        "mailbox": created.steward,
+        "share": share,
+        "encrypted": encrypted,
+        "key": created.folder,
+    }
+
+
+def load_network_summary(invocation: Invocation) -> dict[str, Any]:
+    """Return the stewards, members, goals and halts of the selected network as JSON.
+
+    A steward's home reads the shared folder. A peer's home uses the state of its last tick.
+    """
+    role, folder, identity = invocation.find_network_identity()
+    if role == "stewards":
+        return describe_network_for_steward(open_documents(invocation))
+
+    return describe_network_for_peer(open_peer(folder, identity))
+
+
+def warn_unverified_root(joined: JoinResult) -> None:
+    """Warn that the network was trusted on first use, and explain how to verify its root.
+
+    The suggested command is for the steward's machine, so no local options are added to it.
+    """
+    output.print_line(
+        "peer: the network was trusted on first use; ask its steward to confirm that `peer "
+        f"network show` lists the root {joined.root}",
+        err=True,
+    )

@@ -1,0 +1,96 @@
+"""Schedule ticks for new peers, for `peer init`, `join`, `connect` and `link add`."""
+
+from __future__ import annotations
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.formatting import output
+from peer.scheduling.install import (
+    DEFAULT_INTERVAL,
+    install_default_schedule,
+    interval_to_cron,
+    remove_schedule,
+)
+from peer.storage.paths import Identity
+from soma_protocol.errors import SomaError
+
+NEVER = "never"
+
+
+def _parse_every_option(
+    ctx: click.Context, param: click.Parameter, every: str | None
+) -> str | None:
+    """Convert the value of `--every` to a cron expression."""
+    return every if every in (None, NEVER) else interval_to_cron(every)
+
+
+EVERY_OPTION = click.option(  # The value is a cron expression, "never" or None.
+    "--every",
+    metavar="TIME",
+    callback=_parse_every_option,
+    help=f"Interval between automatic syncs, or {NEVER}  [default: {DEFAULT_INTERVAL}]",
+)
+
+
+def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | None) -> str | None:
+    """Schedule automatic ticks for a new peer, printing a warning if that fails.
+
+    Args:
+        invocation: Selects the home.
+        identity: The new peer.
+        every: A cron expression, `NEVER` to remove the schedule, or None for the default.
+
+    Returns:
+        The installed cron expression, or None if the peer is not scheduled.
+    """
+    peer_invocation = _for_identity(invocation, identity)
+    cron = None
+    warnings = list[str]()
+    try:
+        if every == NEVER:
+            remove_schedule(peer_invocation.home, *peer_invocation.identity())
+        else:
+            cron, warnings = install_default_schedule(
+                peer_invocation.home, *peer_invocation.identity(), every
+            )
+    except SomaError as error:
+        warnings = [f"{identity.name} will not sync automatically: {error}"]
+    # `peer link add` schedules two peers, but each warning should appear only once.
+    printed = click.get_current_context().meta.setdefault(__name__, set())
+    for text in warnings:
+        if text not in printed:
+            output.print_note(f"peer: {output.sanitize_line(text)}")
+    printed.update(warnings)
+    return cron
+
+
+def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | None) -> str | None:
+    """Schedule automatic ticks for an admitted peer and run its first tick.
+
+    The first tick publishes a heartbeat that tells other peers when to expect the next one.
+
+    Args:
+        invocation: Selects the home.
+        identity: The new peer.
+        every: A cron expression, `NEVER` to remove the schedule, or None for the default.
+
+    Returns:
+        The installed cron expression, or None if the peer is not scheduled.
+    """
+    cron = schedule_new_peer(invocation, identity, every)
+    try:
+        with _for_identity(invocation, identity).open_peer() as peer:
+            warning = peer.tick().human
+    except SomaError as error:
+        warning = str(error)
+    if warning:
+        output.print_note(f"peer: {output.sanitize_line(warning)}")
+    return cron
+
+
+def _for_identity(invocation: Invocation, identity: Identity) -> Invocation:
+    """Return an invocation that selects this identity in the same home."""
+    return Invocation(
+        home=invocation.home, network=identity.share, name=identity.name, json=invocation.json
+    )

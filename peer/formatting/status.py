@@ -1,0 +1,264 @@
+"""Format a peer's status on one screen, for `peer status` and the MCP `status` tool."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from peer.core.text import format_count, format_duration, format_minute
+from peer.formatting import output
+from peer.formatting.hints import complete_hints
+from peer.formatting.terminal import truncate_line, wrap_advice
+from peer.tasks.budgets import format_dollars
+from soma_protocol.governance.documents import describe_halt
+
+if TYPE_CHECKING:
+    from peer.views.models import Neighbour, Notice, Status
+
+
+MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
+FACT_INDENT = 13  # The width of the label column.
+MAX_NEIGHBOURS = 6
+OVERDUE_S = 300
+_WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
+
+
+def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]:
+    """Yield the lines of the status screen, starting with any problem that blocks the peer.
+
+    Args:
+        status: The peer's status.
+        unscheduled: Whether neither a scheduler nor a daemon runs the peer's ticks.
+    """
+    columns = output.get_terminal_width()
+    summary = [
+        *(
+            output.style_error(_fit_line(line, columns))
+            for line in [*_format_blockers(status)] or _format_urgent_count(status)
+        ),
+        f"{output.bold(status.address)}  {status.fingerprint}",
+        *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
+        "",
+        *_format_neighbours(status.neighbours),
+        "",
+    ]
+    yield from summary
+    if status.concerns or not [*_format_blockers(status)]:
+        yield from _format_notices(status.concerns, columns, MAX_LINES - len(summary))
+
+
+def _format_blockers(status: Status) -> Iterator[str]:
+    """Yield the conditions that keep the peer from working."""
+    if status.away_since:
+        since = f"{format_minute(status.away_since)} UTC"
+        yield f"shared folder unreachable since {since}: {status.away_fault}"
+    if status.moved:
+        yield "moved to another machine; use it there"
+    elif status.paused:
+        yield f"paused: {status.paused}"
+    elif status.left:
+        yield "left the network"
+    elif not status.admitted:
+        lost_key_texts = (notice.text for notice in status.concerns if notice.key == "lost-key")
+        yield next(lost_key_texts, "not admitted yet") + ", see below"
+    elif status.halts:
+        halts = "; ".join(describe_halt(halt["scope"], halt["because"]) for halt in status.halts)
+        yield f"halted by a steward: {halts}"
+    elif status.hidden_orders:
+        yield "paused: a steward's order is being hidden in the shared folder"
+
+
+def _format_urgent_count(status: Status) -> Iterator[str]:
+    """Yield a line with the number of notices that need a human, if there are any."""
+    if urgent := sum(notice.level == "human" for notice in status.concerns):
+        yield f"{format_count(urgent, 'issue needs', 'issues need')} your attention, see below"
+
+
+def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) -> Iterator[str]:
+    """Yield one labelled line per fact, cut to `max_columns` unless that is None."""
+    yield from _format_folder(status)
+    yield from (f"  halted     {_fit_line(halt['signed'], max_columns)}" for halt in status.halts)
+    if status.halts:
+        yield " " * FACT_INDENT + "a steward can lift it: `peer resume`"
+    if status.goals:
+        yield f"  goals      {_fit_line(', '.join(goal.id for goal in status.goals), max_columns)}"
+    yield f"  last tick  {_format_last_tick(status)}"
+    if status.last_tick_fault:
+        yield " " * FACT_INDENT + _fit_line(status.last_tick_fault, max_columns)
+    yield from _format_schedule(status, unscheduled)
+    yield f"  messages   {_format_message_counts(status)}"
+    if status.tasks:
+        yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
+    if status.agreed:
+        values = ", ".join(
+            f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed
+        )
+        yield f"  agreed     {_fit_line(values, max_columns)}"
+    if status.held:
+        count = format_count(status.held, "item waits", "items wait")
+        yield f"  approvals  {count} for a steward: `peer approvals`"
+    if status.questions:
+        count = format_count(status.questions, "request waits", "requests wait")
+        yield f"  approvals  {count} for you: `peer approvals --as {status.peer}`"
+    if status.votes:
+        count = format_count(status.votes, "open proposal")
+        yield f"  votes      {count}: `peer vote list --as {status.peer}`"
+    if mentoring := _format_mentoring(status):
+        yield f"  mentoring  {_fit_line(mentoring, max_columns)}"
+    if status.notices:
+        yield f"  notices    {_fit_line('; '.join(status.notices), max_columns)}"
+    if status.quarantined:
+        yield f"  rejected   {status.quarantined} in quarantine: `peer quarantine list`"
+
+
+def _format_folder(status: Status) -> Iterator[str]:
+    yield f"  folder     {output.sanitize_line(status.share)}"
+    if status.away_since:
+        yield " " * FACT_INDENT + f"if it has moved: `peer join DIR --name {status.peer}`"
+
+
+def _format_last_tick(status: Status) -> str:
+    """Format the time and result of the last tick, and the number of ticks."""
+    if status.last_tick is None and status.last_tick_result is None:
+        return "never; run `peer tick` to sync"
+    result = status.last_tick_result or "ok"
+    outcome = result if result in ("ok", "halted") else output.style_error(result)
+    count = format_count(status.ticks, "tick")
+    return (
+        f"{format_tick_time(status.last_tick)}, {output.format_age(status.last_tick_s)}: "
+        f"{outcome}; {count} total"
+    )
+
+
+def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
+    """Yield when the next tick is due, with a fix if it is overdue or not scheduled."""
+    seconds = status.next_tick_s
+    due = format_next_tick(status.next_tick, seconds)
+    if seconds is not None and seconds < -OVERDUE_S:
+        due += "; run `peer tick`"
+    yield f"  next tick  {'not scheduled: `peer schedule install`' if unscheduled else due}"
+    if unscheduled and seconds is not None:
+        yield " " * FACT_INDENT + (due if seconds < 0 else f"others expect it {due}")
+
+
+def _format_message_counts(status: Status) -> str:
+    """Format the numbers of unread and unconfirmed messages."""
+    unread = f"{status.unread} unread" + (" (`peer inbox`)" if status.unread else "")
+    states = ", ".join(f"{count} {state}" for state, count in status.waiting.items() if count)
+    outgoing = f"{status.outbox} not received yet" + (
+        f" ({states}: `peer outbox`)" if states else ""
+    )
+    return f"{unread}, {outgoing}"
+
+
+def _format_task_counts(status: Status) -> str:
+    """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
+    recent = status.tasks_lately
+    current = status.tasks
+    cost = f", for {format_dollars(round(recent['cost'] * 1_000_000))}" if recent["cost"] else ""
+    failed = f", {recent['failed']} failed" if recent["failed"] else ""
+    waiting = current.get("open", 0) + current.get("waiting", 0)
+    unfinished = {
+        "running": current.get("running", 0),
+        "waiting": waiting,
+        "to review": current.get("review", 0),
+    }
+    unfinished |= {f"with {name}": count for name, count in recent["with"].items()}
+    counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
+    pending = f"{counts} (`peer tasks`)" if counts else "none pending"
+    return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
+
+
+def _format_mentoring(status: Status) -> str:
+    """Format the peer's mentor and mentees, or return "" if it has none."""
+    mentoring = status.mentoring
+    parts = [f"mentored by {mentoring.mentor.name}"] if mentoring.mentor else []
+    parts += [f"{mentoring.asked.name} was asked to mentor"] if mentoring.asked else []
+    mentees = ", ".join(mentee.name for mentee in mentoring.mentees)
+    parts += [f"mentors {mentees}"] if mentees else []
+    return f"{'; '.join(parts)} (`peer knowledge mentor`)" if parts else ""
+
+
+def _format_neighbours(neighbours: Sequence[Neighbour]) -> list[str]:
+    """Format a short table of the other members, least healthy first."""
+    if not neighbours:
+        return ["  no other members yet, apart from stewards"]
+    cells = build_neighbour_rows(
+        sorted(neighbours, key=lambda neighbour: _WORST_FIRST.index(neighbour.state))
+    )
+    lines = output.format_table(("NAME", "STATE", "LAST SEEN", "DOING"), cells)
+    rows = [f"  {line}" for line in lines[: MAX_NEIGHBOURS + 1]]
+    omitted = len(neighbours) - MAX_NEIGHBOURS
+    return [*rows, f"  and {omitted} more: `peer peers`"] if omitted > 0 else rows
+
+
+def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:
+    """Return a table row per member: its name, state, time last seen and activity."""
+    return [
+        (
+            neighbour.name,
+            neighbour.state,
+            output.format_age(neighbour.last_seen_s),
+            _format_activity(neighbour),
+        )
+        for neighbour in neighbours
+    ]
+
+
+def _format_activity(neighbour: Neighbour) -> str:
+    if neighbour.left:
+        return "left"
+    return "" if neighbour.last_seen_s is None else neighbour.lifecycle
+
+
+def _format_notices(
+    notices: Sequence[Notice], columns: int | None, max_lines: int
+) -> Iterator[str]:
+    """Yield as many notices as fit in `max_lines`, then the number left out."""
+    if not notices:
+        yield "  Nothing needs your attention"
+        return
+    lines_left = max_lines - 1
+    for number, notice in enumerate(notices):
+        lines = _format_notice(notice, columns)
+        if number and len(lines) > lines_left:
+            yield f"  and {len(notices) - number} more: `peer attention`"
+            return
+        lines_left -= len(lines)
+        mark, text, *remedy_lines = lines
+        yield f"  {output.style_error(mark) if notice.level == 'human' else mark} {text}"
+        yield from map(output.dim, remedy_lines)
+
+
+def _format_notice(notice: Notice, columns: int | None) -> list[str]:
+    """Return a notice's bullet, its text and the wrapped lines of its remedy."""
+    mark = "!" if notice.level == "human" else "-"
+    text_width = None if columns is None else columns - 4
+    remedy_lines = wrap_advice(
+        f"    → {complete_hints(output.sanitize_line(notice.mend))}", columns
+    )
+    return [mark, _fit_line(notice.text, text_width), *remedy_lines]
+
+
+def _fit_line(text: str, columns: int | None) -> str:
+    """Sanitize text, complete its suggested commands and truncate it to `columns`."""
+    return truncate_line(complete_hints(output.sanitize_line(text)), columns)
+
+
+def format_next_tick(timestamp: str | None, seconds: int | None) -> str:
+    """Format when a peer's next tick is due, or how long ago it was due.
+
+    Args:
+        timestamp: The due time in ISO 8601, or None if the peer has not announced one.
+        seconds: The time until then, negative if the tick is overdue.
+    """
+    if seconds is None:
+        return "not announced yet"
+    if seconds < 0:
+        return f"was due {format_tick_time(timestamp)}, {output.format_age(-seconds)}"
+    return f"by {format_tick_time(timestamp)}, in {format_duration(seconds)}"
+
+
+def format_tick_time(timestamp: str | None) -> str:
+    """Format an ISO 8601 timestamp to the minute in UTC, or return "never" for None."""
+    return "never" if timestamp is None else f"{format_minute(timestamp)} UTC"

@@ -1,0 +1,322 @@
+"""Install, inspect and remove the scheduled job that runs a peer's ticks.
+
+An installation builds a plan from the peer's settings, selects a scheduler and applies the steps
+that are still missing, so it is idempotent. The summaries returned here are the `--json` output of
+`peer schedule`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+
+from peer.core import lock, settings, settings_editor
+from peer.core.lock import wait_for_lock
+from peer.core.validation import parse_duration_ms
+from peer.scheduling import select
+from peer.scheduling.host import Host
+from peer.scheduling.plan import (
+    InstallStep,
+    RemoveFile,
+    RunCommand,
+    SchedulePlan,
+    Scheduler,
+    SchedulerError,
+    build_unit_name,
+)
+from peer.storage.paths import Identity
+from soma_protocol.errors import UsageError
+
+DEFAULT_INTERVAL = "5m"  # Short enough that collaborating peers do not wait long.
+_MINUTE_MS = 60_000
+
+
+def inspect_schedule(home: str, folder: str, identity: Identity) -> dict[str, Any]:
+    """Return a JSON summary of a peer's installed job and whether it matches the settings.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+    """
+    tick_plan, candidates, _ = _build_plan(home, folder, identity, None, daemon=False)
+    installations = select.find_installations(candidates, tick_plan.label)
+    summary = {"peer": tick_plan.name, "label": tick_plan.label, "installed": bool(installations)}
+    if not installations:
+        return summary
+    scheduler, state = installations[0]
+    daemon_plan, _, _ = _build_plan(home, folder, identity, None, daemon=True)
+    matching = [plan for plan in (tick_plan, daemon_plan) if select.is_installed(plan, scheduler)]
+    return {
+        **summary,
+        **_plan_to_json(matching[0] if matching else tick_plan, scheduler),
+        "files": list(state.files),
+        "running": state.running,
+        "next_run": state.next_run,
+        "current": bool(matching),
+    }
+
+
+def preview_schedule(
+    home: str,
+    folder: str,
+    identity: Identity,
+    *,
+    cron: str | None,
+    scheduler: str | None,
+    daemon: bool,
+) -> dict[str, Any]:
+    """Return a JSON summary of the job and unit files that an installation would create.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+        cron: A cron expression that replaces the setting `schedule.cron`, or None.
+        scheduler: The scheduler's name, or None for the first one that works.
+        daemon: Keep `peer run` running instead of scheduling ticks.
+    """
+    plan, candidates, host = _build_plan(home, folder, identity, cron, daemon)
+    selected, _ = _select_scheduler(scheduler, candidates, host, folder, dry_run=True)
+    return _plan_to_json(plan, selected) | {"units": selected.render_units(plan)}
+
+
+def install_schedule(
+    home: str,
+    folder: str,
+    identity: Identity,
+    cron: str | None,
+    scheduler: str | None = None,
+    *,
+    daemon: bool = False,
+    dry_run: bool = False,
+    on_fallback: Callable[[str, str], None] | None = None,
+) -> dict[str, Any]:
+    """Install a job in the system's scheduler that runs a peer's ticks.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+        cron: A cron expression that replaces the setting `schedule.cron`, or None.
+        scheduler: The scheduler's name, or None for the first one that works.
+        daemon: Keep `peer run` running instead of scheduling ticks.
+        dry_run: Plan the steps without applying them.
+        on_fallback: Called with the chosen scheduler's name and the problem of each skipped one.
+
+    Returns:
+        A JSON summary of the job and the installation steps.
+
+    Raises:
+        SchedulerError: No usable scheduler was found, or a step failed.
+    """
+    schedule = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
+    schedule.build_timetable(identity.address)  # Validate before changing anything.
+    with _lock_schedule(folder, dry_run):
+        plan, candidates, host = _build_plan(home, folder, identity, cron, daemon)
+        selected, problems = _select_scheduler(scheduler, candidates, host, folder, dry_run)
+        steps = select.plan_install_steps(plan, selected, candidates)
+        if not dry_run:
+            host.apply_steps(steps)
+            _save_schedule_settings(folder, cron)
+    # Report skipped schedulers last, so that an installation error takes precedence.
+    if on_fallback is not None:
+        for problem in problems:
+            on_fallback(selected.name, problem)
+    changes = {"changed": bool(steps), "dry_run": dry_run, "steps": _steps_to_json(steps)}
+    return _plan_to_json(plan, selected) | changes
+
+
+def interval_to_cron(every: str) -> str:
+    """Convert an interval such as `5m` or `6h` to a cron expression.
+
+    Raises:
+        UsageError: The interval does not divide an hour or a day evenly.
+    """
+    minutes = parse_duration_ms(every, "the sync interval") // _MINUTE_MS
+    if minutes < 60 and 60 % minutes == 0:
+        return f"*/{minutes} * * * *"
+    if minutes % 60 == 0 and minutes <= 24 * 60 and 24 % (minutes // 60) == 0:
+        return f"0 */{minutes // 60} * * *" if minutes < 24 * 60 else "0 0 * * *"
+    raise UsageError(
+        f"--every {every} does not divide an hour or a day evenly; use 5m, 10m, 1h or 6h"
+    )
+
+
+def install_default_schedule(
+    home: str, folder: str, identity: Identity, cron: str | None
+) -> tuple[str, list[str]]:
+    """Install a peer's job, using the default interval if no schedule is configured.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+        cron: A cron expression that replaces the setting and the default, or None.
+
+    Returns:
+        The installed cron expression and the scheduler's notes for the user.
+    """
+    cron_setting = {
+        setting.name: setting for setting in settings.resolve_settings(folder, os.environ)
+    }["schedule.cron"]
+    if cron is None and cron_setting.origin == "default":
+        cron = interval_to_cron(DEFAULT_INTERVAL)
+    summary = install_schedule(home, folder, identity, cron)
+    return summary["cron"], summary["notes"]
+
+
+def describe_cron(cron: str) -> str:
+    """Describe a cron expression as "every 5 minutes" or similar, or else as "at <cron>"."""
+    for unit, prefix, suffix in (("minute", "*/", " * * * *"), ("hour", "0 */", " * * *")):
+        count = cron.removeprefix(prefix).removesuffix(suffix)
+        if count.isdecimal() and "/" in cron:
+            return f"every {unit}" if count == "1" else f"every {count} {unit}s"
+    return f"at {cron}"
+
+
+def remove_schedule(
+    home: str, folder: str, identity: Identity, *, dry_run: bool = False
+) -> dict[str, Any]:
+    """Remove a peer's job from every scheduler that has it.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+        dry_run: Plan the steps without applying them.
+
+    Returns:
+        A JSON summary of the removal steps.
+    """
+    with _lock_schedule(folder, dry_run):
+        plan, candidates, host = _build_plan(home, folder, identity, None, daemon=False)
+        steps = select.plan_removal_steps(plan.label, candidates)
+        if not dry_run:
+            host.apply_steps(steps)
+    return {
+        "peer": identity.name,
+        "label": plan.label,
+        "changed": bool(steps),
+        "dry_run": dry_run,
+        "steps": _steps_to_json(steps),
+    }
+
+
+def _lock_schedule(folder: str, dry_run: bool) -> AbstractContextManager[None]:
+    """Serialize schedule changes within a home, because its peers share one crontab."""
+    home = os.path.dirname(folder)
+    return nullcontext() if dry_run else wait_for_lock(home, "schedule.lock", lambda: None)
+
+
+def find_tick_runner(folder: str, identity: Identity) -> str | None:
+    """Return "run" if the peer's daemon is running, else its scheduler's name, else None."""
+    return (
+        "run"
+        if lock.is_held(folder, lock.DAEMON_LOCK)
+        else find_installed_scheduler(folder, identity)
+    )
+
+
+def find_installed_scheduler(folder: str, identity: Identity) -> str | None:
+    """Return the name of the scheduler that has a job for this peer, or None."""
+    candidates = select.list_platform_schedulers(Host(os.environ), folder)
+    installations = select.find_installations(
+        candidates, build_unit_name(identity.address, identity.network)
+    )
+    return installations[0][0].name if installations else None
+
+
+def format_removal_reminder(home: str, folder: str, identity: Identity) -> Iterator[str]:
+    """Yield a reminder for each scheduler that still runs a peer that has left or moved.
+
+    Args:
+        home: The home that contains the peer.
+        folder: The peer's directory.
+        identity: The peer.
+    """
+    plan, candidates, _ = _build_plan(home, folder, identity, None, daemon=False)
+    for selected, _ in select.find_installations(candidates, plan.label):
+        command = f"peer schedule remove --as {identity.name}"
+        yield f"{selected.name} still runs this peer on this machine; to stop that: {command}"
+
+
+def _save_schedule_settings(folder: str, cron: str | None) -> None:
+    """Save the schedule settings that came from options or the environment."""
+    overrides = {
+        setting.name: setting.value
+        for setting in settings.resolve_settings(folder, os.environ)
+        if setting.origin == "environment" and setting.name.startswith("schedule.")
+    }
+    if cron is not None:
+        overrides["schedule.cron"] = settings.parse_setting("schedule.cron", cron)
+    if overrides:
+        settings_editor.update_settings(folder, overrides)
+
+
+def _build_plan(
+    home: str, folder: str, identity: Identity, cron: str | None, daemon: bool
+) -> tuple[SchedulePlan, list[Scheduler], Host]:
+    """Return the peer's job plan, the candidate schedulers and the host."""
+    host = Host(os.environ)
+    schedule = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
+    plan = select.build_plan(folder, identity, schedule, home=home, is_daemon=daemon)
+    return plan, select.list_platform_schedulers(host, folder), host
+
+
+def _select_scheduler(
+    name: str | None, candidates: list[Scheduler], host: Host, folder: str, dry_run: bool
+) -> tuple[Scheduler, list[str]]:
+    """Choose the named or first usable scheduler. In a dry run it need not be usable."""
+    eligible = candidates
+    if name is not None:
+        eligible = [select.get_scheduler(name, host, folder)]
+        if all(candidate.name != name for candidate in candidates):
+            candidates += eligible
+    try:
+        return select.select_scheduler(eligible)
+    except SchedulerError as error:
+        if dry_run:
+            return eligible[0], []
+        alternatives = [
+            candidate.name
+            for candidate in candidates
+            if candidate.name != name and candidate.find_problem() is None
+        ]
+        if name is None or not alternatives:
+            raise
+        raise SchedulerError(
+            f"{error}, or use another scheduler: --with {alternatives[0]}"
+        ) from error
+
+
+def _plan_to_json(plan: SchedulePlan, selected: Scheduler) -> dict[str, Any]:
+    """Return the JSON fields that describe a job."""
+    advice = selected.build_advice(plan)
+    return {
+        "peer": plan.name,
+        "label": plan.label,
+        "scheduler": selected.name,
+        "cron": None if plan.is_daemon else plan.cron,
+        "resident": plan.is_daemon,
+        "command": list(plan.command),
+        "log": advice.log,
+        "test": advice.test,
+        "notes": list(advice.notes),
+    }
+
+
+def _steps_to_json(steps: list[InstallStep]) -> list[dict[str, str]]:
+    """Convert installation steps to JSON rows."""
+    rows = []
+    for step in steps:
+        if isinstance(step, RunCommand):
+            row = {"run": " ".join(step.argv)} | ({"text": step.stdin} if step.stdin else {})
+        elif isinstance(step, RemoveFile):
+            row = {"remove": step.path}
+        else:
+            row = {"write": step.path, "text": step.text}
+        rows.append(row)
+    return rows
