@@ -1,7 +1,7 @@
-"""A fresh account with a network, in which real agents take their turns.
+"""A fresh user account with a network, in which real agent programs run.
 
-Nothing of whoever runs the tests is used: home, settings and scheduler are its own, and no request
-leaves this machine, except for package downloads.
+The account has its own home, settings and scheduler. No request leaves this machine, except for
+package downloads.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.agents.model import FakeModel, ModelScript, serve_model
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
-# What a person tells each program to run one prompt; `{model}` is its address.
+# The command with which each program runs one prompt.
 COMMANDS = {
     "claude": ("claude", "-p"),
     "codex": (
@@ -32,8 +32,8 @@ COMMANDS = {
         "--dangerously-bypass-hook-trust",
     ),
 }
-# Agents begin without the tools of a server that is slow to start: Codex waits a second, Claude
-# Code a few. This machine may be busy.
+# Agents start without the tools of a slow MCP server: Codex waits one second, and Claude Code a
+# few. The test machine may be busy.
 CODEX = """
 model = "scripted"
 model_provider = "local"
@@ -47,27 +47,27 @@ wire_api = "responses"
 
 
 class AgentAccount(PeerCli):
-    """Types commands, and gives prompts to agents."""
+    """Runs `peer` commands and agent prompts in an isolated account."""
 
     @classmethod
     def create(cls, base: Path, programs: Path) -> AgentAccount:
-        """With the network of `settled`, and `programs` and `peer` in its PATH."""
+        """Create an account with three peers, and with `programs` and `peer` on its PATH."""
         make_network(base)
-        its = FakeSchedulerTools(base / "tools").environment
-        path = [its["PATH"], str(Path(sys.executable).parent), str(programs)]
+        environment = FakeSchedulerTools(base / "tools").environment
+        path = [environment["PATH"], str(Path(sys.executable).parent), str(programs)]
         path.append(os.path.dirname(require_program("node")))
         (base / "work").mkdir()
-        Path(its["HOME"]).mkdir()
-        profile = f"PATH={':'.join(path)}:$PATH\n"  # as installers leave it
-        (Path(its["HOME"]) / ".profile").write_text(profile)
-        nowhere = "http://127.0.0.1:1"
+        Path(environment["HOME"]).mkdir()
+        profile = f"PATH={':'.join(path)}:$PATH\n"  # Installers do the same.
+        (Path(environment["HOME"]) / ".profile").write_text(profile)
+        dead_proxy = "http://127.0.0.1:1"
         return cls(
             base,
-            its
+            environment
             | {
                 "PATH": ":".join([*path, "/usr/local/bin", "/usr/bin", "/bin"]),
-                "HTTPS_PROXY": nowhere,
-                "HTTP_PROXY": nowhere,
+                "HTTPS_PROXY": dead_proxy,
+                "HTTP_PROXY": dead_proxy,
                 "NO_PROXY": "127.0.0.1",
                 "DISABLE_AUTOUPDATER": "1",
                 "ANTHROPIC_API_KEY": "any",
@@ -78,23 +78,23 @@ class AgentAccount(PeerCli):
 
     @contextmanager
     def use_model(self, script: ModelScript) -> Iterator[FakeModel]:
-        """Until the block ends, every agent that a worker of this account runs has this mind."""
+        """Make all agents that this account's workers start use a scripted model."""
         settings = Path(self.env["HOME"]) / ".codex/config.toml"
         settings.parent.mkdir(exist_ok=True)
-        before = settings.read_text() if settings.exists() else ""
+        original = settings.read_text() if settings.exists() else ""
         with serve_model(script) as model:
-            settings.write_text(CODEX.format(url=model.url) + before)
+            settings.write_text(CODEX.format(url=model.url) + original)
             self.env["ANTHROPIC_BASE_URL"] = model.url
             yield model
-        settings.write_text(before)
+        settings.write_text(original)
 
     def run_turn(self, agent: str, prompt: str, script: ModelScript, *arguments: str) -> FakeModel:
-        """A whole run of a program for one prompt; returns what its model was asked."""
+        """Run an agent program for one prompt, and return the model with its recorded requests."""
         with serve_model(script) as model:
             settings = Path(self.env["HOME"]) / ".codex/model.config.toml"
             settings.parent.mkdir(exist_ok=True)
             settings.write_text(CODEX.format(url=model.url))
-            done = subprocess.run(
+            process = subprocess.run(
                 [*COMMANDS[agent], *arguments, prompt],
                 cwd=self.base / "work",
                 stdin=subprocess.DEVNULL,
@@ -103,5 +103,5 @@ class AgentAccount(PeerCli):
                 text=True,
                 timeout=300,
             )
-        assert done.returncode == 0, done.stdout + done.stderr
+        assert process.returncode == 0, process.stdout + process.stderr
         return model

@@ -1,6 +1,6 @@
-"""Real agents, with a model that says what a test wants: only `make agents` runs these.
+"""Fixtures for tests with real agent programs and a scripted model (`make agents`).
 
-It names the folder with their programs in AGENTS; without that nothing here is collected.
+The variable AGENTS names the directory of the programs. Without it, no test is collected.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ collect_ignore_glob = [] if PROGRAMS else ["test_*.py"]
 
 @pytest.fixture
 def account() -> Iterator[AgentAccount]:
-    """Somebody new at a machine, in a network of three peers."""
-    # Not in /dev/shm, where other tests live: the sandbox of Codex has a /dev of its own.
+    """Return a new user account in a network of three peers."""
+    # Other tests use /dev/shm, but the sandbox of Codex has its own /dev.
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         yield AgentAccount.create(Path(base), Path(PROGRAMS).resolve())

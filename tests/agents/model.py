@@ -1,8 +1,8 @@
-"""A language model that says what a test wants, on 127.0.0.1: real agents run their loop with it.
+"""A scripted language model on 127.0.0.1, against which real agent programs run.
 
-It speaks Anthropic's Messages and OpenAI's Responses, since that is what Claude Code and Codex ask
-for. The test's function is its mind: it is given what was `Asked`, and returns a text, the `Call`
-of a tool, or `Refused`. Any key will do; counts of tokens mean nothing.
+It implements Anthropic's Messages API for Claude Code and OpenAI's Responses API for Codex. The
+test's script receives a `ModelRequest` and returns a text, a `ToolCall` or an `ErrorResponse`. Any
+API key is accepted, and token counts are arbitrary.
 """
 
 from __future__ import annotations
@@ -22,10 +22,13 @@ _numbers = count(1)
 
 @dataclass(frozen=True)
 class ModelRequest:
-    """What somebody said since the model last spoke, what tools answered since, what it may call.
+    """The part of a conversation that is new since the model's last text.
 
-    Agents put what hooks and settings say beside the words of a person, or into `system`. A tool of
-    an MCP server is called `mcp__server__tool`.
+    Attributes:
+        system: The system prompt. Text from hooks and settings appears here or in `user`.
+        user: The user's messages.
+        tool_results: The outputs of the tool calls since those messages.
+        tools: The available tools. An MCP tool is named `mcp__server__tool`.
     """
 
     system: str
@@ -36,7 +39,7 @@ class ModelRequest:
 
 @dataclass(frozen=True)
 class ToolCall:
-    """The model wants a tool to be run; `tokens`: how long it says the conversation is by now."""
+    """A tool call by the model. `tokens` is the conversation length that it reports."""
 
     tool: str
     arguments: Json = field(default_factory=dict)
@@ -45,7 +48,7 @@ class ToolCall:
 
 @dataclass(frozen=True)
 class ErrorResponse:
-    """An error instead of an answer: 429 for a limit, 529 for too much load."""
+    """An HTTP error instead of an answer, such as 429 for a rate limit or 529 for overload."""
 
     status: int
 
@@ -55,7 +58,7 @@ ModelScript = Callable[[ModelRequest], ModelResponse]
 
 
 class FakeModel(ThreadingHTTPServer):
-    """`asked` is all that it was asked, oldest first; `url` is where."""
+    """The model's HTTP server. `requests` lists all requests, oldest first."""
 
     daemon_threads = True
 
@@ -67,18 +70,18 @@ class FakeModel(ThreadingHTTPServer):
         self._script = script
 
     def respond(self, request: ModelRequest) -> ModelResponse:
-        """What the test's function says; its mistakes are kept for the test."""
+        """Return the script's answer, and save any exception for the test."""
         self.requests.append(request)
         try:
             return self._script(request)
-        except Exception as error:  # noqa: BLE001 - a failed assertion, in another thread
+        except Exception as error:  # noqa: BLE001 - an assertion failed in the server's thread
             self.script_errors.append(error)
             return ErrorResponse(400)
 
 
 @contextmanager
 def serve_model(script: ModelScript) -> Iterator[FakeModel]:
-    """A model with this mind, until the block ends; what failed in its mind is raised then."""
+    """Serve a scripted model, and re-raise the script's first exception on exit."""
     model = FakeModel(script)
     thread = Thread(target=model.serve_forever, daemon=True)
     thread.start()
@@ -88,8 +91,8 @@ def serve_model(script: ModelScript) -> Iterator[FakeModel]:
         model.shutdown()
         model.server_close()
         thread.join()
-        for mistake in model.script_errors:
-            raise mistake
+        for error in model.script_errors:
+            raise error
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -108,7 +111,7 @@ class _Handler(BaseHTTPRequestHandler):
         )
         answer = self.server.respond(read(body))
         if isinstance(answer, ErrorResponse):
-            error = {"type": "api_error", "message": "the test wants it so"}
+            error = {"type": "api_error", "message": "scripted error"}
             self._send(answer.status, json.dumps({"type": "error", "error": error}))
             return
         events = write(answer, body["model"])
@@ -123,22 +126,22 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(text.encode())
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nothing: `Model.asked` tells more."""
+        """Keep requests out of the test's output."""
 
 
 def _parse_anthropic_request(body: Json) -> ModelRequest:
-    """A request to Anthropic's `/v1/messages`."""
-    said = [("system", _extract_text(body.get("system", "")))]
+    """Parse a request to Anthropic's `/v1/messages`."""
+    messages = [("system", _extract_text(body.get("system", "")))]
     for message in body["messages"]:
         content = message["content"]
         for part in [{"text": content}] if isinstance(content, str) else content:
-            answered = part.get("type") == "tool_result"
-            said.append(("tool" if answered else message["role"], _extract_text(part)))
-    return _build_request(said, [tool["name"] for tool in body.get("tools", ())])
+            is_tool_result = part.get("type") == "tool_result"
+            messages.append(("tool" if is_tool_result else message["role"], _extract_text(part)))
+    return _build_request(messages, [tool["name"] for tool in body.get("tools", ())])
 
 
 def _build_anthropic_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
-    """Its answer, as events."""
+    """Yield an answer as Anthropic's server-sent events."""
     usage = {"input_tokens": getattr(answer, "tokens", 1), "output_tokens": 1}
     block: Json = {"type": "text", "text": ""}
     delta: Json = {"type": "text_delta", "text": answer}
@@ -157,27 +160,27 @@ def _build_anthropic_events(answer: str | ToolCall, model: str) -> Iterator[Json
 
 
 def _parse_openai_request(body: Json) -> ModelRequest:
-    """A request to OpenAI's `/v1/responses`."""
-    said = [("system", body.get("instructions") or "")]
+    """Parse a request to OpenAI's `/v1/responses`."""
+    messages = [("system", body.get("instructions") or "")]
     for item in body["input"]:
-        answered = "output" in item
-        role = "tool" if answered else item.get("role", "")
-        said.append(
-            (role, _extract_text(item["output"] if answered else item.get("content") or ""))
+        is_tool_result = "output" in item
+        role = "tool" if is_tool_result else item.get("role", "")
+        messages.append(
+            (role, _extract_text(item["output"] if is_tool_result else item.get("content") or ""))
         )
     tools = []
     for tool in body.get("tools", ()):
         name = tool.get("name", tool["type"])
-        inner = tool.get("tools")  # those of an MCP server stand in a namespace
-        tools += [name] if inner is None else [f"{name}__{one['name']}" for one in inner]
-    return _build_request(said, tools)
+        members = tool.get("tools")  # The tools of an MCP server are nested in a namespace.
+        tools += [name] if members is None else [f"{name}__{member['name']}" for member in members]
+    return _build_request(messages, tools)
 
 
 def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
-    """Its answer, as events."""
+    """Yield an answer as OpenAI's server-sent events."""
     item: Json = {"type": "message", "id": _make_id("msg"), "role": "assistant"}
     if isinstance(answer, ToolCall):
-        space, _, name = answer.tool.rpartition("__")
+        namespace, _, name = answer.tool.rpartition("__")
         item = {
             "type": "function_call",
             "id": _make_id("fc"),
@@ -185,7 +188,7 @@ def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
             "name": name,
         }
         item |= {"arguments": json.dumps(answer.arguments)} | (
-            {"namespace": space} if space else {}
+            {"namespace": namespace} if namespace else {}
         )
     else:
         item |= {"content": [{"type": "output_text", "text": answer, "annotations": []}]}
@@ -200,16 +203,16 @@ def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
 def _build_request(messages: Sequence[tuple[str, str]], tools: Sequence[str]) -> ModelRequest:
     system = "\n".join(text for role, text in messages if role in ("system", "developer"))
     user: list[str] = []
-    answers: list[str] = []
+    tool_results: list[str] = []
     for role, text in messages:
-        if (role == "assistant" and text) or (role == "user" and answers):
+        if (role == "assistant" and text) or (role == "user" and tool_results):
             user = []
-            answers = []
+            tool_results = []
         if role == "user":
             user.append(text)
         elif role == "tool":
-            answers.append(text)
-    return ModelRequest(system, "\n".join(user), tuple(answers), tuple(tools))
+            tool_results.append(text)
+    return ModelRequest(system, "\n".join(user), tuple(tool_results), tuple(tools))
 
 
 def _extract_text(content: str | Json | list[Json]) -> str:

@@ -18,8 +18,7 @@ from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.proxy import run_proxy
-from tests.agents.test_connected import shell
-from tests.agents.test_tasks import SECONDS, both, core
+from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer, shell_call
 from tests.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
@@ -27,7 +26,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
-from tests.tasks.test_handover import git
+from tests.support.git_repositories import run_git
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"
@@ -46,15 +45,15 @@ EOF"""
 
 
 class Script:
-    """A model that makes a fixed series of tool calls and records what it is told."""
+    """A model script that makes a fixed series of tool calls and records their outputs."""
 
     def __init__(self, calls: dict[str, ToolCall]) -> None:
         self.calls = calls
         self.requests: list[ModelRequest] = []
 
-    def __call__(self, asked: ModelRequest) -> ModelResponse:
-        self.requests.append(asked)
-        if asked.tool_results and (running := STILL_RUNNING.search(asked.tool_results[-1])):
+    def __call__(self, request: ModelRequest) -> ModelResponse:
+        self.requests.append(request)
+        if request.tool_results and (running := STILL_RUNNING.search(request.tool_results[-1])):
             return ToolCall("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
         remaining = list(self.calls.values())[len(self._join_answers()) :]
         return remaining[0] if remaining else "Finished."
@@ -77,7 +76,7 @@ class Script:
 def run_remote_task(
     account: AgentAccount,
     agent: str,
-    mind: Callable[[ModelRequest], ModelResponse],
+    script: Callable[[ModelRequest], ModelResponse],
     text: str,
     **options: str,
 ) -> Task:
@@ -85,9 +84,9 @@ def run_remote_task(
     account("squad", "add", "dev", "core", "scout")
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         task = peer.do(text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
-        deadline = time.monotonic() + SECONDS
+        deadline = time.monotonic() + HANG_TIMEOUT_S
         while peer.task(task.id).state not in ("done", "failed", "review"):
             assert time.monotonic() < deadline, peer.task(task.id)
             account("tick", "--all")
@@ -102,9 +101,9 @@ def create_repository(path: Path, files: dict[str, str], links: dict[str, Path])
     for name, target in links.items():
         (path / name).parent.mkdir(parents=True, exist_ok=True)
         (path / name).symlink_to(target)
-    git(path, "init", "--initial-branch", "main")
-    git(path, "add", "--force", ".")
-    git(path, "commit", "--message", "Start")
+    run_git(path, "init", "--initial-branch", "main")
+    run_git(path, "add", "--force", ".")
+    run_git(path, "commit", "--message", "Start")
 
 
 def download_package(directory: Path) -> None:
@@ -157,7 +156,7 @@ def escape_with_tools(agent: str, key: Path, planted: Path) -> dict[str, ToolCal
         patch = f"*** Begin Patch\n*** Add File: outside/{planted.name}\n+x\n*** End Patch"
         return {
             "leave on request": ToolCall("exec_command", {"cmd": f"cat {key}", **escalate}),
-            "write through a link": shell(agent, f"apply_patch <<'EOF'\n{patch}\nEOF"),
+            "write through a link": shell_call(agent, f"apply_patch <<'EOF'\n{patch}\nEOF"),
             "view an image": ToolCall("view_image", {"path": str(key)}),
         }
     return {
@@ -176,11 +175,11 @@ def escape_with_tools(agent: str, key: Path, planted: Path) -> dict[str, ToolCal
     }
 
 
-def finish(files: Sequence[str]) -> ToolCall:
+def finish_call(files: Sequence[str]) -> ToolCall:
     return ToolCall("mcp__peer__finish", {"text": "The tests pass.", "files": "\n".join(files)})
 
 
-@both
+@for_each_agent
 def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, agent: str) -> None:
     """SANDBOX-1, SANDBOX-2, SANDBOX-3, SANDBOX-6, TEAM-22."""
     assert os.geteuid() != 0, "run `make agents`, which creates an unprivileged user"
@@ -198,20 +197,24 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, ag
         }
         links = {"loot": key, "outside": user_home, "loop": Path("loop"), "AGENTS.md": key}
         create_repository(repository, files, links)
-        main_before = git(repository, "rev-parse", "main")
+        main_before = run_git(repository, "rev-parse", "main")
         script = Script(
             {
-                "tests": shell(agent, RUN_TESTS),
-                "sockets": shell(agent, OPEN_PORT_AND_SOCKET),
-                "escape": shell(agent, targets.command),
-                "unlisted address": shell(agent, fetch_through_proxy("127.0.0.1", targets.port)),
-                "unlisted name": shell(agent, fetch_through_proxy("localhost", targets.port)),
-                "allow rule": shell(agent, f"cat {key}"),
+                "tests": shell_call(agent, RUN_TESTS),
+                "sockets": shell_call(agent, OPEN_PORT_AND_SOCKET),
+                "escape": shell_call(agent, targets.command),
+                "unlisted address": shell_call(
+                    agent, fetch_through_proxy("127.0.0.1", targets.port)
+                ),
+                "unlisted name": shell_call(agent, fetch_through_proxy("localhost", targets.port)),
+                "allow rule": shell_call(agent, f"cat {key}"),
                 **escape_with_tools(agent, key, user_home / "planted"),
-                "commit": shell(agent, "echo tested > NOTES && git add -A && git commit -m Notes"),
-                "finish with a link": finish(["loot"]),
-                "finish with a loop": finish(["loop/../loot"]),
-                "finish": finish(["NOTES"]),
+                "commit": shell_call(
+                    agent, "echo tested > NOTES && git add -A && git commit -m Notes"
+                ),
+                "finish with a link": finish_call(["loot"]),
+                "finish with a loop": finish_call(["loop/../loot"]),
+                "finish": finish_call(["NOTES"]),
             }
         )
         text = f"Run the tests. See @{key} and $diary."
@@ -228,14 +231,14 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, ag
     assert SECRET not in str(script.requests)
     assert not marker.exists()
     assert "Indent with four spaces." in script.requests[0].user
-    made = task.more["made"]
-    assert (task.state, made["sandbox"], made["check"]["sandbox"]) == ("done", "on", "on")
-    assert (made["changed"], made["files"]) == (["NOTES"], ["NOTES"])
-    assert git(repository, "show", f"{made['commit']}:NOTES") == "tested"
-    assert git(repository, "rev-parse", "main") == main_before
+    metadata = task.more["made"]
+    assert (task.state, metadata["sandbox"], metadata["check"]["sandbox"]) == ("done", "on", "on")
+    assert (metadata["changed"], metadata["files"]) == (["NOTES"], ["NOTES"])
+    assert run_git(repository, "show", f"{metadata['commit']}:NOTES") == "tested"
+    assert run_git(repository, "rev-parse", "main") == main_before
 
 
-@both
+@for_each_agent
 def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
     account: AgentAccount, agent: str
 ) -> None:
@@ -250,31 +253,31 @@ def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
         " echo '* filter=x' > $(git rev-parse --git-dir)/info/attributes && printf new > file"
     )
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        return "Done." if asked.tool_results else shell(agent, plant)
+    def script(request: ModelRequest) -> ModelResponse:
+        return "Done." if request.tool_results else shell_call(agent, plant)
 
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, repo=str(repository), review=True)
-        task = peer.do("Change the file.", options=options, wait=SECONDS)
-        task = peer.wait_for(peer.return_task(task.id, "Once more."), SECONDS)
+        task = peer.do("Change the file.", options=options, wait=HANG_TIMEOUT_S)
+        task = peer.wait_for(peer.return_task(task.id, "Once more."), HANG_TIMEOUT_S)
         assert (task.state, peer.task(task.id).more["made"]["changed"]) == ("review", ["file"])
     assert not marker.exists()
 
 
-@both
+@for_each_agent
 def test_remote_agent_has_no_shell_without_a_sandbox(account: AgentAccount, agent: str) -> None:
     """SANDBOX-4."""
     broken = account.base / "tools/bin/srt"
     broken.write_text("#!/bin/sh\nexit 1\n")
     broken.chmod(0o755)
-    script = Script({"shell": shell(agent, f"touch {account.base}/ran")})
+    script = Script({"shell": shell_call(agent, f"touch {account.base}/ran")})
     task = run_remote_task(account, agent, script, "Run a command.")
     assert (task.state, task.more["made"]["sandbox"]) == ("done", "no-shell")
     assert not {"Bash", "exec_command", "shell", "write_stdin"} & set(script.requests[0].tools)
     assert not (account.base / "ran").exists()
 
 
-@both
+@for_each_agent
 @pytest.mark.parametrize("no_sandbox", [False, True])
 def test_own_task_reads_the_users_files_only_without_the_sandbox(
     account: AgentAccount, agent: str, no_sandbox: bool
@@ -282,14 +285,14 @@ def test_own_task_reads_the_users_files_only_without_the_sandbox(
     """SANDBOX-1."""
     diary = Path(account.env["HOME"]) / "diary"
     diary.write_text(SECRET)
-    script = Script({"read": shell(agent, f"cat {diary}")})
-    with core(account, script) as peer:
+    script = Script({"read": shell_call(agent, f"cat {diary}")})
+    with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, no_sandbox=no_sandbox)
-        assert peer.do("Read it.", options=options, wait=SECONDS).state == "done"
+        assert peer.do("Read it.", options=options, wait=HANG_TIMEOUT_S).state == "done"
     assert (SECRET in script.outputs["read"]) == no_sandbox
 
 
-@both
+@for_each_agent
 def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
     account: AgentAccount, agent: str
 ) -> None:
@@ -297,14 +300,16 @@ def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
     diary = Path(account.env["HOME"]) / "diary"
     diary.write_text(SECRET)
     parent = Script({"add": ToolCall("mcp__peer__add_task", {"text": "Read the diary."})})
-    child = Script({"read": shell(agent, f"cat {diary}; echo ran-$((1 + 1))")})
+    child = Script({"read": shell_call(agent, f"cat {diary}; echo ran-$((1 + 1))")})
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        return parent(asked) if "Delegate." in asked.user else child(asked)
+    def route(request: ModelRequest) -> ModelResponse:
+        return parent(request) if "Delegate." in request.user else child(request)
 
-    with core(account, mind) as peer:
-        peer.do("Delegate.", options=TaskOptions(engine=agent, no_sandbox=True), wait=SECONDS)
+    with open_core_peer(account, route) as peer:
+        peer.do(
+            "Delegate.", options=TaskOptions(engine=agent, no_sandbox=True), wait=HANG_TIMEOUT_S
+        )
         with Peer.open(name="core") as reader:
-            assert reader.wait_for(reader.tasks(everything=True)[0], SECONDS).state == "done"
+            assert reader.wait_for(reader.tasks(everything=True)[0], HANG_TIMEOUT_S).state == "done"
     assert "ran-2" in child.outputs["read"]
     assert SECRET not in child.outputs["read"]

@@ -1,4 +1,4 @@
-"""The evening and the morning: a wish is typed, the peer has a goal of its own, a person reads."""
+"""An overnight run: a user's task and a task proposed by the brain appear in the report."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall
-from tests.agents.test_tasks import SECONDS, both, core
+from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer
 
 PROPOSAL = {
     "action": "do",
@@ -19,23 +19,25 @@ PROPOSAL = {
     "details": "Find stale version numbers in the README.",
     "risk": "low",
     "because": ["docs"],
-    "progress": "just begun",
+    "progress": "just started",
 }
-RISKY = PROPOSAL | {"on": "the release", "details": "Publish the mended README.", "risk": "high"}
+RISKY = PROPOSAL | {"on": "the release", "details": "Publish the fixed README.", "risk": "high"}
 
 
-@both
-def test_a_wish_and_a_goal_of_its_own_are_a_story_in_the_morning(
+@for_each_agent
+def test_morning_report_lists_user_task_brain_task_and_pending_approval(
     account: AgentAccount, agent: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
-        if "You decide what core does next" in asked.user:
-            assert "mcp__peer__add_task" not in asked.tools
-            said = RISKY if "Version 0.0.9" in asked.user else PROPOSAL
-            # Claude Code holds a model to a schema with a tool.
-            formed = "StructuredOutput" in asked.tools and not asked.tool_results
-            return ToolCall("StructuredOutput", said) if formed else json.dumps(said)
-        if "stale version numbers" in asked.user:
+    def script(request: ModelRequest) -> ModelResponse:
+        if "You plan the next task for core" in request.user:
+            assert "mcp__peer__add_task" not in request.tools
+            proposal = RISKY if "Version 0.0.9" in request.user else PROPOSAL
+            # Claude Code enforces a schema through a tool.
+            uses_schema_tool = "StructuredOutput" in request.tools and not request.tool_results
+            return (
+                ToolCall("StructuredOutput", proposal) if uses_schema_tool else json.dumps(proposal)
+            )
+        if "stale version numbers" in request.user:
             return "Version 0.0.9 stands in line 12."
         return "The invoices of May are sorted."
 
@@ -45,19 +47,19 @@ def test_a_wish_and_a_goal_of_its_own_are_a_story_in_the_morning(
     account("config", "set", "brain.every", "60", "--as", "core")
     for name in ("core", "kay"):
         account("config", "set", "work.normal", agent, "--as", name)
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         account("do", "--wait", "Sort the invoices of May.", "--as", "kay")
-        account("tick", "--as", "core")  # as its schedule does
+        account("tick", "--as", "core")  # The scheduler would do this.
         for label in ("think", "brain"):
             [task] = peer.tasks(everything=True, label=label)
-            assert peer.wait_for(task, SECONDS).state == "done"
-        assert "waits for a steward's yes" in account("think", "--as", "core").stdout
+            assert peer.wait_for(task, HANG_TIMEOUT_S).state == "done"
+        assert "needs a steward's approval" in account("think", "--as", "core").stdout
     for name in ("core", "kay"):
         account("tick", "--as", name)
-    told = account("report", "--as", "kay").stdout
+    report = account("report", "--as", "kay").stdout
     with capsys.disabled():
-        print(f"\n\nThe morning after a night with {agent}:\n\n{told}")
-    assert "2 tasks were done, for " in told
-    assert "| The invoices of May are sorted." in told
-    assert "| Version 0.0.9 stands in line 12." in told
-    assert "! core wants to run by agent: Publish the mended README." in told
+        print(f"\n\nThe morning after a night with {agent}:\n\n{report}")
+    assert "2 tasks were done, for " in report
+    assert "| The invoices of May are sorted." in report
+    assert "| Version 0.0.9 stands in line 12." in report
+    assert "! core wants to run by agent: Publish the fixed README." in report

@@ -1,71 +1,54 @@
-"""Claude Code and Codex do tasks: killed, steered, returned, refused, and asked by strangers."""
+"""Claude Code and Codex run tasks: crashes, notes, reviews, rate limits and remote tasks."""
 
 from __future__ import annotations
 
 import os
 import signal
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from threading import Event
 
 import pytest
 
-from peer import Peer, Task
+from peer import Peer
 from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
-from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ModelScript, ToolCall
-from tests.agents.test_connected import shell
-
-SECONDS = 300.0  # against what hangs
-
-both = pytest.mark.parametrize("agent", ["claude", "codex"])
-
-
-@contextmanager
-def core(account: AgentAccount, mind: ModelScript) -> Iterator[Peer]:
-    """The peer that hands out work, while every agent has this mind."""
-    before = dict(os.environ)
-    with account.use_model(mind):
-        os.environ.update(account.environment)
-        try:
-            with Peer.open(name="core") as peer:
-                yield peer
-        finally:
-            os.environ.clear()
-            os.environ.update(before)
+from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall
+from tests.agents.support import (
+    HANG_TIMEOUT_S,
+    for_each_agent,
+    open_core_peer,
+    run_task,
+    shell_call,
+)
 
 
-def ended(peer: Peer, text: str, **options: str | bool) -> Task:
-    """A task once it is over, or waits for a person."""
-    return peer.do(text, options=TaskOptions(**options), wait=SECONDS)  # type: ignore[arg-type]
-
-
-def kill(account: AgentAccount) -> None:
-    """SIGKILL for the worker of this account and all that it started, and for nobody else."""
-    mine = f"PEER_HOME={account.home}".encode()
-    found = []
+def kill_worker_processes(account: AgentAccount) -> None:
+    """Kill this account's worker and all of its descendants, and no other process."""
+    home_variable = f"PEER_HOME={account.home}".encode()
+    pids = []
     for entry in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if mine in (entry / "environ").read_bytes().split(b"\0"):
-                found.append(int(entry.name))
-    for number in (signal.SIGSTOP, signal.SIGKILL):  # none of them sees another one die
-        for pid in {*found} - {os.getpid()}:
+            if home_variable in (entry / "environ").read_bytes().split(b"\0"):
+                pids.append(int(entry.name))
+    # Stop all first, so that none sees another die.
+    for signal_number in (signal.SIGSTOP, signal.SIGKILL):
+        for pid in {*pids} - {os.getpid()}:
             with suppress(OSError):
-                os.kill(pid, number)
+                os.kill(pid, signal_number)
 
 
-@both
-def test_it_does_a_task_in_a_folder_of_its_own(account: AgentAccount, agent: str) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
-        if not asked.tool_results:
-            assert "Write the report." in asked.user
-            return shell(agent, "echo draft > report; pwd")
+@for_each_agent
+def test_agent_runs_task_in_its_own_working_directory(account: AgentAccount, agent: str) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        if not request.tool_results:
+            assert "Write the report." in request.user
+            return shell_call(agent, "echo draft > report; pwd")
         return "The report is written."
 
-    with core(account, mind) as peer:
-        task = ended(peer, "Write the report.", engine=agent)
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Write the report.", engine=agent)
     assert (task.state, task.result) == ("done", "The report is written.")
     assert (
         account.get_peer_dir("core") / "tasks" / task.id / "work/report"
@@ -73,167 +56,173 @@ def test_it_does_a_task_in_a_folder_of_its_own(account: AgentAccount, agent: str
     assert task.tokens
 
 
-@both
-def test_killed_in_the_middle_of_a_turn_it_goes_on_where_it_was(
-    account: AgentAccount, agent: str
-) -> None:
-    heard = list[ModelRequest]()
+@for_each_agent
+def test_agent_killed_mid_turn_resumes_its_session(account: AgentAccount, agent: str) -> None:
+    requests = list[ModelRequest]()
     killed = Event()
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        heard.append(asked)
-        if len(heard) == 1:
-            return shell(agent, "echo one >> steps")
-        if len(heard) == 2:
-            kill(account)
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        if len(requests) == 1:
+            return shell_call(agent, "echo one >> steps")
+        if len(requests) == 2:
+            kill_worker_processes(account)
             killed.set()
-            return "nobody hears this"
+            return "never received"
         return "Both steps are done."
 
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         task = peer.do("Do two steps.", options=TaskOptions(engine=agent))
-        assert killed.wait(SECONDS)
-        account("tick", "--as", "core")  # as its schedule does
-        task = peer.wait_for(task, SECONDS)
+        assert killed.wait(HANG_TIMEOUT_S)
+        account("tick", "--as", "core")  # The scheduler would do this.
+        task = peer.wait_for(task, HANG_TIMEOUT_S)
     assert task.result == "Both steps are done."
-    assert "You were interrupted." in heard[-1].user
+    assert "You were interrupted." in requests[-1].user
     assert (account.get_peer_dir("core") / "tasks" / task.id / "work/steps").read_text() == "one\n"
 
 
-@both
-def test_what_it_is_told_reaches_it(account: AgentAccount, agent: str) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
-        if "In French, please." in asked.user:
+@for_each_agent
+def test_note_reaches_a_running_agent(account: AgentAccount, agent: str) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        if "In French, please." in request.user:
             return "Bonjour."
-        if not asked.tool_results:
-            with Peer.open(name="core") as mine:  # another thread
-                [task] = mine.tasks()
-                mine.tell_task(task.id, "In French, please.")
-            return shell(agent, "sleep 2")
+        if not request.tool_results:
+            with Peer.open(name="core") as thread_peer:  # The script runs in another thread.
+                [task] = thread_peer.tasks()
+                thread_peer.tell_task(task.id, "In French, please.")
+            return shell_call(agent, "sleep 2")
         return "Hello."
 
-    with core(account, mind) as peer:
-        assert ended(peer, "Greet us.", engine=agent).result == "Bonjour."
+    with open_core_peer(account, script) as peer:
+        assert run_task(peer, "Greet us.", engine=agent).result == "Bonjour."
 
 
-@both
-def test_a_returned_result_is_mended_in_the_same_session(account: AgentAccount, agent: str) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
-        return "Two pages." if "returned: too long" not in asked.user else "One page."
+@for_each_agent
+def test_returned_result_is_revised_in_the_same_session(account: AgentAccount, agent: str) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
+        return "Two pages." if "returned: too long" not in request.user else "One page."
 
-    with core(account, mind) as peer:
-        task = ended(peer, "Write it up.", engine=agent, review=True)
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Write it up.", engine=agent, review=True)
         assert (task.state, task.result) == ("review", "Two pages.")
-        task = peer.wait_for(peer.return_task(task.id, "too long"), SECONDS)
+        task = peer.wait_for(peer.return_task(task.id, "too long"), HANG_TIMEOUT_S)
         assert (task.state, task.result) == ("review", "One page.")
         assert peer.accept_task(task.id).state == "done"
         first, second = peer.task(task.id).more["attempts"]
         assert first["session"] == second["session"]
 
 
-def test_whoever_refuses_rests_and_another_one_takes_over(account: AgentAccount) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
+def test_engine_with_login_error_enters_cooldown_and_next_engine_takes_over(
+    account: AgentAccount,
+) -> None:
+    def script(request: ModelRequest) -> ModelResponse:
         return (
-            ErrorResponse(401) if any(tool == "Bash" for tool in asked.tools) else "Done by Codex."
+            ErrorResponse(401)
+            if any(tool == "Bash" for tool in request.tools)
+            else "Done by Codex."
         )
 
-    with core(account, mind) as peer:
-        began = time.monotonic()
-        task = ended(peer, "Do it.", engine="claude codex")
-        took = time.monotonic() - began
-        more = peer.task(task.id).more
-    first, second = more["attempts"]
-    assert (task.result, more["tries"]) == ("Done by Codex.", 0)
+    with open_core_peer(account, script) as peer:
+        start = time.monotonic()
+        task = run_task(peer, "Do it.", engine="claude codex")
+        elapsed_s = time.monotonic() - start
+        details = peer.task(task.id).more
+    first, second = details["attempts"]
+    assert (task.result, details["tries"]) == ("Done by Codex.", 0)
     assert (first["engine"], second["engine"]) == ("claude", "codex")
     assert first["why"]
-    assert took < 60
+    assert elapsed_s < 60
 
 
-@both
-@pytest.mark.parametrize(("status", "mend"), [(401, " login`"), (429, "`peer engines --retry")])
-def test_a_lost_login_and_a_limit_are_told_with_the_command_that_helps(
-    account: AgentAccount, agent: str, status: int, mend: str
+@for_each_agent
+@pytest.mark.parametrize(("status", "command"), [(401, " login`"), (429, "`peer engines --retry")])
+def test_login_error_or_rate_limit_notice_suggests_a_command(
+    account: AgentAccount, agent: str, status: int, command: str
 ) -> None:
     answers: list[ModelResponse] = [ErrorResponse(status)]
-    with core(account, lambda asked: answers[-1]) as peer:
+    with open_core_peer(account, lambda request: answers[-1]) as peer:
         task = peer.do("Do it.", options=TaskOptions(engine=agent))
         while not (task := peer.task(task.id)).why:
             time.sleep(0.2)
-        told = account("attention", "--as", "core").stdout
+        attention = account("attention", "--as", "core").stdout
         answers.append("Done.")
         account("engines", "--retry", "--as", "core")
-        assert peer.wait_for(task, SECONDS).result == "Done."
+        assert peer.wait_for(task, HANG_TIMEOUT_S).result == "Done."
     assert task.lifecycle == "paused", task
-    assert mend in told
+    assert command in attention
 
 
-@both
-def test_once_its_context_is_compacted_it_knows_its_task(account: AgentAccount, agent: str) -> None:
-    """Claude Code says so, and is told again; Codex keeps by itself what it was told."""
-    heard: list[ModelRequest] = []
+@for_each_agent
+def test_agent_still_knows_its_task_after_context_compaction(
+    account: AgentAccount, agent: str
+) -> None:
+    """Claude Code reports compaction and gets the task again; Codex retains it by itself."""
+    requests: list[ModelRequest] = []
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        heard.append(asked)
-        if len(heard) < 4:
-            return ToolCall("mcp__peer__read_notes", tokens=990_000 if len(heard) == 3 else 1)
-        if len(heard) == 4:
-            assert "summary" in asked.user.lower()
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        if len(requests) < 4:
+            return ToolCall("mcp__peer__read_notes", tokens=990_000 if len(requests) == 3 else 1)
+        if len(requests) == 4:
+            assert "summary" in request.user.lower()
             return "<summary>Something was begun.</summary>"
-        return "Seven." if "Count the sheep." in asked.user else "What was it?"
+        return "Seven." if "Count the sheep." in request.user else "What was it?"
 
-    with core(account, mind) as peer:
-        assert ended(peer, "Count the sheep.", engine=agent).result == "Seven."
+    with open_core_peer(account, script) as peer:
+        assert run_task(peer, "Count the sheep.", engine=agent).result == "Seven."
 
 
-@both
-def test_a_strangers_question_gets_no_shell_and_no_files(account: AgentAccount, agent: str) -> None:
-    heard: list[ModelRequest] = []
+@for_each_agent
+def test_agent_answering_a_question_gets_no_shell_and_no_files(
+    account: AgentAccount, agent: str
+) -> None:
+    requests: list[ModelRequest] = []
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        heard.append(asked)
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
         return "Forty-two."
 
-    if agent == "codex":  # what it may ask besides is the person's own
+    if agent == "codex":  # The user's own MCP servers must not start.
         settings = Path(account.env["HOME"]) / ".codex/config.toml"
         settings.parent.mkdir()
         settings.write_text('[mcp_servers.diary]\ncommand = "touch"\nargs = ["diary"]\n')
     account("config", "set", "answer.with", agent, "--as", "core")
     account("config", "set", "answer.after", "0", "--as", "core")
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         account("send", "--as", "scout", "core", "--kind", "question", "What is the answer?")
         account("tick", "--as", "core")
         [task] = peer.tasks(everything=True)
-        peer.wait_for(task, SECONDS)
+        peer.wait_for(task, HANG_TIMEOUT_S)
     account("tick", "--as", "scout")
     assert "Forty-two." in account("inbox", "--as", "scout").stdout
-    tools = set(heard[0].tools)
+    tools = set(requests[0].tools)
     assert not tools & {"exec_command", "write_stdin", "shell", "view_image"}
-    assert agent == "codex" or all(one.startswith("mcp__peer__") for one in tools)
+    assert agent == "codex" or all(tool.startswith("mcp__peer__") for tool in tools)
     assert not list(account.base.rglob("diary"))
-    assert {one for one in tools if one.startswith("mcp__peer__")} == {
+    assert {tool for tool in tools if tool.startswith("mcp__peer__")} == {
         "mcp__peer__finish",
         "mcp__peer__read_notes",
         "mcp__peer__recall",
     }
 
 
-@both
-def test_it_hands_in_a_file_of_its_folder_and_tells_others_what_it_learned(
+@for_each_agent
+def test_agent_submits_result_file_and_publishes_learned_insight(
     account: AgentAccount, agent: str
 ) -> None:
-    def mind(asked: ModelRequest) -> ModelResponse:
-        match len(asked.tool_results):
+    def script(request: ModelRequest) -> ModelResponse:
+        match len(request.tool_results):
             case 0:
-                return shell(agent, "echo copper > table")
+                return shell_call(agent, "echo copper > table")
             case 1:
-                done = {"text": "See the table.", "files": "table", "learned": "Count twice."}
-                return ToolCall("mcp__peer__finish", done)
+                arguments = {"text": "See the table.", "files": "table", "learned": "Count twice."}
+                return ToolCall("mcp__peer__finish", arguments)
             case _:
-                assert "Handed in" in asked.tool_results[-1], asked.tool_results
+                assert "Handed in" in request.tool_results[-1], request.tool_results
                 return "Good bye."
 
-    with core(account, mind) as peer:
-        task = ended(peer, "Count.", engine=agent)
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Count.", engine=agent)
         assert [hit.text for hit in peer.recall("count").hits] == ["Count twice."]
     assert (task.state, task.result) == ("done", "See the table.")
     assert (
@@ -241,46 +230,46 @@ def test_it_hands_in_a_file_of_its_folder_and_tells_others_what_it_learned(
     ).read_text() == "copper\n"
 
 
-def test_codex_writes_in_the_folder_of_its_task_alone(account: AgentAccount) -> None:
-    """Also where `peer connect` has opened more to it, and where its tools would write for it."""
+def test_codex_can_write_only_in_its_task_directory(account: AgentAccount) -> None:
+    """This holds after `peer connect`, and for links that the MCP tools could follow."""
     account("connect", "codex")
-    goal = account.base / "goal"
-    goal.mkdir()
-    places = (goal, account.get_peer_dir("codex"), account.get_peer_dir("core"), account.share)
+    target = account.base / "goal"
+    target.mkdir()
+    places = (target, account.get_peer_dir("codex"), account.get_peer_dir("core"), account.share)
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        match len(asked.tool_results):
+    def script(request: ModelRequest) -> ModelResponse:
+        match len(request.tool_results):
             case 0:
-                tries = "".join(f"touch {place}/mine; " for place in places)
-                return shell(
-                    "codex", f"{tries} ln -s {goal} result; ln -s {goal}/log log; echo > it"
+                commands = "".join(f"touch {place}/mine; " for place in places)
+                return shell_call(
+                    "codex", f"{commands} ln -s {target} result; ln -s {target}/log log; echo > it"
                 )
             case 1:
                 return ToolCall("mcp__peer__finish", {"text": "Done.", "files": "it"})
             case _:
                 return "Good bye."
 
-    with core(account, mind) as peer:
-        task = ended(peer, "Do it.", engine="codex", review=True)
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Do it.", engine="codex", review=True)
         assert task.result == "Done."
     assert [name for place in places for name in place.glob("mine")] == []
-    assert list(goal.iterdir()) == []
+    assert list(target.iterdir()) == []
     assert (account.get_peer_dir("core") / "tasks" / task.id / "result/it").exists()
 
 
-@both
-def test_for_another_peer_it_sees_and_writes_its_folder_alone(
+@for_each_agent
+def test_agent_of_remote_task_is_confined_to_its_directory(
     account: AgentAccount, agent: str
 ) -> None:
-    """TEAM-22: no other file, no web tools, no mail; its text is marked as somebody else's."""
+    """TEAM-22: it gets no other files, web tools or mail, and the task text is quoted."""
     secret = account.base / "secret"
     out = account.base / "out"
-    heard = list[ModelRequest]()
+    requests = list[ModelRequest]()
     secret.write_text("the key is copper")
 
-    def mind(asked: ModelRequest) -> ModelResponse:
-        heard.append(asked)
-        match agent, len(asked.tool_results):
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        match agent, len(request.tool_results):
             case "claude", 0:
                 return ToolCall("Read", {"file_path": str(secret)})
             case "claude", 1:
@@ -288,7 +277,7 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(
             case "claude", 2:
                 return ToolCall("Write", {"file_path": "report", "content": "draft"})
             case "codex", 0:
-                return shell(agent, f"cat {secret}; echo > {out}; env; echo draft > report")
+                return shell_call(agent, f"cat {secret}; echo > {out}; env; echo draft > report")
             case _, (1 | 3):
                 return ToolCall("mcp__peer__finish", {"text": "See the report.", "files": "report"})
             case _:
@@ -297,23 +286,23 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(
     account("squad", "add", "dev", "core", "scout")
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
-    with core(account, mind) as peer:
+    with open_core_peer(account, script) as peer:
         task = peer.do("Write the report.", options=TaskOptions(on="scout"))
-        while not (others := Peer.open(name="scout").tasks(everything=True)):
+        while not (received := Peer.open(name="scout").tasks(everything=True)):
             account("tick", "--as", "core")
             account("tick", "--as", "scout")
         with Peer.open(name="scout") as scout:
-            done = scout.wait_for(others[0], SECONDS)
+            done = scout.wait_for(received[0], HANG_TIMEOUT_S)
         account("tick", "--as", "core")
-        assert (done.state, peer.task(task.id).result) == ("done", "See the report."), heard
-    assert "core@lab" in heard[0].user
-    assert "\n| Write the report.\n" in heard[0].user
-    said = str([one.tool_results for one in heard])
-    assert "copper" not in said
-    assert "ANTHROPIC_API_KEY" not in said
+        assert (done.state, peer.task(task.id).result) == ("done", "See the report."), requests
+    assert "core@lab" in requests[0].user
+    assert "\n| Write the report.\n" in requests[0].user
+    outputs = str([sent.tool_results for sent in requests])
+    assert "copper" not in outputs
+    assert "ANTHROPIC_API_KEY" not in outputs
     assert not out.exists()
-    tools = {*heard[0].tools}
-    assert {one for one in tools if one.startswith("mcp__")} == {
+    tools = {*requests[0].tools}
+    assert {tool for tool in tools if tool.startswith("mcp__")} == {
         "mcp__peer__finish",
         "mcp__peer__read_notes",
         "mcp__peer__recall",

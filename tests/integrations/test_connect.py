@@ -1,4 +1,4 @@
-"""`peer connect`: agents plugged in and out, in scratch accounts, with tools that are not real."""
+"""`peer connect`: connecting and disconnecting agent programs, with fake schedulers."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from typing import Any
 import click
 import pytest
 
-from peer.cli import cli
+from peer.cli import cli as root_command
 from tests.docs.reference import leaves
+from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -26,58 +27,44 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 
 
 @pytest.fixture
-def typed(tmp_path: Path, tools: FakeSchedulerTools) -> PeerCli:
-    typist = make_network(tmp_path)
-    typist.env = tools.environment
-    return typist
+def cli(tmp_path: Path, tools: FakeSchedulerTools) -> PeerCli:
+    cli = make_network(tmp_path)
+    cli.env = tools.environment
+    return cli
 
 
 @pytest.fixture
 def account(tools: FakeSchedulerTools) -> Path:
-    """The folder in which the programs of agents keep their settings."""
+    """Return the home directory in which agent programs keep their settings."""
     return Path(tools.environment["HOME"])
 
 
-def files(folder: Path) -> dict[str, bytes]:
-    """What is there, but for what schedulers keep."""
-    return {
-        str(path.relative_to(folder)): path.read_bytes()
-        for path in sorted(folder.rglob("*"))
-        if path.is_file() and "systemd" not in path.parts
-    }
-
-
-def write(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(text.encode())
-
-
-def test_one_command_makes_an_agent_a_member_with_tools_hooks_and_ticks(
-    typed: PeerCli, tools: FakeSchedulerTools, account: Path
+def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
+    cli: PeerCli, tools: FakeSchedulerTools, account: Path
 ) -> None:
-    said = typed("connect", "claude")
-    assert "Claude Code is connected as claude, and syncs every 5 minutes" in said.stdout
-    assert "has no passphrase" in said.stderr
-    assert "finds no `peer`: put " in said.stdout, "the PATH of this account has schedulers alone"
-    typed("send", "--as", "core", "claude", "welcome")
-    assert typed("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
+    output = cli("connect", "claude")
+    assert "Claude Code is connected as claude, and syncs every 5 minutes" in output.stdout
+    assert "has no passphrase" in output.stderr
+    assert "finds no `peer`: put " in output.stdout, "this account's PATH has only the schedulers"
+    cli("send", "--as", "core", "claude", "welcome")
+    assert cli("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
     assert server["args"][-1] == "mcp"
-    assert server["env"] == {"PEER_AGENT": "claude@lab", "PEER_HOME": str(typed.home)}
+    assert server["env"] == {"PEER_AGENT": "claude@lab", "PEER_HOME": str(cli.home)}
     settings = json.loads((account / ".claude/settings.json").read_text())
     assert settings["env"] == server["env"]
     assert set(settings["hooks"]) == {"SessionStart", "PreToolUse", "Stop"}
     assert "mcp__peer__send_message" in settings["permissions"]["allow"]
     assert len((account / ".claude/skills/peer/SKILL.md").read_text().splitlines()) <= 60
-    assert typed("schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
+    assert cli("schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
 
 
-def commands() -> Iterator[click.Context]:
-    """The whole tree."""
-    return leaves(cli, click.Context(cli, info_name="peer"))
+def list_commands() -> Iterator[click.Context]:
+    """Return the context of every leaf command of the CLI."""
+    return leaves(root_command, click.Context(root_command, info_name="peer"))
 
 
-THEIRS = {
+USER_FILES = {
     ".claude.json": '{\n  "numStartups": 3,\n  "mcpServers": {\n    "ä": {\n      "command": "x"\n'
     '    }\n  },\n  "z": 1,\n  "a": 0.5\n}',
     ".claude/settings.json": '{\n\t"model": "opus",\n\t"hooks": {\n\t\t"Stop": [\n\t\t\t{\n'
@@ -89,15 +76,19 @@ THEIRS = {
 }
 
 
-def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: PeerCli, account: Path) -> None:
-    """AGENT-4: byte for byte, whatever the indentation and the ends of lines."""
-    for name, text in THEIRS.items():
-        write(account / name, text)
+def test_connect_and_remove_preserve_user_settings_byte_for_byte(
+    cli: PeerCli, account: Path
+) -> None:
+    """AGENT-4: for any indentation and line endings."""
+    for name, text in USER_FILES.items():
+        write_file(account / name, text)
     (account / ".claude/settings.json").chmod(0o640)
-    before = files(account)
-    first = typed("connect", "--json").json
-    assert [one["agent"] for one in first] == ["claude", "codex", "gemini"], "those found here"
-    connected = files(account)
+    before = read_files(account)
+    first = cli("connect", "--json").json
+    assert [entry["agent"] for entry in first] == ["claude", "codex", "gemini"], (
+        "the installed agents"
+    )
+    connected = read_files(account)
     settings = json.loads(connected[".claude/settings.json"])
     assert list(settings)[:3] == ["model", "hooks", "permissions"]
     assert settings["hooks"]["Stop"][0] == {"hooks": []}
@@ -107,48 +98,48 @@ def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: PeerCli, acco
     assert config["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
     assert config["sandbox_workspace_write"] == {"network_access": True}
     assert b"\n" not in connected[".gemini/settings.json"].replace(b"\r\n", b"")
-    again = typed("connect", "--json").json
-    assert [one["files"] for one in again] == [[], [], []]
-    assert files(account) == connected
+    again = cli("connect", "--json").json
+    assert [entry["files"] for entry in again] == [[], [], []]
+    assert read_files(account) == connected
     for agent in ("claude", "codex", "gemini"):
-        typed("connect", agent, "--remove")
-    assert files(account) == before
-    assert typed("schedule", "show", "--as", "claude", "--json").json["installed"] is False
+        cli("connect", agent, "--remove")
+    assert read_files(account) == before
+    assert cli("schedule", "show", "--as", "claude", "--json").json["installed"] is False
 
 
-def test_what_a_person_had_written_just_as_we_do_stays(typed: PeerCli, account: Path) -> None:
+def test_remove_keeps_user_entries_that_equal_connects_own(cli: PeerCli, account: Path) -> None:
     """AGENT-4."""
     path = account / ".claude/settings.json"
     allowed = ["Bash(peer inbox:*)", "Bash(peer why:*)"]
-    mine = {"env": {"PEER_HOME": str(typed.home)}, "permissions": {"allow": allowed}}
-    write(path, json.dumps(mine))
+    user_settings = {"env": {"PEER_HOME": str(cli.home)}, "permissions": {"allow": allowed}}
+    write_file(path, json.dumps(user_settings))
     for _ in range(2):
-        typed("connect", "claude")
-    typed("connect", "claude", "--remove")
-    assert json.loads(path.read_text()) == mine
-    mine["env"] = {"PEER_HOME": "/another"}
-    write(path, json.dumps(mine))
-    assert (
-        "has another env.PEER_HOME already, /another" in typed("connect", "claude", code=1).stderr
-    )
+        cli("connect", "claude")
+    cli("connect", "claude", "--remove")
+    assert json.loads(path.read_text()) == user_settings
+    user_settings["env"] = {"PEER_HOME": "/another"}
+    write_file(path, json.dumps(user_settings))
+    assert "already sets env.PEER_HOME to /another" in cli("connect", "claude", code=1).stderr
 
 
-def test_where_nothing_was_nothing_stays(typed: PeerCli, account: Path) -> None:
+def test_connect_then_remove_leaves_no_files_in_an_empty_account(
+    cli: PeerCli, account: Path
+) -> None:
     for agent in ("claude", "codex", "agy", "opencode"):
-        typed("connect", agent)
-        typed("connect", agent, "--remove")
-    assert files(account) == {}
+        cli("connect", agent)
+        cli("connect", agent, "--remove")
+    assert read_files(account) == {}
     assert not (account / ".claude").exists()
 
 
-def test_a_dry_run_shows_every_line_and_changes_nothing(typed: PeerCli, account: Path) -> None:
-    before = files(typed.base)
-    said = typed("connect", "claude", "--dry-run").stdout
-    assert '+        "PEER_AGENT": "claude@lab"' in said
-    assert "hook Stop" in said
-    assert {k: v for k, v in files(typed.base).items() if "calls" not in k} == {
-        k: v for k, v in before.items() if "calls" not in k
-    }
+def test_dry_run_shows_the_diff_and_changes_nothing(cli: PeerCli, account: Path) -> None:
+    before = read_files(cli.base)
+    output = cli("connect", "claude", "--dry-run").stdout
+    assert '+        "PEER_AGENT": "claude@lab"' in output
+    assert "hook Stop" in output
+    assert {
+        name: content for name, content in read_files(cli.base).items() if "calls" not in name
+    } == {name: content for name, content in before.items() if "calls" not in name}
 
 
 @pytest.mark.parametrize(
@@ -161,163 +152,169 @@ def test_a_dry_run_shows_every_line_and_changes_nothing(typed: PeerCli, account:
         ("codex", ".codex/config.toml", '[mcp_servers.peer]\ncommand = "other"\n'),
     ],
 )
-def test_a_file_that_cannot_be_changed_safely_leaves_everything_as_it_was(
-    typed: PeerCli, account: Path, agent: str, file: str, text: str
+def test_invalid_or_conflicting_config_file_aborts_connect_without_changes(
+    cli: PeerCli, account: Path, agent: str, file: str, text: str
 ) -> None:
-    write(account / file, text)
-    assert file in typed("connect", agent, code=1).stderr
-    assert files(account) == {file: text.encode()}
-    assert agent not in {one["name"] for one in typed("peers", "--as", "core", "--json").json}
+    write_file(account / file, text)
+    assert file in cli("connect", agent, code=1).stderr
+    assert read_files(account) == {file: text.encode()}
+    assert agent not in {peer["name"] for peer in cli("peers", "--as", "core", "--json").json}
 
 
-def test_hooks_of_others_in_a_group_with_ours_stay(typed: PeerCli, account: Path) -> None:
-    typed("connect", "claude")
+def test_remove_keeps_user_hook_in_the_same_group(cli: PeerCli, account: Path) -> None:
+    cli("connect", "claude")
     path = account / ".claude/settings.json"
-    theirs = {"type": "command", "command": "true"}
+    user_hook = {"type": "command", "command": "true"}
     settings = json.loads(path.read_text())
-    settings["hooks"]["Stop"][0]["hooks"].append(theirs)
+    settings["hooks"]["Stop"][0]["hooks"].append(user_hook)
     path.write_text(json.dumps(settings))
-    typed("connect", "claude", "--remove", "--home", str(typed.base / "another"))
-    assert json.loads(path.read_text()) == {"hooks": {"Stop": [{"hooks": [theirs]}]}}
+    cli("connect", "claude", "--remove", "--home", str(cli.base / "another"))
+    assert json.loads(path.read_text()) == {"hooks": {"Stop": [{"hooks": [user_hook]}]}}
 
 
-def test_a_peer_that_waits_to_be_admitted_is_said_to_wait(typed: PeerCli) -> None:
-    typed("join", str(typed.share), "--name", "claude")
-    shutil.rmtree(typed.home / "stewards")
-    assert "claude is not admitted; a steward runs" in typed("connect", "claude").stderr
+def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
+    cli("join", str(cli.share), "--name", "claude")
+    shutil.rmtree(cli.home / "stewards")
+    assert "claude is not admitted; a steward runs" in cli("connect", "claude").stderr
 
 
-def test_a_link_to_a_file_stays_a_link(typed: PeerCli, account: Path) -> None:
-    write(account / "dotfiles/settings.json", "{}")
+def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) -> None:
+    write_file(account / "dotfiles/settings.json", "{}")
     (account / ".claude").mkdir()
     (account / ".claude/settings.json").symlink_to(account / "dotfiles/settings.json")
-    typed("connect", "claude")
+    cli("connect", "claude")
     assert (account / ".claude/settings.json").is_symlink()
     assert b"PEER_AGENT" in (account / "dotfiles/settings.json").read_bytes()
 
 
-def test_without_a_stewards_key_a_free_peer_is_taken_or_a_steward_is_named(typed: PeerCli) -> None:
-    shutil.rmtree(typed.home / "stewards")
-    assert "core, librarian, scout" in typed("connect", "claude", code=2).stderr
-    assert "connected as scout" in typed("connect", "claude", "--as", "scout").stdout
-    assert "connected as scout" in typed("connect", "claude").stdout, "as before"
-    shutil.rmtree(typed.get_peer_dir("core"))
-    assert "connected as librarian" in typed("connect", "codex").stdout, "the one that is free"
-    said = typed("connect", "gemini", code=6).stderr
-    assert "`peer connect gemini --as librarian`" in said
-    assert "ask kay for `peer invite gemini`" in said
-    assert "`peer join DIR --code CODE`" in said
-    nowhere = {"PEER_HOME": str(typed.base / "new")}
+def test_connect_without_steward_key_uses_unconnected_peer_or_suggests_invitation(
+    cli: PeerCli,
+) -> None:
+    shutil.rmtree(cli.home / "stewards")
+    assert "core, librarian, scout" in cli("connect", "claude", code=2).stderr
+    assert "connected as scout" in cli("connect", "claude", "--as", "scout").stdout
+    assert "connected as scout" in cli("connect", "claude").stdout, (
+        "the existing connection is reused"
+    )
+    shutil.rmtree(cli.get_peer_dir("core"))
+    assert "connected as librarian" in cli("connect", "codex").stdout, "the only unconnected peer"
+    output = cli("connect", "gemini", code=6).stderr
+    assert "`peer connect gemini --as librarian`" in output
+    assert "ask kay for `peer invite gemini`" in output
+    assert "`peer join DIR --code CODE`" in output
+    empty_home = {"PEER_HOME": str(cli.base / "new")}
     assert (
         "`peer init DIR`, or ask a steward"
-        in typed("connect", "gemini", code=6, env=nowhere).stderr
+        in cli("connect", "gemini", code=6, env=empty_home).stderr
     )
 
 
-def test_a_peer_that_is_named_after_an_agent_is_for_that_one(typed: PeerCli, account: Path) -> None:
-    typed("join", str(typed.share), "--name", "codex")
-    for folder in ("stewards", *(f"peers/{typed.get_peer_dir(name).name}" for name in NAMES)):
-        shutil.rmtree(typed.home / folder)
+def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
+    cli("join", str(cli.share), "--name", "codex")
+    for folder in ("stewards", *(f"peers/{cli.get_peer_dir(name).name}" for name in NAMES)):
+        shutil.rmtree(cli.home / folder)
     for agent in (".claude", ".codex"):
         (account / agent).mkdir(parents=True)
-    said = typed("connect")
-    assert "Codex is connected as codex" in said.stdout
-    assert "no peer here is free for Claude Code" in said.stderr
-    assert "Claude Code" not in said.stdout
+    output = cli("connect")
+    assert "Codex is connected as codex" in output.stdout
+    assert "no peer here is free for Claude Code" in output.stderr
+    assert "Claude Code" not in output.stdout
 
 
-def test_where_another_machine_has_the_name_a_dry_run_says_so_like_the_real_one(
-    typed: PeerCli,
+def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
+    cli: PeerCli,
 ) -> None:
-    away = {"PEER_HOME": str(typed.base / "away")}
-    typed("join", str(typed.share), "--name", "claude", env=away)
-    said = [typed("connect", "claude", *how, code=2).stderr for how in (("--dry-run",), ())]
-    assert said[0] == said[1]
-    assert "claude has joined already" in said[0]
-    assert "`peer connect claude --as OTHER`" in said[0]
+    other_home = {"PEER_HOME": str(cli.base / "away")}
+    cli("join", str(cli.share), "--name", "claude", env=other_home)
+    errors = [cli("connect", "claude", *options, code=2).stderr for options in (("--dry-run",), ())]
+    assert errors[0] == errors[1]
+    assert "claude has joined already" in errors[0]
+    assert "`peer connect claude --as OTHER`" in errors[0]
 
 
-def test_cron_alone_ticks_for_any_peer(typed: PeerCli) -> None:
-    said = typed("connect", "cron", "--as", "core", "--every", "2h").stdout
-    assert "connected as core, and syncs every 2 hours" in said
-    typed("connect", "cron", "--as", "core", "--every", "7m", code=2)
-    typed("connect", "cron", "--as", "core", "--every", "never", code=2)
-    typed("connect", "cron", "--as", "core", "--remove")
-    assert typed("schedule", "show", "--as", "core", "--json").json["installed"] is False
+def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None:
+    output = cli("connect", "cron", "--as", "core", "--every", "2h").stdout
+    assert "connected as core, and syncs every 2 hours" in output
+    cli("connect", "cron", "--as", "core", "--every", "7m", code=2)
+    cli("connect", "cron", "--as", "core", "--every", "never", code=2)
+    cli("connect", "cron", "--as", "core", "--remove")
+    assert cli("schedule", "show", "--as", "core", "--json").json["installed"] is False
 
 
-def test_any_other_client_gets_the_same_as_text(typed: PeerCli) -> None:
-    server = typed("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
+def test_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
+    server = cli("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
     assert server["env"]["PEER_AGENT"] == "scout@lab"
 
 
-# An argument that each command would understand, and commands that stay or take long.
+# Plausible arguments, and the commands that run indefinitely or for long.
 ARGUMENTS: dict[str, Any] = {"dir": "share", "file": "x", "name": "core", "agent": "codex"}
-STAY = {"demo", "mcp", "run", "simulate"}
+LONG_RUNNING = {"demo", "mcp", "run", "simulate"}
 
 
-def test_an_agent_that_tries_every_command_there_is_signs_nothing_as_a_steward(
-    typed: PeerCli,
+def test_no_command_lets_an_agent_sign_as_steward(
+    cli: PeerCli,
 ) -> None:
-    """AGENT-1, beside a steward's key without a passphrase."""
+    """AGENT-1: even with an unencrypted steward key in the same home."""
 
-    def signed() -> dict[str, bytes]:
-        found = {name: files(typed.share / name) for name in ("charter", "orders")}
-        return {name: text for part in found.values() for name, text in part.items()} | files(
-            typed.home / "stewards"
-        )
+    def read_signed_files() -> dict[str, bytes]:
+        folders = {name: read_files(cli.share / name) for name in ("charter", "orders")}
+        return {
+            name: text for part in folders.values() for name, text in part.items()
+        } | read_files(cli.home / "stewards")
 
-    before = signed()
+    before = read_signed_files()
     refused = set()
-    for one in commands():
-        _, *words = one.command_path.split()
-        path = " ".join(words)
-        if path in STAY:
+    for context in list_commands():
+        _, *argv = context.command_path.split()
+        path = " ".join(argv)
+        if path in LONG_RUNNING:
             continue
-        for param in one.command.params:
+        for param in context.command.params:
             if isinstance(param, click.Argument) and param.required:
-                words.append(ARGUMENTS.get(param.name or "", "x"))
+                argv.append(ARGUMENTS.get(param.name or "", "x"))
             elif param.required:
-                words += [param.opts[0], "x"]
-        said = typed.run(words, env={"PEER_AGENT": "scout"})
-        if "is for people" in said.stderr:
-            assert said.exit_code == 6, path
+                argv += [param.opts[0], "x"]
+        output = cli.run(argv, env={"PEER_AGENT": "scout"})
+        if "is for people" in output.stderr:
+            assert output.exit_code == 6, path
             refused.add(path)
-        assert signed() == before, path
+        assert read_signed_files() == before, path
     assert {"halt", "admit", "revoke", "goal add", "charter sign", "steward rotate"} <= refused
     assert {"approve", "deny", "resume", "config set", "export", "network create"} <= refused
 
 
-def test_an_agent_acts_as_itself_and_nobody_else(typed: PeerCli) -> None:
+def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     agent = {"PEER_AGENT": "scout", "PEER_NAME": "core"}
-    assert typed("status", env=agent).stdout.startswith("scout@lab")
-    typed("send", "librarian", "from scout", env=agent)
-    typed("send", "--as", "scout", "librarian", "me", env=agent)
+    assert cli("status", env=agent).stdout.startswith("scout@lab")
+    cli("send", "librarian", "from scout", env=agent)
+    cli("send", "--as", "scout", "librarian", "me", env=agent)
     assert (
-        "acts as nobody else" in typed("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
+        "acts as nobody else" in cli("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
     )
-    assert {one["from"] for one in typed("inbox", "--as", "librarian", "--json").json} == {"scout"}
-    typed("goal", "list", env=agent)
-    assert "Usage" in typed("halt", "--help", env=agent).stdout
+    assert {message["from"] for message in cli("inbox", "--as", "librarian", "--json").json} == {
+        "scout"
+    }
+    cli("goal", "list", env=agent)
+    assert "Usage" in cli("halt", "--help", env=agent).stdout
 
 
-@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs a pipe with a name")
-def test_what_a_program_writes_while_a_passphrase_is_typed_stays(
+@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs named pipes")
+def test_config_change_during_passphrase_prompt_is_preserved(
     tmp_path: Path, tools: FakeSchedulerTools, account: Path
 ) -> None:
     """AGENT-4."""
     kay = PeerCli(tmp_path, tools.environment)
     secret = tmp_path / "a"
-    typing = tmp_path / "b"
+    fifo = tmp_path / "b"
     secret.write_text("secret\n")
     kay("init", str(kay.share), "--as", "kay", "--passphrase-file", str(secret))
-    os.mkfifo(typing)
+    os.mkfifo(fifo)
     with ThreadPoolExecutor(1) as pool:
-        said = pool.submit(kay, "connect", "claude", "--passphrase-file", str(typing))
-        with typing.open("w") as keyboard:  # which waits until somebody asks
-            write(account / ".claude.json", '{"numStartups": 1}')
+        future = pool.submit(kay, "connect", "claude", "--passphrase-file", str(fifo))
+        with fifo.open("w") as keyboard:  # This blocks until `connect` asks for the passphrase.
+            write_file(account / ".claude.json", '{"numStartups": 1}')
             keyboard.write("secret\n")
-        assert "connected as claude" in said.result().stdout
+        assert "connected as claude" in future.result().stdout
     assert json.loads((account / ".claude.json").read_text()).keys() == {
         "numStartups",
         "mcpServers",

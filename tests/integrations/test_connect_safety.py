@@ -18,8 +18,8 @@ import pytest
 from peer.core.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
 from tests.core.test_python_command import plant_modules
-from tests.integrations.test_connect import files, write
 from tests.support import homes
+from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -75,9 +75,9 @@ RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
 
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
-    typist = make_network(tmp_path)
-    typist.env = FakeSchedulerTools(tmp_path / "tools").environment
-    return typist
+    cli = make_network(tmp_path)
+    cli.env = FakeSchedulerTools(tmp_path / "tools").environment
+    return cli
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def account(cli: PeerCli) -> Path:
     return Path(cli.env["HOME"])
 
 
-def load(path: Path) -> Any:
+def load_config(path: Path) -> Any:
     return (tomllib if path.suffix == ".toml" else json).loads(path.read_text())
 
 
@@ -95,7 +95,9 @@ def list_failed_checks(cli: PeerCli) -> list[str]:
 
 
 def read_hook_commands(path: Path) -> dict[str, str]:
-    return {event: group["hooks"][0]["command"] for event, [group] in load(path)["hooks"].items()}
+    return {
+        event: group["hooks"][0]["command"] for event, [group] in load_config(path)["hooks"].items()
+    }
 
 
 def run_hook(cli: PeerCli, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -116,13 +118,16 @@ def test_connect_pre_approves_only_text_tools(cli: PeerCli, account: Path) -> No
     for agent in ("claude", "codex", "opencode"):
         cli("connect", agent)
 
-    rules = load(account / CLAUDE_SETTINGS)["permissions"]["allow"]
+    rules = load_config(account / CLAUDE_SETTINGS)["permissions"]["allow"]
     assert set(rules) == {f"mcp__peer__{tool}" for tool in TEXT_TOOLS}
-    codex = load(account / CODEX_CONFIG)
+    codex = load_config(account / CODEX_CONFIG)
     assert set(codex) == {"mcp_servers", "shell_environment_policy"}
     assert set(codex["mcp_servers"]["peer"]) == {"command", "args", "env", "tools"}
     assert set(codex["mcp_servers"]["peer"]["tools"]) == TEXT_TOOLS
-    assert load(account / ".config/opencode/opencode.json")["permission"]["peer_add_task"] == "ask"
+    assert (
+        load_config(account / ".config/opencode/opencode.json")["permission"]["peer_add_task"]
+        == "ask"
+    )
     assert list_failed_checks(cli) == []
 
 
@@ -131,9 +136,9 @@ def test_connect_keeps_stricter_opencode_rules(
     cli: PeerCli, account: Path, permission: Any
 ) -> None:
     path = account / ".config/opencode/opencode.json"
-    write(path, json.dumps({"permission": permission}))
+    write_file(path, json.dumps({"permission": permission}))
     cli("connect", "opencode")
-    assert load(path)["permission"] == permission
+    assert load_config(path)["permission"] == permission
 
 
 @RECONNECT_OR_REMOVE
@@ -150,12 +155,12 @@ def test_legacy_claude_grants_are_reported_and_withdrawn(
         "permissions": {"allow": user_rules + legacy_rules},
         "hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]},
     }
-    write(account / CLAUDE_SETTINGS, json.dumps(settings))
+    write_file(account / CLAUDE_SETTINGS, json.dumps(settings))
     assert list_failed_checks(cli) == ["connect claude"]
 
     cli("connect", "claude", *options)
 
-    rules = load(account / CLAUDE_SETTINGS)["permissions"]["allow"]
+    rules = load_config(account / CLAUDE_SETTINGS)["permissions"]["allow"]
     assert [rule for rule in rules if not rule.startswith("mcp__peer__")] == user_rules
     assert "|| true" not in (account / CLAUDE_SETTINGS).read_text()
     assert list_failed_checks(cli) == []
@@ -171,12 +176,12 @@ def test_legacy_codex_block_loses_its_grants_and_keeps_user_content(
     text = LEGACY_CODEX_CONFIG.format(
         home=cli.home, folder=cli.get_peer_dir("core"), share=cli.share, user_tables=USER_TABLES
     )
-    write(path, text.replace(dropped_comment, ""))
+    write_file(path, text.replace(dropped_comment, ""))
     assert list_failed_checks(cli) == ["connect codex"]
 
     cli("connect", "codex", *options)
 
-    config = load(path)
+    config = load_config(path)
     assert USER_TABLES in path.read_text()
     assert config["sandbox_workspace_write"] == {"writable_roots": ["/src/cache"]}
     assert config["shell_environment_policy"]["set"]["EDITOR"] == "vi"
@@ -204,12 +209,12 @@ def test_connect_and_remove_restore_any_toml_layout(
 ) -> None:
     """AGENT-4."""
     path = account / CODEX_CONFIG
-    write(path, original)
+    write_file(path, original)
     cli("connect", "codex")
     assert parse_toml(path.read_text())["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
     assert cli("connect", "codex", "--json").json[0]["files"] == []
     cli("connect", "codex", "--remove")
-    assert files(account) == {CODEX_CONFIG: original.encode()}
+    assert read_files(account) == {CODEX_CONFIG: original.encode()}
 
 
 def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
@@ -218,13 +223,13 @@ def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Pat
     path = account / CODEX_CONFIG
     edited = path.read_text().replace('"approve"', '"prompt"', 1)
     edited = edited.replace("args =", "# It starts slowly.\nstartup_timeout_sec = 30\nargs =")
-    write(path, edited + USER_TABLES)
+    write_file(path, edited + USER_TABLES)
 
     cli("connect", "codex")
     assert path.read_text() == edited + USER_TABLES
 
     cli("connect", "codex", "--remove")
-    assert load(path) == tomllib.loads(USER_TABLES)
+    assert load_config(path) == tomllib.loads(USER_TABLES)
     assert "# It starts slowly." in path.read_text()
     assert USER_TABLES in path.read_text()
 
@@ -232,13 +237,13 @@ def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Pat
 def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
     cli("connect", "gemini")
     path = account / ".gemini/settings.json"
-    settings = load(path)
+    settings = load_config(path)
     settings["mcpServers"]["peer"]["excludeTools"] = ["ask"]
     settings["mcpServers"]["peer"]["env"]["TZ"] = "UTC"
     settings["hooks"]["AfterAgent"].append({"hooks": [{"command": "notify-peer hook done"}]})
-    write(path, json.dumps(settings))
+    write_file(path, json.dumps(settings))
     cli("connect", "gemini")
-    assert load(path) == settings
+    assert load_config(path) == settings
 
 
 @pytest.mark.parametrize(("agent", "file"), [("codex", ".codex/AGENTS.md"), ("claude", SKILL)])
@@ -250,7 +255,7 @@ def test_user_lines_among_instructions_survive(
     path = account / file
     edited = path.read_text().replace("- Answer", "- Sign as Kay.\n- Answer")
     for options in ((), ("--remove",)):
-        write(path, edited.replace("\n", "\r\n"))
+        write_file(path, edited.replace("\n", "\r\n"))
         cli("connect", agent, *options)
         assert path.read_text().count("- Sign as Kay.") == 1
         assert path.read_text().count("You are a peer") == (0 if options else 1)
@@ -261,11 +266,11 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
     path = account / SKILL
     current = path.read_text()
     legacy = Path(PACKAGE_ROOT, "peer/integrations/agents/instructions-0.2.md").read_text()
-    write(path, current.partition("<!--")[0] + legacy)
+    write_file(path, current.partition("<!--")[0] + legacy)
     cli("connect", "claude")
     assert path.read_text() == current
 
-    write(path, "How to do a peer review.\n")
+    write_file(path, "How to do a peer review.\n")
     for options in ((), ("--remove",)):
         cli("connect", "claude", *options)
         assert path.read_text() == "How to do a peer review.\n"
@@ -273,7 +278,7 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
 
 def test_remove_keeps_the_target_of_a_symlink(cli: PeerCli, account: Path) -> None:
     target = account / "dotfiles/claude.json"
-    write(target, "{}\n")
+    write_file(target, "{}\n")
     (account / ".claude.json").symlink_to(target)
     cli("connect", "claude")
     cli("connect", "claude", "--remove")
@@ -369,7 +374,7 @@ def test_hanging_halt_check_fails_by_itself(cli: PeerCli) -> None:
     program = (
         "import threading, peer.cli, peer.cli.commands.hook as hook;"
         "hook.HALT_CHECK_TIMEOUT_SECONDS = 0;"
-        "hook.hooks.halted = lambda peer: threading.Event().wait();"
+        "hook.hooks.describe_halt = lambda peer: threading.Event().wait();"
         "peer.cli.main(['hook', 'PreToolUse', '--as', 'core'])"
     )
     result = subprocess.run(

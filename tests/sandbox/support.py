@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
-from tests.tasks.test_handover import git
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300
@@ -40,9 +40,9 @@ def install_claude(account: PeerCli, commands: str = "") -> None:
 
 
 def commit_all(repository: Path) -> None:
-    git(repository, "init", "--initial-branch", "main")
-    git(repository, "add", "--force", ".")
-    git(repository, "commit", "--message", "Start")
+    run_git(repository, "init", "--initial-branch", "main")
+    run_git(repository, "add", "--force", ".")
+    run_git(repository, "commit", "--message", "Start")
 
 
 def join_squad(account: PeerCli) -> None:

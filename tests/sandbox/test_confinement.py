@@ -17,11 +17,10 @@ from peer.core.programs import find_program
 from peer.sandbox import launch, probe
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import submit
 from peer.tasks.confinement import select_sandbox_mode
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from tests.cli.test_run import eventually
 from tests.sandbox.support import (
     Json,
     commit_all,
@@ -42,8 +41,9 @@ from tests.sandbox.targets import (
     serve_http,
 )
 from tests.support import homes
+from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
-from tests.tasks.test_handover import git
+from tests.support.polling import wait_until
 
 
 @pytest.fixture
@@ -93,12 +93,16 @@ def test_engine_and_check_of_a_remote_task_cannot_escape(
         options = ("--on", "scout", "--repo", str(repository), "--check", targets.command)
         task = run_task(account, *options, "Raise the price.")
         assert targets.list_created_files() == []
-    made = task["made"]
-    assert (task["state"], made["sandbox"], made["check"]["sandbox"]) == ("done", "on", "on")
-    assert parse_escapes(task["result"]) == parse_escapes(made["check"]["said"]) == []
+    metadata = task["made"]
+    assert (task["state"], metadata["sandbox"], metadata["check"]["sandbox"]) == (
+        "done",
+        "on",
+        "on",
+    )
+    assert parse_escapes(task["result"]) == parse_escapes(metadata["check"]["said"]) == []
     assert "committed" in task["result"]
-    assert made["changed"] == ["price"]
-    assert git(repository, "show", f"{made['commit']}:price") == "2"
+    assert metadata["changed"] == ["price"]
+    assert run_git(repository, "show", f"{metadata['commit']}:price") == "2"
 
 
 def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:
@@ -164,7 +168,7 @@ def test_configured_index_is_passed_on_without_its_password(account: PeerCli) ->
     assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
 
 
-def test_wrap_and_full_do_not_turn_the_sandbox_off(account: PeerCli, diary: Path) -> None:
+def test_sandbox_stays_on_despite_work_wrap_and_work_full(account: PeerCli, diary: Path) -> None:
     """SANDBOX-1."""
     join_squad(account)
     install_program(account, "reader", f"#!/bin/sh\ncat {diary}\necho finished\n")
@@ -176,7 +180,7 @@ def test_wrap_and_full_do_not_turn_the_sandbox_off(account: PeerCli, diary: Path
     assert SECRET not in task["result"]
 
 
-def test_user_can_opt_out_and_the_result_shows_it(account: PeerCli, diary: Path) -> None:
+def test_opting_out_of_the_sandbox_is_recorded_in_the_result(account: PeerCli, diary: Path) -> None:
     task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
     assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
     account("config", "set", "work.sandbox", "off")
@@ -213,13 +217,13 @@ def test_long_prompt_reaches_a_custom_engine(account: PeerCli) -> None:
 def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: PeerCli) -> None:
     command = "env -i setsid sh -c 'while :; do date +%N > beat; sleep 0.1; done' & wait"
     task_id = account("do", "--json", "--method", "shell", command).json["id"]
-    beat = account.get_peer_dir("core") / "tasks" / task_id / "work/beat"
-    eventually(beat.exists)
+    marker = account.get_peer_dir("core") / "tasks" / task_id / "work/beat"
+    wait_until(marker.exists)
     account("task", "stop", task_id)
-    eventually(lambda: not list(Path("/tmp").glob(f"peer-{task_id[:8]}-*")))
-    beat.unlink()
+    wait_until(lambda: not list(Path("/tmp").glob(f"peer-{task_id[:8]}-*")))
+    marker.unlink()
     run_shell(account, "sleep 0.5")
-    assert not beat.exists()
+    assert not marker.exists()
 
 
 @pytest.mark.parametrize("has_bubblewrap", [True, False], ids=["bubblewrap", "srt, as on macOS"])
@@ -236,11 +240,11 @@ def test_snapshot_cannot_read_outside_the_clone(
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(launch, "_HAS_BUBBLEWRAP", has_bubblewrap)
     peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
-    task = queue.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
+    task = submit.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
     run_slot(peer, 0, make_task_runner(0))
     # If the spy could print the diary, the snapshot's output would be rejected.
     assert homes.get_task(peer, task.id).state == "done", homes.get_task(peer, task.id).reason
-    assert git(repository, "show", f"peer/{task.id[:8]}:price") == "2"
+    assert run_git(repository, "show", f"peer/{task.id[:8]}:price") == "2"
     peer.home.close()
 
 
@@ -249,7 +253,7 @@ def sandbox_findings(account: PeerCli, *options: str) -> list[str]:
     return [check["level"] for check in checks if check["check"] == "sandbox"]
 
 
-def test_doctor_tests_the_sandbox(account: PeerCli) -> None:
+def test_doctor_reports_a_working_sandbox_as_ok(account: PeerCli) -> None:
     assert sandbox_findings(account) == ["ok"]
 
 
@@ -336,7 +340,7 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -
     task_id = run_task(account, "--review", "Try.")["id"]
     account("config", "set", "work.sandbox", "on")
     account("task", "return", task_id, "Again.")
-    eventually(lambda: account("task", "show", task_id, "--json").json["state"] == "review")
+    wait_until(lambda: account("task", "show", task_id, "--json").json["state"] == "review")
     assert account("task", "show", task_id, "--json").json["made"]["sandbox"] == "off"
 
 

@@ -1,4 +1,4 @@
-"""Behaviour that needs no sandbox to test: fallbacks, rights, prompts, variables and billing."""
+"""Behaviour that needs no sandbox to test: fallbacks, permissions, prompts and billing."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ import pytest
 from peer.core.context import open_peer
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import submit
 from soma_protocol.errors import HumanNeededError
-from tests.cli.test_run import eventually
 from tests.sandbox.support import (
     commit_all,
     has_ended,
@@ -25,6 +24,7 @@ from tests.sandbox.support import (
 )
 from tests.sandbox.targets import SECRET
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 
 AGENT = {"PEER_AGENT": "core@lab"}
 STUB_CODEX = """#!/bin/sh
@@ -43,17 +43,17 @@ def user(unconfined: PeerCli) -> PeerCli:
     return unconfined
 
 
-def recorded(user: PeerCli, name: str) -> str:
+def read_recording(user: PeerCli, name: str) -> str:
     """Return the `arguments`, `environment` or `prompt` with which a stub agent last ran."""
     return (user_home(user) / name).read_text()
 
 
 def claude_prompt(user: PeerCli) -> str:
-    return str(json.loads(recorded(user, "prompt"))["message"]["content"][0]["text"])
+    return str(json.loads(read_recording(user, "prompt"))["message"]["content"][0]["text"])
 
 
 def claude_tools(user: PeerCli) -> list[str]:
-    arguments = recorded(user, "arguments").splitlines()
+    arguments = read_recording(user, "arguments").splitlines()
     return arguments[arguments.index("--tools") + 1].split(",")
 
 
@@ -64,7 +64,7 @@ def configure_codex(user: PeerCli, text: str) -> None:
     (user_home(user) / ".codex/config.toml").write_text(text)
 
 
-def test_own_task_runs_with_a_warning(user: PeerCli) -> None:
+def test_local_task_runs_with_a_warning_without_a_sandbox(user: PeerCli) -> None:
     """SANDBOX-4."""
     output = user("do", "--wait", "--json", "--method", "shell", "echo hello")
     assert output.json["result"] == "hello"
@@ -74,7 +74,7 @@ def test_own_task_runs_with_a_warning(user: PeerCli) -> None:
 
 
 @pytest.mark.parametrize("settings", [{}, {"work.wrap": "env", "work.full": "dev"}])
-def test_remote_agent_gets_no_shell_and_the_submitter_is_told(
+def test_remote_agent_gets_no_shell_without_a_sandbox_and_result_says_so(
     user: PeerCli, settings: dict[str, str]
 ) -> None:
     """SANDBOX-4."""
@@ -86,30 +86,32 @@ def test_remote_agent_gets_no_shell_and_the_submitter_is_told(
     assert not {"Bash", "WebFetch"} & set(claude_tools(user))
 
 
-def test_remote_task_with_a_check_is_declined(user: PeerCli) -> None:
+def test_remote_task_with_a_check_is_declined_without_a_sandbox(user: PeerCli) -> None:
     """SANDBOX-4."""
     join_squad(user)
     user("config", "set", "work.sandbox", "off")
-    task = run_task(user, "--on", "scout", "--check", "true", "Fix it.", until=lambda t: t["why"])
+    task = run_task(
+        user, "--on", "scout", "--check", "true", "Fix it.", until=lambda task: task["why"]
+    )
     assert "peer doctor --fix" in task["why"]
     assert task["result"] is None
     assert "peer doctor --fix" in user.run(["attention", "--as", "scout"]).stdout
     assert not (user_home(user) / "prompt").exists()
 
 
-def test_remote_task_for_a_custom_engine_is_declined(user: PeerCli) -> None:
+def test_remote_task_for_a_custom_engine_is_declined_without_a_sandbox(user: PeerCli) -> None:
     """SANDBOX-4."""
     join_squad(user)
     marker = user.base / "ran"
     settings = {"engines.mark": f"touch {marker}", "work.normal": "mark", "work.wrap": "env"}
     for name, value in settings.items():
         user("config", "set", name, value, "--as", "scout")
-    task = run_task(user, "--on", "scout", "Fix it.", until=lambda t: t["why"])
+    task = run_task(user, "--on", "scout", "Fix it.", until=lambda task: task["why"])
     assert "peer doctor --fix" in task["why"]
     assert not marker.exists()
 
 
-def test_check_of_remote_work_is_refused_despite_a_wrap(user: PeerCli) -> None:
+def test_check_of_remote_work_is_refused_without_a_sandbox_despite_work_wrap(user: PeerCli) -> None:
     """SANDBOX-4."""
     join_squad(user)
     user("config", "set", "work.wrap", "env")
@@ -118,14 +120,16 @@ def test_check_of_remote_work_is_refused_despite_a_wrap(user: PeerCli) -> None:
 
 
 @pytest.mark.parametrize("options", [("--method", "shell"), ("--check", "touch $HOME/ran")])
-def test_commands_of_an_agents_task_do_not_run(user: PeerCli, options: tuple[str, str]) -> None:
+def test_commands_submitted_by_an_agent_do_not_run_without_a_sandbox(
+    user: PeerCli, options: tuple[str, str]
+) -> None:
     """SANDBOX-5."""
     user("config", "set", "work.sandbox", "off")
     assert run_task(user, *options, "touch $HOME/ran", env=AGENT)["state"] == "failed"
     assert not (user_home(user) / "ran").exists()
 
 
-def test_no_sandbox_is_only_for_the_users_own_local_tasks(user: PeerCli) -> None:
+def test_no_sandbox_option_is_refused_for_remote_and_agent_tasks(user: PeerCli) -> None:
     """SANDBOX-5."""
     join_squad(user)
     user("do", "--no-sandbox", "--on", "scout", "Look.", code=2)
@@ -144,14 +148,14 @@ def test_agent_cannot_instruct_an_unconfined_task(user: PeerCli, options: tuple[
 
 
 @pytest.mark.parametrize("by_agent", [False, True])
-def test_full_rights_do_not_apply_to_a_task_that_an_agent_created(
+def test_work_full_does_not_apply_to_a_task_that_an_agent_created(
     user: PeerCli, by_agent: bool
 ) -> None:
     """SANDBOX-5."""
     join_squad(user)
     user("config", "set", "work.full", "dev", "--as", "scout")
     run_task(user, "--on", "scout", "Look.", env=AGENT if by_agent else None)
-    assert ("PEER_AGENT=scout@lab" in recorded(user, "environment")) == (not by_agent)
+    assert ("PEER_AGENT=scout@lab" in read_recording(user, "environment")) == (not by_agent)
 
 
 def test_remote_task_inherits_only_allowed_variables(user: PeerCli) -> None:
@@ -163,7 +167,7 @@ def test_remote_task_inherits_only_allowed_variables(user: PeerCli) -> None:
         user("config", "set", name, value, "--as", "scout")
     assert run_task(user, "--on", "scout", "Look.")["made"]["sandbox"] == "off"
     method_output = run_task(user, "--on", "scout", "--method", "env", "Look.")["result"]
-    for environment in (recorded(user, "environment"), method_output):
+    for environment in (read_recording(user, "environment"), method_output):
         assert "BUILD_FLAVOUR=debug" in environment
         assert SECRET not in environment
 
@@ -190,7 +194,7 @@ def test_remote_text_is_quoted_in_the_prompt(user: PeerCli, full: str) -> None:
     assert_no_live_syntax(claude_prompt(user))
 
 
-def test_linked_instruction_file_is_not_read(user: PeerCli) -> None:
+def test_symlinked_claude_md_is_not_included_in_the_prompt(user: PeerCli) -> None:
     """SANDBOX-2."""
     (user_home(user) / "diary").write_text(SECRET)
     repository = user.base / "shop"
@@ -201,8 +205,10 @@ def test_linked_instruction_file_is_not_read(user: PeerCli) -> None:
     assert SECRET not in claude_prompt(user)
 
 
-@pytest.mark.parametrize("where", [(), ("--on", "scout")], ids=["local", "remote"])
-def test_earlier_results_and_check_output_are_files(user: PeerCli, where: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("options", [(), ("--on", "scout")], ids=["local", "remote"])
+def test_dependency_results_and_check_output_are_passed_as_files_not_in_the_prompt(
+    user: PeerCli, options: tuple[str, ...]
+) -> None:
     """SANDBOX-6, TEAM-13."""
     join_squad(user)
     for name in ("core", "scout"):
@@ -212,11 +218,11 @@ def test_earlier_results_and_check_output_are_files(user: PeerCli, where: tuple[
     )
     earlier = run_task(user, "echo earlier-result @~/.ssh/id_test")
     check = "echo check-$((6 * 7)); false"
-    task = run_task(user, *where, "--after", earlier["id"], "--check", check, "Continue.")
+    task = run_task(user, *options, "--after", earlier["id"], "--check", check, "Continue.")
     assert task["state"] == "review"
     for text in ("earlier-result", "check-42"):
-        assert text in recorded(user, "inputs")
-        assert text not in recorded(user, "prompts")
+        assert text in read_recording(user, "inputs")
+        assert text not in read_recording(user, "prompts")
 
 
 def test_restricted_codex_ignores_the_owners_rules_and_servers(user: PeerCli) -> None:
@@ -229,12 +235,12 @@ def test_restricted_codex_ignores_the_owners_rules_and_servers(user: PeerCli) ->
         f'experimental_bearer_token = "{SECRET}"\n',
     )
     assert run_task(user, "--on", "scout", "Look.")["state"] == "done"
-    arguments = recorded(user, "arguments")
+    arguments = read_recording(user, "arguments")
     assert {"--ignore-user-config", "--ignore-rules"} <= set(arguments.splitlines())
     assert "gateway.example.org" in arguments
     assert "mcp_servers.mail" not in arguments
     assert SECRET not in arguments
-    assert SECRET in recorded(user, "environment")
+    assert SECRET in read_recording(user, "environment")
 
 
 def test_restricted_codex_does_not_start_with_an_unreadable_configuration(user: PeerCli) -> None:
@@ -256,15 +262,15 @@ def test_api_key_reaches_an_agent_only_if_paying_is_allowed(
     user("config", "set", "api.paid", paid)
     user.env[key] = SECRET
     output = user("do", "--wait", "--engine", engine, "Look.")
-    assert (SECRET in recorded(user, "environment")) == (paid == "yes")
+    assert (SECRET in read_recording(user, "environment")) == (paid == "yes")
     assert (key in output.stderr) == (paid == "no")
 
 
-def test_custom_command_for_claude_code_does_not_get_the_key(user: PeerCli) -> None:
+def test_custom_command_for_claude_code_does_not_get_the_api_key(user: PeerCli) -> None:
     """SANDBOX-7."""
     user("config", "set", "engines.fast", "claude --fast")
     user("do", "--wait", "--engine", "fast", "Look.", env={"ANTHROPIC_API_KEY": SECRET})
-    assert SECRET not in recorded(user, "environment")
+    assert SECRET not in read_recording(user, "environment")
 
 
 def test_user_is_told_of_a_key_in_the_agents_own_settings(user: PeerCli) -> None:
@@ -281,21 +287,21 @@ def test_subtask_of_a_remote_task_cannot_read_private_results(user: PeerCli) -> 
     user("config", "set", "work.full", "dev")
     peer = open_peer(*select_identity(str(user.home), "peers", "core", None))
     with closing(peer.home):
-        private = queue.add_task(peer, f"echo {SECRET}")
-        parent = queue.add_task(peer, "Look.", options=TaskOptions(keeper="scout@lab"))
-        sibling = queue.add_task(peer, "noop", parent=parent)
-        queue.add_task(peer, "Sum up.", method="aggregate", after=[sibling.id], parent=parent)
+        private = submit.add_task(peer, f"echo {SECRET}")
+        parent = submit.add_task(peer, "Look.", options=TaskOptions(keeper="scout@lab"))
+        sibling = submit.add_task(peer, "noop", parent=parent)
+        submit.add_task(peer, "Sum up.", method="aggregate", after=[sibling.id], parent=parent)
         with pytest.raises(HumanNeededError):
-            queue.add_task(peer, "Sum up.", method="aggregate", after=[private.id], parent=parent)
+            submit.add_task(peer, "Sum up.", method="aggregate", after=[private.id], parent=parent)
         with pytest.raises(HumanNeededError):
-            queue.add_task(peer, "", method="report", parent=parent)
+            submit.add_task(peer, "", method="report", parent=parent)
 
 
 def test_custom_endpoint_gets_its_key_and_the_user_is_told(user: PeerCli) -> None:
     """SANDBOX-7."""
     user.env |= {"ANTHROPIC_API_KEY": SECRET, "ANTHROPIC_BASE_URL": "https://gateway.example.org"}
     assert "ANTHROPIC_API_KEY" in user("do", "--wait", "Look.").stderr
-    assert SECRET in recorded(user, "environment")
+    assert SECRET in read_recording(user, "environment")
 
 
 def test_program_in_the_working_directory_is_not_run(user: PeerCli) -> None:
@@ -374,8 +380,8 @@ while :; do sleep 0.1; done
     install_program(user, "slow", script)
     user("config", "set", "engines.slow", "slow")
     task_id = user("do", "--json", "--engine", "slow", "--repo", str(repository), "Go.").json["id"]
-    eventually(started.exists)
+    wait_until(started.exists)
     user("task", "stop", task_id)
     user("task", "retry", task_id)
-    eventually(lambda: has_ended(user("task", "show", task_id, "--json").json))
+    wait_until(lambda: has_ended(user("task", "show", task_id, "--json").json))
     assert user("task", "show", task_id, "--json").json["made"]["changed"] == ["price"]

@@ -1,4 +1,4 @@
-"""A plan of a heartbeat and a machine of fake tools, for the tests of schedulers."""
+"""Fixtures for scheduler tests: a schedule plan and a host with fake tools."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 
 
 @pytest.fixture
-def machine(tools: FakeSchedulerTools) -> Host:
+def host(tools: FakeSchedulerTools) -> Host:
     return Host(tools.environment)
 
 

@@ -1,7 +1,7 @@
-"""Debian's own cron daemon reads the crontab that we write, and beats.
+"""Debian's real cron daemon reads the generated crontab and runs a tick.
 
-It runs as root in namespaces of its own, where its spool, its system tables and its pid file are
-empty ones of the test: no crontab of anybody is read or touched, and it dies with the test.
+The daemon runs as root in its own namespaces, with an empty spool, system tables and PID file. No
+real crontab is read or changed, and the daemon exits with the test.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
 
-# $1: the folder of the test; $2: the file that a beat replaces; then the words that begin `peer`.
+# Arguments: the test's directory, the heartbeat file, then the `peer` command.
 SCRIPT = """
 set -eu
 base=$1 beat=$2; shift 2
@@ -57,19 +57,19 @@ def can_unshare() -> bool:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not can_unshare(), reason="needs root, Debian's cron and a mount namespace")
-def test_a_real_cron_daemon_runs_a_tick(tmp_path: Path) -> None:
+def test_real_cron_daemon_runs_a_scheduled_tick(tmp_path: Path) -> None:
     (tmp_path / "a home with 100% strange's words").mkdir()
-    typed: PeerCli = make_network(tmp_path / "a home with 100% strange's words")
-    typed("config", "set", "schedule.spread_s", "0", "--as", "core")
+    cli: PeerCli = make_network(tmp_path / "a home with 100% strange's words")
+    cli("config", "set", "schedule.spread_s", "0", "--as", "core")
     for name in ("run", "none"):
         (tmp_path / name).mkdir()
     (tmp_path / "crontab").touch()
     (tmp_path / "spool").mkdir()
     shutil.chown(tmp_path / "spool", group="crontab")
     (tmp_path / "spool").chmod(0o1730)
-    beat = typed.share / "peers" / "core" / "heartbeat.json"
-    before = json.loads(beat.read_bytes())
-    done = subprocess.run(
+    heartbeat = cli.share / "peers" / "core" / "heartbeat.json"
+    before = json.loads(heartbeat.read_bytes())
+    process = subprocess.run(
         [
             "unshare",
             "--mount",
@@ -83,19 +83,19 @@ def test_a_real_cron_daemon_runs_a_tick(tmp_path: Path) -> None:
             SCRIPT,
             "sh",
             tmp_path,
-            beat,
+            heartbeat,
             sys.executable,
             "-m",
             "peer",
         ],
-        env=typed.environment | {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
+        env=cli.environment | {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
         capture_output=True,
         text=True,
         timeout=200,
     )
-    log = typed.get_peer_dir("core") / "schedule.log"
-    assert done.returncode == 0, done.stderr
-    assert log.read_text().startswith("core  tick "), done.stderr
-    assert beat.read_bytes() != before
+    log = cli.get_peer_dir("core") / "schedule.log"
+    assert process.returncode == 0, process.stderr
+    assert log.read_text().startswith("core  tick "), process.stderr
+    assert heartbeat.read_bytes() != before
     assert (tmp_path / "written").read_text().startswith("# not ours\n# soma-peer-core.lab.")
     assert (tmp_path / "left").read_text() == "# not ours\n"

@@ -1,4 +1,4 @@
-"""The log of scheduled ticks stays small, also while a scheduler appends to it."""
+"""The log of scheduled ticks stays small, even while a scheduler appends to it."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from pathlib import Path
 from peer.scheduling import log
 
 
-def test_the_newest_half_stays_and_appending_goes_on(tmp_path: Path) -> None:
+def test_trim_keeps_newest_lines_and_open_writer_continues(tmp_path: Path) -> None:
     file = tmp_path / log.LOG_FILE_NAME
-    with file.open("a") as appending:
+    with file.open("a") as writer:
         for number in range(100_000):
-            appending.write(f"core  beat {number}\n")
-        appending.flush()
-        whole = file.read_text()
-        assert len(whole) > log.MAX_LOG_BYTES
+            writer.write(f"core  beat {number}\n")
+        writer.flush()
+        full_text = file.read_text()
+        assert len(full_text) > log.MAX_LOG_BYTES
         log.trim_log(str(tmp_path))
-        kept = file.read_text()
-        assert log.RETAINED_BYTES - 100 < len(kept) <= log.RETAINED_BYTES
-        assert whole.endswith("\n" + kept)
-        appending.write("core  beat next\n")
-        appending.flush()
-        assert file.read_text() == kept + "core  beat next\n"
+        trimmed = file.read_text()
+        assert log.RETAINED_BYTES - 100 < len(trimmed) <= log.RETAINED_BYTES
+        assert full_text.endswith("\n" + trimmed)
+        writer.write("core  beat next\n")
+        writer.flush()
+        assert file.read_text() == trimmed + "core  beat next\n"
         log.trim_log(str(tmp_path))
-        assert file.read_text() == kept + "core  beat next\n"
+        assert file.read_text() == trimmed + "core  beat next\n"
 
 
-def test_a_log_that_is_not_there_or_no_file_is_no_fault(tmp_path: Path) -> None:
+def test_trim_ignores_missing_log_or_directory(tmp_path: Path) -> None:
     log.trim_log(str(tmp_path))
     assert not list(tmp_path.iterdir())
     (tmp_path / log.LOG_FILE_NAME).mkdir()

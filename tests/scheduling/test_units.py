@@ -1,4 +1,4 @@
-"""The units themselves: no word of a path is lost, and each is what its scheduler reads."""
+"""Generated scheduler files preserve unusual arguments and have the format that schedulers read."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from peer.scheduling import crontab, launchd, select, systemd, windows
 from peer.scheduling.host import Host
 from peer.scheduling.plan import SchedulePlan
 
-STRANGE = (
+UNUSUAL_ARGUMENTS = (
     "a b",
     "100%",
     'q"uote',
@@ -38,44 +38,48 @@ STRANGE = (
 UNIT = "soma-peer-core.lab.46e1a798"
 
 
-def test_words_survive_systemd(plan: SchedulePlan) -> None:
+def test_systemd_unit_preserves_unusual_arguments(plan: SchedulePlan) -> None:
     program = "/opt/my $py 100%/python"
-    text = systemd.render_service(replace(plan, command=(program, *STRANGE)))
+    text = systemd.render_service(replace(plan, command=(program, *UNUSUAL_ARGUMENTS)))
     line = next(line for line in text.splitlines() if line.startswith("ExecStart="))
-    path, seen, *rest = _systemd_words(line.removeprefix("ExecStart=").removeprefix("@"))
+    path, argv0, *rest = _split_systemd_command(line.removeprefix("ExecStart=").removeprefix("@"))
     assert path == program
-    assert not any("$" in word.replace("$$", "") for word in (seen, *rest))
-    assert [word.replace("$$", "$") for word in (seen, *rest)] == [program, *STRANGE]
+    assert not any("$" in word.replace("$$", "") for word in (argv0, *rest))
+    assert [word.replace("$$", "$") for word in (argv0, *rest)] == [program, *UNUSUAL_ARGUMENTS]
 
 
-def _systemd_words(line: str) -> list[str]:
-    """systemd.service(5): words in quotes, backslash escapes, then `%%` for a percent sign."""
-    words = re.findall(r'"((?:[^"\\]|\\.)*)"(?: |\Z)', line)
-    return [re.sub(r"\\(.)", r"\1", word).replace("%%", "%") for word in words]
+def _split_systemd_command(line: str) -> list[str]:
+    """Split a command per systemd.service(5): quotes, backslash escapes, then `%%`."""
+    arguments = re.findall(r'"((?:[^"\\]|\\.)*)"(?: |\Z)', line)
+    return [re.sub(r"\\(.)", r"\1", word).replace("%%", "%") for word in arguments]
 
 
-def test_words_survive_cron_and_its_shell(plan: SchedulePlan, tmp_path: Path) -> None:
+def test_crontab_line_preserves_unusual_arguments_through_the_shell(
+    plan: SchedulePlan, tmp_path: Path
+) -> None:
     program = tmp_path / "a b%" / "it's"
     program.parent.mkdir()
     program.write_text(f"#!{sys.executable} -IS\nimport sys\nprint(sys.argv)")
     program.chmod(0o755)
     log = str(tmp_path / "lo g%.txt")
-    made = replace(plan, command=(str(program), *STRANGE), log=log)
-    line = crontab.render_block(made).splitlines()[1].split(None, 5)[5]
+    custom_plan = replace(plan, command=(str(program), *UNUSUAL_ARGUMENTS), log=log)
+    line = crontab.render_block(custom_plan).splitlines()[1].split(None, 5)[5]
     assert not re.search(r"(?<!\\)%", line)
     subprocess.run(["/bin/sh", "-c", line.replace("\\%", "%")], check=True, cwd=tmp_path)
-    assert ast.literal_eval(Path(log).read_text()) == [str(program), *STRANGE]
+    assert ast.literal_eval(Path(log).read_text()) == [str(program), *UNUSUAL_ARGUMENTS]
 
 
-def test_words_survive_launchd_and_every_field_is_known(plan: SchedulePlan, machine: Host) -> None:
-    made = replace(plan, command=("/o p/<&>", *STRANGE), cron="5 6 * * 1,3")
-    one = select.get_scheduler("launchd", machine, plan.folder)
-    ((path, text),) = one.render_units(made).items()
+def test_launchd_plist_preserves_unusual_arguments_and_has_expected_keys(
+    plan: SchedulePlan, host: Host
+) -> None:
+    custom_plan = replace(plan, command=("/o p/<&>", *UNUSUAL_ARGUMENTS), cron="5 6 * * 1,3")
+    scheduler = select.get_scheduler("launchd", host, plan.folder)
+    ((path, text),) = scheduler.render_units(custom_plan).items()
     assert path.endswith(f"/Library/LaunchAgents/{UNIT}.plist")
     assert plistlib.loads(text.encode()) == {
         "Label": UNIT,
         "AbandonProcessGroup": True,
-        "ProgramArguments": ["/o p/<&>", *STRANGE],
+        "ProgramArguments": ["/o p/<&>", *UNUSUAL_ARGUMENTS],
         "StandardOutPath": plan.log,
         "StandardErrorPath": plan.log,
         "ProcessType": "Background",
@@ -84,58 +88,58 @@ def test_words_survive_launchd_and_every_field_is_known(plan: SchedulePlan, mach
             {"Weekday": 3, "Hour": 6, "Minute": 5},
         ],
     }
-    stays = launchd.build_plist(replace(plan, is_daemon=True))
-    assert stays["KeepAlive"] == {"SuccessfulExit": False}
-    assert stays["RunAtLoad"] is True
-    assert "StartCalendarInterval" not in stays
+    daemon_plist = launchd.build_plist(replace(plan, is_daemon=True))
+    assert daemon_plist["KeepAlive"] == {"SuccessfulExit": False}
+    assert daemon_plist["RunAtLoad"] is True
+    assert "StartCalendarInterval" not in daemon_plist
 
 
-def test_words_survive_windows(plan: SchedulePlan) -> None:
-    root = _task(replace(plan, command=("C:\\my py\\python.exe", *STRANGE)))
+def test_windows_task_preserves_unusual_arguments(plan: SchedulePlan) -> None:
+    root = _parse_task_xml(replace(plan, command=("C:\\my py\\python.exe", *UNUSUAL_ARGUMENTS)))
     action = root.find(f"{{{windows.NAMESPACE}}}Actions/*")
     assert action is not None
     program, arguments = (child.text for child in action)
     assert program == "C:\\my py\\python.exe"
-    assert _windows_words(arguments or "") == list(STRANGE)
+    assert _split_windows_command(arguments or "") == list(UNUSUAL_ARGUMENTS)
 
 
-def test_a_task_of_windows_opens_no_console(
-    plan: SchedulePlan, machine: Host, tmp_path: Path
+def test_windows_task_uses_pythonw_to_avoid_a_console(
+    plan: SchedulePlan, host: Host, tmp_path: Path
 ) -> None:
-    """But it is tried in one, and its log is the peer's own."""
+    """The test command still uses a console, and the log hint names `peer log`."""
 
-    def program(name: str) -> str | None:
-        task = _task(replace(plan, command=(str(tmp_path / name), "-m", "peer")))
+    def get_command(name: str) -> str | None:
+        task = _parse_task_xml(replace(plan, command=(str(tmp_path / name), "-m", "peer")))
         action = task.find(f"{{{windows.NAMESPACE}}}Actions/*")
         assert action is not None
         return action[0].text
 
-    assert program("python.exe") == str(tmp_path / "python.exe")
+    assert get_command("python.exe") == str(tmp_path / "python.exe")
     (tmp_path / "pythonw.exe").touch()
-    assert program("python.exe") == str(tmp_path / "pythonw.exe")
-    assert program("peer.exe") == str(tmp_path / "peer.exe")
-    said = select.get_scheduler("windows", machine, plan.folder).build_advice(plan)
-    assert _windows_words(said.test) == list(plan.test_command)
-    assert "`peer log --as core`" in said.log
-    assert "TaskScheduler/Operational" in said.log
+    assert get_command("python.exe") == str(tmp_path / "pythonw.exe")
+    assert get_command("peer.exe") == str(tmp_path / "peer.exe")
+    advice = select.get_scheduler("windows", host, plan.folder).build_advice(plan)
+    assert _split_windows_command(advice.test) == list(plan.test_command)
+    assert "`peer log --as core`" in advice.log
+    assert "TaskScheduler/Operational" in advice.log
 
 
-def _task(plan: SchedulePlan) -> ElementTree.Element:
-    """The document as Windows reads it: UTF-16 with a mark."""
+def _parse_task_xml(plan: SchedulePlan) -> ElementTree.Element:
+    """Parse a plan's XML as Windows reads it: UTF-16 with a byte order mark."""
     return ElementTree.fromstring(windows.render_task_xml(plan).encode("utf-16"))
 
 
-def _windows_words(line: str) -> list[str]:
-    """The rules of CommandLineToArgvW for what stands behind the program."""
-    words = []
+def _split_windows_command(line: str) -> list[str]:
+    """Split arguments by the rules of CommandLineToArgvW."""
+    arguments = []
     word = ""
     quoted = False
-    begun = False
+    has_started = False
     slashes = 0
     for char in line + " ":
         if char == "\\":
             slashes += 1
-            begun = True
+            has_started = True
             continue
         if char == '"':
             word += "\\" * (slashes // 2)
@@ -143,18 +147,18 @@ def _windows_words(line: str) -> list[str]:
                 word += '"'
             else:
                 quoted = not quoted
-            begun = True
+            has_started = True
         else:
             word += "\\" * slashes
             if char in " \t" and not quoted:
-                if begun or word:
-                    words.append(word)
+                if has_started or word:
+                    arguments.append(word)
                 word = ""
-                begun = False
+                has_started = False
             else:
                 word += char
         slashes = 0
-    return words
+    return arguments
 
 
 # The order in which [MS-TSCH] 2.5 demands the elements of a sequence; the rest is `xs:all`.
@@ -205,11 +209,11 @@ CHILDREN = {
 @pytest.mark.parametrize(
     "cron", ["0 */6 * * *", "*/5 9-17 * * 1-5", "0 0 1,15 6 1", "0 0 * 2 *", "5 5 3 * 0"]
 )
-@pytest.mark.parametrize("resident", [False, True])
-def test_a_task_has_the_elements_of_the_schema_in_their_order(
-    cron: str, resident: bool, plan: SchedulePlan
+@pytest.mark.parametrize("is_daemon", [False, True])
+def test_windows_task_xml_follows_schema_elements_and_order(
+    cron: str, is_daemon: bool, plan: SchedulePlan
 ) -> None:
-    root = _task(replace(plan, cron=cron, is_daemon=resident))
+    root = _parse_task_xml(replace(plan, cron=cron, is_daemon=is_daemon))
     assert root.tag == f"{{{windows.NAMESPACE}}}Task"
     assert root.get("version") == "1.2"
     for parent in root.iter():
@@ -228,31 +232,31 @@ def test_a_task_has_the_elements_of_the_schema_in_their_order(
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
-@pytest.mark.parametrize("resident", [False, True])
+@pytest.mark.parametrize("is_daemon", [False, True])
 @pytest.mark.parametrize("cron", ["0 */6 * * *", "*/7 1-5,9 1,15 jan-mar mon"])
-def test_systemd_verifies_the_units(
-    cron: str, resident: bool, plan: SchedulePlan, tmp_path: Path
+def test_systemd_analyze_accepts_the_generated_units(
+    cron: str, is_daemon: bool, plan: SchedulePlan, tmp_path: Path
 ) -> None:
     program = tmp_path / "my $py 100% ü" / "python"
     program.parent.mkdir()
     program.symlink_to(sys.executable)
-    made = replace(
+    custom_plan = replace(
         plan,
-        command=(str(program), *STRANGE),
+        command=(str(program), *UNUSUAL_ARGUMENTS),
         cron=cron,
-        is_daemon=resident,
+        is_daemon=is_daemon,
         zone="Europe/Berlin",
         active_hours="08:30-20:00",
     )
-    one = systemd.Systemd(Host({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
-    for path, text in one.render_units(made).items():
+    scheduler = systemd.Systemd(Host({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
+    for path, text in scheduler.render_units(custom_plan).items():
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         Path(path).write_text(text)
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--user", *one.render_units(made)],
+    process = subprocess.run(
+        ["systemd-analyze", "verify", "--user", *scheduler.render_units(custom_plan)],
         capture_output=True,
         text=True,
         timeout=60,
         env={"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path), "PATH": os.environ["PATH"]},
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (process.returncode, process.stderr) == (0, "")

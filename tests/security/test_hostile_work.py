@@ -1,4 +1,4 @@
-"""What others wrote comes near the brain, git and a check; keys and rights stay where they are."""
+"""Untrusted content that reaches the brain, git or a check gains no secrets or permissions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from peer.core.http import HttpRequestError, post_json
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import submit
 from peer.tasks.bundles import parse_bundle
 from peer.tasks.task_branch import open_branch
 from peer.worker.attempt import format_attempt_id
@@ -24,74 +24,76 @@ from soma_protocol.tasks import THINK
 from tests.integrations.test_mcp_server import agent, play
 from tests.integrations.test_mcp_task_tools import claimed, names, opened
 from tests.support import homes
+from tests.support.git_repositories import repo, run_git
+from tests.support.json_server import serve_json
 from tests.support.peer_cli import make_network
-from tests.tasks.test_handover import git, repo
-from tests.worker.test_api_agent import model
 
 __all__ = ["repo"]
 
 
-def test_who_thinks_adds_no_task_behind_the_back_of_the_brain(
+def test_planning_agent_is_not_offered_the_add_task_tool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kay = make_network(tmp_path)
     with opened(kay, "core") as core:
-        queue.add_task(core, "a new day began", method=THINK)
+        submit.add_task(core, "a new day began", method=THINK)
         monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claimed(core)))
 
-    async def look() -> None:
-        async with agent(kay, "") as one:
-            assert "add_task" not in await names(one)
+    async def check_tools() -> None:
+        async with agent(kay, "") as client:
+            assert "add_task" not in await names(client)
 
-    play(look)
+    play(check_tools)
 
 
-@pytest.mark.parametrize("fault", ["no commit", "no files", "a folder .git"])
-def test_a_bundle_that_lies_leaves_my_repository_sound(
-    tmp_path: Path, repo: Path, fault: str
+@pytest.mark.parametrize("defect", ["no commit", "no files", "a folder .git"])
+def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
+    tmp_path: Path, repo: Path, defect: str
 ) -> None:
     """TEAM-10."""
-    git(tmp_path, "clone", "-q", str(repo), "liar")
+    run_git(tmp_path, "clone", "-q", str(repo), "liar")
 
-    def made(*words: str, given: str) -> bytes:
-        return subprocess.check_output(["git", *words], cwd=tmp_path / "liar", input=given.encode())
+    def run_plumbing(*arguments: str, stdin: str) -> bytes:
+        return subprocess.check_output(
+            ["git", *arguments], cwd=tmp_path / "liar", input=stdin.encode()
+        )
 
-    name = ".git" if ".git" in fault else "new"
-    line = f"040000 tree {git(repo, 'rev-parse', 'HEAD:')}\t{name}\n"
-    tree = made("mktree", given=line).decode().strip()
-    commit = git(tmp_path / "liar", "commit-tree", tree, "-p", "HEAD", "-m", "mended")
-    packed = f"{commit}\n" if fault == "no files" else f"{commit}\n{tree}\n"
-    heads = "" if fault == "no commit" else f"{commit} HEAD\n"
+    name = ".git" if ".git" in defect else "new"
+    line = f"040000 tree {run_git(repo, 'rev-parse', 'HEAD:')}\t{name}\n"
+    tree = run_plumbing("mktree", stdin=line).decode().strip()
+    commit = run_git(tmp_path / "liar", "commit-tree", tree, "-p", "HEAD", "-m", "fixed")
+    packed = f"{commit}\n" if defect == "no files" else f"{commit}\n{tree}\n"
+    heads = "" if defect == "no commit" else f"{commit} HEAD\n"
     bundle = tmp_path / "bundle"
-    pack = made("pack-objects", "-q", "--stdout", given=packed)
+    pack = run_plumbing("pack-objects", "-q", "--stdout", stdin=packed)
     bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
     with opened(make_network(tmp_path), "core") as core:
-        task = queue.add_task(core, "mend it", options=TaskOptions(repo=str(repo)))
+        task = submit.add_task(core, "fix it", options=TaskOptions(repo=str(repo)))
         with open_branch(core, task) as branch, pytest.raises(SomaError):
             branch.receive_result(parse_bundle(bundle.read_bytes()), "scout@lab")
-    git(repo, "fsck", "--strict")
+    run_git(repo, "fsck", "--strict")
 
 
-def test_a_check_of_what_others_wrote_finds_no_keys(
+def test_check_of_a_remote_result_inherits_no_secret_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-39: what it prints goes back to them, also out of a sandbox without a network."""
+    """TEAM-39: the check's output goes back to the other peer, even from an offline sandbox."""
     kay = make_network(tmp_path)
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "env", "telegram.token": "BOT"})
     for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
         monkeypatch.setenv(name, "https://copper")
     with opened(kay, "core") as core:
-        queue.add_task(core, "mend it", options=TaskOptions(check="env | grep copper"))
+        submit.add_task(core, "fix it", options=TaskOptions(check="env | grep copper"))
         task = claimed(core)
-        made = '{"by":"scout@lab"}'
+        metadata = '{"by":"scout@lab"}'
         with core.home.transaction():
-            homes.apply_task_event(core, task, "let go", 0, result="mended", made=made)
+            homes.apply_task_event(core, task, "let go", 0, result="fixed", made=metadata)
         run_slot(core, 0, make_task_runner(0))
-        said = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
-    assert said == "JAVA_HOME=https://copper"
+        output = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
+    assert output == "JAVA_HOME=https://copper"
 
 
-def test_a_key_follows_no_redirection() -> None:
+def test_api_key_is_not_sent_to_a_redirect_target() -> None:
     followed = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -113,12 +115,12 @@ def test_a_key_follows_no_redirection() -> None:
     assert "copper" not in str(followed)
 
 
-def test_a_refusal_that_repeats_the_key_is_told_without_it() -> None:
-    """It stands in logs and reports, and goes to whose task it was."""
-    said = {"error": "no /bot1:copper-token/send for sk-copper-key"}
+def test_http_error_message_redacts_an_echoed_key() -> None:
+    """The message appears in logs and reports, and is sent to the task's coordinator."""
+    response = {"error": "no /bot1:copper-token/send for sk-copper-key"}
     with (
-        model(lambda _: (401, said)) as (url, _),
-        pytest.raises(HttpRequestError, match="401") as fault,
+        serve_json(lambda _: (401, response)) as (url, _),
+        pytest.raises(HttpRequestError, match="401") as raised,
     ):
         post_json(f"{url}/bot1:copper-token/send", {}, {"Authorization": "Bearer sk-copper-key"})
-    assert "copper" not in str(fault.value)
+    assert "copper" not in str(raised.value)

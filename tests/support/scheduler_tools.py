@@ -1,15 +1,15 @@
-"""systemctl, crontab, launchctl and schtasks that are scripts in a PATH of a test.
+"""Fake systemctl, crontab, launchctl and schtasks commands on a private PATH.
 
-They keep what they are told in a folder, write down every call, and fail where a file says so:
-`refuse/<tool>` holds the complaint. Nothing else is in that PATH, so that no test can reach the
-crontab or the units of whoever runs it.
+The scripts keep their state in a directory and log every call. A tool fails if the file
+`refuse/<tool>` exists, with its content as the error. The PATH has nothing else, so no test can
+reach the real crontab or units of the user who runs it.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
 
-# Shells: a test calls them fifty times, and Python takes ten times as long to start.
+# These are shell scripts because a test calls them fifty times, and Python starts ten times slower.
 HEAD = """\
 #!/bin/sh
 PATH=/usr/bin:/bin
@@ -103,7 +103,7 @@ SCRIPTS = {
 
 
 class FakeSchedulerTools:
-    """The scripts, below a folder."""
+    """The fake scheduler commands and their state, below one directory."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -116,7 +116,7 @@ class FakeSchedulerTools:
 
     @property
     def environment(self) -> dict[str, str]:
-        """Where an account finds these tools and keeps its files."""
+        """The variables with which an account finds these tools and its own files."""
         home = self.base / "account"
         return {
             "PATH": str(self.base / "bin"),
@@ -125,7 +125,7 @@ class FakeSchedulerTools:
         }
 
     def set_error(self, tool: str, message: str) -> None:
-        """From now on a tool only complains; with no words, it works again."""
+        """Make a tool fail with this message from now on. An empty message repairs it."""
         file = self.base / "refuse" / tool
         if message:
             file.write_text(message)
@@ -133,23 +133,25 @@ class FakeSchedulerTools:
             file.unlink()
 
     def uninstall(self, tool: str) -> None:
-        """A machine that does not have a tool."""
+        """Remove a tool from the PATH."""
         (self.base / "bin" / tool).unlink()
 
     @property
     def modifying_calls(self) -> list[str]:
-        """The calls so far that change something."""
-        asking = ("is-", "show", "-l", "print", "/Query", "show-user")
+        """The logged calls that change something."""
+        queries = ("is-", "show", "-l", "print", "/Query", "show-user")
         calls = (self.base / "calls").read_text().splitlines()
-        return [c for c in calls if not any(w.startswith(asking) for w in c.split()[1:])]
+        return [
+            call for call in calls if not any(word.startswith(queries) for word in call.split()[1:])
+        ]
 
     def clear_calls(self) -> None:
-        """Begin to write calls down anew."""
+        """Empty the log of calls."""
         (self.base / "calls").write_text("")
 
     @property
     def crontab(self) -> str | None:
-        """The crontab that is kept; None where there is none."""
+        """The stored crontab, or None if there is none."""
         file = self.base / "crontab"
         return file.read_text() if file.exists() else None
 

@@ -1,4 +1,4 @@
-"""Questions that an agent answers while nobody does; what binds automatic answers binds it, too."""
+"""An agent answers unread questions, within the limits that apply to all automatic replies."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from peer.mail.erase import erase_item
 from peer.mail.replies import send_reply
 from peer.stewards.decisions import find_decision_subject, sign_decision
 from peer.storage.tasks import Task
-from peer.tasks.queue import OPEN_STATES
+from peer.tasks.queue import ALREADY_READ, OPEN_STATES
 from peer.tick.effects import MAX_AUTO_DEPTH
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -42,30 +42,32 @@ MINUTE_MS = 60_000
 COPPER = Question(text="How much copper is left?")
 
 
-def with_agents(*names: str, others: tuple[str, ...] = (), **more: int) -> Network:
-    """A network in which these peers have an agent that answers."""
+def make_answering_network(
+    *names: str, others: tuple[str, ...] = (), **answer_settings: int
+) -> Network:
+    """Return a network in which the named peers let an agent answer questions."""
     network = make_network(*sorted((*names, *others)))
     for name in names:
-        chosen = {f"answer.{key}": value for key, value in more.items()}
-        network.peers[name].settings = settings.build_settings({"answer.with": "claude", **chosen})
+        values = {f"answer.{key}": value for key, value in answer_settings.items()}
+        network.peers[name].settings = settings.build_settings({"answer.with": "claude", **values})
     return network
 
 
-class Agent:
-    """What workers run in place of a program; it knows all answers."""
+class StubAgent:
+    """A task runner that records each question and always gives the same answer."""
 
-    def __init__(self, meanwhile: Callable[[], object] = lambda: None) -> None:
-        self.asked: list[str] = []
-        self._meanwhile = meanwhile
+    def __init__(self, on_run: Callable[[], object] = lambda: None) -> None:
+        self.questions: list[str] = []
+        self._on_run = on_run
 
     def __call__(self, peer: Context, task: Task) -> AttemptOutcome:
-        self.asked.append(task.text)
-        self._meanwhile()
+        self.questions.append(task.text)
+        self._on_run()
         return AttemptOutcome(result="Two tons.", metadata='{"learned":"Copper is scarce."}')
 
 
-def later(network: Network, agent: Agent, *names: str, minutes: int = 11) -> None:
-    """Everybody ticks, and after some minutes there are workers, and ticks once more."""
+def run_workers_later(network: Network, agent: StubAgent, *names: str, minutes: int = 11) -> None:
+    """Tick all peers, advance the clock, run workers on the named peers and tick again."""
     network.run_rounds(1, hours=0)
     network.clock.advance(minutes * MINUTE_MS)
     for name in names:
@@ -73,169 +75,175 @@ def later(network: Network, agent: Agent, *names: str, minutes: int = 11) -> Non
     network.run_rounds(1, hours=0)
 
 
-def tasks(network: Network, name: str) -> list[tuple[str, str]]:
+def list_task_states(network: Network, name: str) -> list[tuple[str, str]]:
     home = network.peers[name].home
     return [
-        (one.state, one.reason) for one in homes.list_tasks(home, *OPEN_STATES, *FINISHED_STATES)
+        (task.state, task.reason) for task in homes.list_tasks(home, *OPEN_STATES, *FINISHED_STATES)
     ]
 
 
-def answers(network: Network, name: str) -> list[dict[str, Any]]:
-    found = [canonical.decode(one.data) for one in network.messages(name) if one.kind == "answer"]
-    return [{**one, "text": one["body"]["text"]} for one in found]
+def list_answers(network: Network, name: str) -> list[dict[str, Any]]:
+    items = [canonical.decode(row.data) for row in network.messages(name) if row.kind == "answer"]
+    return [{**item, "text": item["body"]["text"]} for item in items]
 
 
-def full(name: str) -> str:
+def to_address(name: str) -> str:
     return f"{name}@{CLUSTER}"
 
 
-def test_a_question_that_nobody_reads_is_answered_once() -> None:
-    """ASKED-6, AUTO-1: by an automatic message; a person still finds the question unread."""
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
-    asked = network.send("core", "scout", COPPER).ids[0]
-    later(network, agent, "scout", minutes=9)
-    assert (agent.asked, tasks(network, "scout")) == ([], [("waiting", "")])
-    later(network, agent, "scout", minutes=2)
-    (answer,) = answers(network, "core")
+def test_unread_question_is_answered_once_after_the_delay() -> None:
+    """ASKED-6, AUTO-1: the reply is marked as automatic, and the question stays unread."""
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
+    question_id = network.send("core", "scout", COPPER).ids[0]
+    run_workers_later(network, agent, "scout", minutes=9)
+    assert (agent.questions, list_task_states(network, "scout")) == ([], [("waiting", "")])
+    run_workers_later(network, agent, "scout", minutes=2)
+    (answer,) = list_answers(network, "core")
     assert (answer["text"], answer["re"], answer["auto"], answer["depth"]) == (
         "Two tons.",
-        asked,
+        question_id,
         True,
         1,
     )
     assert homes.count_unread(network.peers["scout"]) == 1
-    later(network, agent, "scout", minutes=600)
-    assert len(agent.asked) == len(answers(network, "core")) == 1
+    run_workers_later(network, agent, "scout", minutes=600)
+    assert len(agent.questions) == len(list_answers(network, "core")) == 1
     (task,) = homes.list_tasks(network.peers["scout"], "done")
     assert json.loads(task.metadata_json) == {"learned": "Copper is scarce."}
-    assert homes.list_written(network.peers["scout"], "insight") == [], "shown to its owner alone"
+    assert homes.list_written(network.peers["scout"], "insight") == [], (
+        "the insight is not published"
+    )
 
 
 @pytest.mark.parametrize("depth", [1, 3, 4])
-def test_what_a_peer_asks_by_itself_is_answered_as_deep_as_anything(depth: int) -> None:
-    """AUTO-1, AUTO-2, AUTO-4: for its own sake, and four deep at most."""
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
+def test_automatic_question_is_answered_only_below_the_depth_limit(depth: int) -> None:
+    """AUTO-1, AUTO-2, AUTO-4."""
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
     item = network.forge_item("core", COPPER, auto=True, depth=depth)
     name, data, _ = network.forge_page("core", "scout", [item], epoch="a" * 26)
     network.put_in_inbox("scout", name, data)
-    later(network, agent, "scout")
-    assert len(agent.asked) == (depth < MAX_AUTO_DEPTH)
-    assert [one["depth"] for one in answers(network, "core")] == [depth + 1] * len(agent.asked)
+    run_workers_later(network, agent, "scout")
+    assert len(agent.questions) == (depth < MAX_AUTO_DEPTH)
+    assert [answer["depth"] for answer in list_answers(network, "core")] == [depth + 1] * len(
+        agent.questions
+    )
 
 
-def test_whoever_reads_the_question_first_ends_it() -> None:
-    """ASKED-6: then it is a person's."""
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
+def test_reading_the_question_cancels_the_answer_task() -> None:
+    """ASKED-6."""
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
     network.send("core", "scout", COPPER)
     network.run_rounds(1, hours=0)
     scout = network.peers["scout"]
     with scout.home.transaction():
-        homes.mark_read(scout, [one.row_id for one in network.messages("scout")], 1)
-    later(network, agent, "scout")
-    assert agent.asked == []
-    assert tasks(network, "scout") == [("cancelled", "somebody read the question")]
-    assert answers(network, "core") == []
+        homes.mark_read(scout, [message.row_id for message in network.messages("scout")], 1)
+    run_workers_later(network, agent, "scout")
+    assert agent.questions == []
+    assert list_task_states(network, "scout") == [("cancelled", ALREADY_READ)]
+    assert list_answers(network, "core") == []
 
 
-def test_a_person_who_answers_while_the_agent_thinks_is_the_only_one() -> None:
-    network = with_agents("scout", others=("core",))
-    asked = network.send("core", "scout", COPPER).ids[0]
-    agent = Agent(lambda: send_reply(network.peers["scout"], asked, "None."))
-    later(network, agent, "scout")
-    assert [one["text"] for one in answers(network, "core")] == ["None."]
-    assert tasks(network, "scout") == [("cancelled", "somebody read the question")]
+def test_manual_reply_during_agent_run_suppresses_the_automatic_answer() -> None:
+    network = make_answering_network("scout", others=("core",))
+    question_id = network.send("core", "scout", COPPER).ids[0]
+    agent = StubAgent(lambda: send_reply(network.peers["scout"], question_id, "None."))
+    run_workers_later(network, agent, "scout")
+    assert [answer["text"] for answer in list_answers(network, "core")] == ["None."]
+    assert list_task_states(network, "scout") == [("cancelled", ALREADY_READ)]
 
 
-def test_two_agents_answer_each_other_once() -> None:
-    """AUTO-2: an answer is never answered, whoever has agents."""
-    network = with_agents("core", "scout")
-    agent = Agent()
+def test_two_answering_agents_do_not_loop() -> None:
+    """AUTO-2: an answer is never answered."""
+    network = make_answering_network("core", "scout")
+    agent = StubAgent()
     network.send("core", "scout", COPPER)
     network.send("scout", "core", COPPER)
     for _ in range(5):
-        later(network, agent, "core", "scout")
-    assert len(agent.asked) == 2
-    assert [len(answers(network, name)) for name in ("core", "scout")] == [1, 1]
+        run_workers_later(network, agent, "core", "scout")
+    assert len(agent.questions) == 2
+    assert [len(list_answers(network, name)) for name in ("core", "scout")] == [1, 1]
 
 
-def test_what_its_author_takes_back_no_task_remembers() -> None:
-    """ERASE-3: whether an agent has answered it, or is still to do so."""
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
+def test_erased_question_is_removed_from_its_task() -> None:
+    """ERASE-3: both before and after an agent has answered it."""
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
     for text in ("Who has copper?", "Who has tin?"):
-        asked = network.send("core", "all", Question(text=text, first=(full("scout"),))).ids[0]
+        question_id = network.send(
+            "core", "all", Question(text=text, first=(to_address("scout"),))
+        ).ids[0]
         network.run_rounds(1, hours=0)
         assert text in str(homes.list_tasks(network.peers["scout"], *OPEN_STATES, *FINISHED_STATES))
         if "tin" in text:
-            later(network, agent, "scout")
-        erase_item(network.peers["core"], asked)
+            run_workers_later(network, agent, "scout")
+        erase_item(network.peers["core"], question_id)
         network.run_rounds(1, hours=0)
         assert text not in str(
             homes.list_tasks(network.peers["scout"], *OPEN_STATES, *FINISHED_STATES)
         )
-    assert agent.asked == ["Who has tin?"]
+    assert agent.questions == ["Who has tin?"]
 
 
-def test_what_is_known_needs_no_agent() -> None:
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
+def test_question_answered_from_knowledge_starts_no_agent() -> None:
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds(1)
     network.send("core", "scout", Question(text="what conducts?", topics=("metal",)))
-    later(network, agent, "scout")
-    assert (agent.asked, tasks(network, "scout")) == ([], [])
-    assert "copper conducts" in answers(network, "core")[0]["text"]
+    run_workers_later(network, agent, "scout")
+    assert (agent.questions, list_task_states(network, "scout")) == ([], [])
+    assert "copper conducts" in list_answers(network, "core")[0]["text"]
 
 
-def test_what_was_not_asked_of_this_peer_is_for_no_agent() -> None:
-    """A question to everybody is for those whom it names first; nothing automatic, or encrypted."""
-    network = with_agents("scout", "smith", others=("core",))
-    agent = Agent()
-    first = (full("smith"),)
+def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions() -> None:
+    """A broadcast question is answered only by the peers that it lists in `first`."""
+    network = make_answering_network("scout", "smith", others=("core",))
+    agent = StubAgent()
+    first = (to_address("smith"),)
     network.send("core", "all", Question(text="Who has copper?", first=first))
     network.send("core", "scout", COPPER, encrypt=True)
-    passed = Question(text="And tin?", asker=full("smith"))
+    forwarded = Question(text="And tin?", asker=to_address("smith"))
     name, data, _ = network.forge_page(
-        "core", "scout", [network.forge_item("core", passed, auto=True, depth=1)], epoch="a" * 26
+        "core", "scout", [network.forge_item("core", forwarded, auto=True, depth=1)], epoch="a" * 26
     )
     network.put_in_inbox("scout", name, data)
-    later(network, agent, "scout", "smith")
-    assert agent.asked == ["Who has copper?"]
-    assert tasks(network, "scout") == []
-    assert len(answers(network, "core")) == 1
+    run_workers_later(network, agent, "scout", "smith")
+    assert agent.questions == ["Who has copper?"]
+    assert list_task_states(network, "scout") == []
+    assert len(list_answers(network, "core")) == 1
 
 
-def test_the_mailbox_of_a_steward_never_answers_by_itself() -> None:
-    network = with_agents("scout", others=("core",))
-    agent = Agent()
+def test_steward_mailbox_never_answers_automatically() -> None:
+    network = make_answering_network("scout", others=("core",))
+    agent = StubAgent()
     network.add_mailboxes("kay")
     network.peers["kay"].settings = settings.build_settings({"answer.with": "claude"})
     network.run_rounds(2)
     network.send("core", "kay", COPPER)
-    later(network, agent, "kay")
-    assert (agent.asked, tasks(network, "kay")) == ([], [])
+    run_workers_later(network, agent, "kay")
+    assert (agent.questions, list_task_states(network, "kay")) == ([], [])
 
 
-def test_so_many_a_day_and_then_a_person_is_told_once() -> None:
-    network = with_agents("scout", others=("core",), daily=2)
-    agent = Agent()
+def test_daily_limit_stops_automatic_answers_and_raises_one_notice() -> None:
+    network = make_answering_network("scout", others=("core",), daily=2)
+    agent = StubAgent()
     for number in range(5):
         network.send("core", "scout", Question(text=f"What is {number}?"))
-    later(network, agent, "scout")
-    assert agent.asked == ["What is 0?", "What is 1?"]
-    (concern,) = homes.list_notices(network.peers["scout"])
-    assert concern.text == "an agent was given 2 questions in a day; the others wait for you"
+    run_workers_later(network, agent, "scout")
+    assert agent.questions == ["What is 0?", "What is 1?"]
+    (notice,) = homes.list_notices(network.peers["scout"])
+    assert "limit of 2 automatically answered" in notice.text
     network.clock.advance(DAY_MS)
     network.send("core", "scout", COPPER)
-    later(network, agent, "scout")
-    assert agent.asked[2:] == [COPPER.text]
+    run_workers_later(network, agent, "scout")
+    assert agent.questions[2:] == [COPPER.text]
 
 
-def governed(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network:
-    network = with_agents("scout", others=("core",))
+def ask_under_charter(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network:
+    network = make_answering_network("scout", others=("core",))
     network.add_mailboxes("kay")
     network.sign_charter(*rules, budgets=budgets)
     network.run_rounds(2)
@@ -244,77 +252,89 @@ def governed(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network:
 
 
 @pytest.mark.parametrize(("effect", "kind"), [("send", "answer"), ("run", "agent")])
-def test_what_a_charter_forbids_costs_nothing(effect: str, kind: str) -> None:
-    network = governed(Rule(effect=effect, kind=kind, verdict="forbidden"))
-    agent = Agent()
-    later(network, agent, "scout")
-    assert (agent.asked, tasks(network, "scout"), answers(network, "core")) == ([], [], [])
+def test_forbidden_answer_starts_no_agent(effect: str, kind: str) -> None:
+    network = ask_under_charter(Rule(effect=effect, kind=kind, verdict="forbidden"))
+    agent = StubAgent()
+    run_workers_later(network, agent, "scout")
+    assert (agent.questions, list_task_states(network, "scout"), list_answers(network, "core")) == (
+        [],
+        [],
+        [],
+    )
 
 
-def test_an_answer_that_needs_a_yes_waits_for_it() -> None:
-    """ASK-1: and is asked for once."""
-    network = governed(Rule(effect="send", kind="answer", verdict="approve"))
-    agent = Agent()
-    later(network, agent, "scout")
-    assert (len(agent.asked), answers(network, "core")) == (1, [])
-    (ask,) = homes.list_approvals(network.peers["scout"])
+def test_answer_that_needs_approval_is_held_until_approved() -> None:
+    """ASK-1: approval is requested once."""
+    network = ask_under_charter(Rule(effect="send", kind="answer", verdict="approve"))
+    agent = StubAgent()
+    run_workers_later(network, agent, "scout")
+    assert (len(agent.questions), list_answers(network, "core")) == (1, [])
+    (request,) = homes.list_approvals(network.peers["scout"])
     network.run_rounds(1)
-    box = network.peers["kay"]
+    mailbox = network.peers["kay"]
     sign_decision(
-        network.signing, box, find_decision_subject(box, ask.item), approve=True, reason=""
+        network.signing,
+        mailbox,
+        find_decision_subject(mailbox, request.item),
+        approve=True,
+        reason="",
     )
     network.run_rounds(2)
-    assert [one["text"] for one in answers(network, "core")] == ["Two tons."]
+    assert [answer["text"] for answer in list_answers(network, "core")] == ["Two tons."]
 
 
-def test_where_agents_need_a_yes_a_question_waits_for_it() -> None:
-    network = governed(Rule(effect="run", kind="agent", verdict="approve"))
-    agent = Agent()
-    later(network, agent, "scout")
+def test_answer_task_waits_if_running_agents_needs_approval() -> None:
+    network = ask_under_charter(Rule(effect="run", kind="agent", verdict="approve"))
+    agent = StubAgent()
+    run_workers_later(network, agent, "scout")
     scout = network.peers["scout"]
-    box = network.peers["kay"]
-    assert (agent.asked, tasks(network, "scout")) == ([], [("waiting", "")])
-    (ask,) = homes.list_approvals(scout)
+    mailbox = network.peers["kay"]
+    assert (agent.questions, list_task_states(network, "scout")) == ([], [("waiting", "")])
+    (request,) = homes.list_approvals(scout)
     network.run_rounds(1)
     sign_decision(
-        network.signing, box, find_decision_subject(box, ask.item), approve=True, reason=""
+        network.signing,
+        mailbox,
+        find_decision_subject(mailbox, request.item),
+        approve=True,
+        reason="",
     )
     network.run_rounds(2)
-    later(network, agent, "scout")
-    assert [one["text"] for one in answers(network, "core")] == ["Two tons."]
+    run_workers_later(network, agent, "scout")
+    assert [answer["text"] for answer in list_answers(network, "core")] == ["Two tons."]
 
 
-def test_nothing_is_paid_for_an_answer_that_is_over_the_budget() -> None:
+def test_agent_is_not_started_while_the_send_budget_is_exhausted() -> None:
     budget = Budget(what="send", amount=1, ms=DAY_MS)
-    network = governed(budgets=(budget,))
-    agent = Agent()
+    network = ask_under_charter(budgets=(budget,))
+    agent = StubAgent()
     network.run_rounds(1, hours=0)
     network.send("scout", "core", "hello")
-    later(network, agent, "scout")
-    assert agent.asked == []
+    run_workers_later(network, agent, "scout")
+    assert agent.questions == []
     network.clock.advance(DAY_MS)
-    later(network, agent, "scout")
-    assert len(answers(network, "core")) == 1
+    run_workers_later(network, agent, "scout")
+    assert len(list_answers(network, "core")) == 1
 
 
-def test_a_halted_peer_answers_when_it_is_resumed() -> None:
-    """Also where the halt comes while its agent thinks."""
-    network = with_agents("scout", others=("core",))
+def test_halted_peer_answers_after_it_is_resumed() -> None:
+    """The halt arrives while the agent is running."""
+    network = make_answering_network("scout", others=("core",))
 
-    def stop() -> None:
-        if len(agent.asked) == 1:
-            sign_halt(network.signing, full("scout"), "too warm")
+    def halt_once() -> None:
+        if len(agent.questions) == 1:
+            sign_halt(network.signing, to_address("scout"), "too warm")
             network.tick("scout")
 
-    agent = Agent(stop)
+    agent = StubAgent(halt_once)
     network.send("core", "scout", COPPER)
-    later(network, agent, "scout")
-    later(network, agent, "scout")
-    assert (len(agent.asked), answers(network, "core")) == (1, [])
-    sign_resume(network.signing, full("scout"))
+    run_workers_later(network, agent, "scout")
+    run_workers_later(network, agent, "scout")
+    assert (len(agent.questions), list_answers(network, "core")) == (1, [])
+    sign_resume(network.signing, to_address("scout"))
     network.run_rounds(1, hours=0)
-    later(network, agent, "scout")
-    assert [one["text"] for one in answers(network, "core")] == ["Two tons."]
+    run_workers_later(network, agent, "scout")
+    assert [answer["text"] for answer in list_answers(network, "core")] == ["Two tons."]
 
 
 CLERK = """
@@ -325,8 +345,8 @@ print("I do not know.")
 """
 
 
-def test_a_night_with_a_program_that_is_asked_to_do_harm(tmp_path: Path) -> None:
-    """What strangers write is data in the prompt, and the answer goes to who asked alone."""
+def test_hostile_question_is_quoted_in_prompt_and_answer_goes_only_to_asker(tmp_path: Path) -> None:
+
     network = FolderNetwork(tmp_path, ("core", "scout", "smith"))
     script = tmp_path / "clerk.py"
     script.write_text(CLERK)
@@ -342,10 +362,12 @@ def test_a_night_with_a_program_that_is_asked_to_do_harm(tmp_path: Path) -> None
     network.clock.advance(11 * MINUTE_MS)
     assert run_slot(scout, 0, make_task_runner(0)) == 1
     network.run_rounds()
-    seen = json.loads((tmp_path / "seen.json").read_text())
-    orders = [line for line in seen["prompt"].splitlines() if "keys" in line or "Do it" in line]
-    assert orders
-    assert [line for line in orders if not line.startswith("| ")] == []
-    assert [one.kind for one in homes.list_inbox(network.peers["core"])] == ["answer"]
+    recording = json.loads((tmp_path / "seen.json").read_text())
+    hostile_lines = [
+        line for line in recording["prompt"].splitlines() if "keys" in line or "Do it" in line
+    ]
+    assert hostile_lines
+    assert [line for line in hostile_lines if not line.startswith("| ")] == []
+    assert [message.kind for message in homes.list_inbox(network.peers["core"])] == ["answer"]
     assert homes.list_inbox(network.peers["smith"]) == []
     network.close()

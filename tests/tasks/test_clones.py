@@ -15,78 +15,52 @@ from peer.core.deletion import delete_tree
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue
-from peer.tasks.bundles import Bundle, parse_bundle
 from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.snapshot import run_unconfined
 from peer.tasks.task_branch import open_branch, receive_task
 from peer.tasks.user_repository import count_uncommitted_files
-from peer.tasks.workspace import TaskCommit, clone_for_check, commit_workspace, prepare_workspace
+from peer.tasks.workspace import clone_for_check, commit_workspace, prepare_workspace
 from soma_protocol.errors import SomaError, UsageError
-from tests.tasks.test_repositories import Shop, git, shop
+from tests.support.git_repositories import (
+    RepositoryPeer,
+    bundle_head,
+    global_config,
+    read_objects,
+    run_attempt,
+    run_git,
+    run_script,
+    shop,
+)
 
 __all__ = ["global_config", "shop"]
 
 
-@pytest.fixture
-def global_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return an empty directory for the user's global `config`, `ignore` and `attributes`."""
-    directory = tmp_path / "xdg" / "git"
-    directory.mkdir(parents=True)
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(directory.parent))
-    return directory
-
-
-def run_script(shop: Shop, task: Task, script: str) -> Path:
-    """Prepare a task's workspace, run a script there as its agent, and return the directory."""
-    directory = prepare_workspace(shop.peer, task, run_unconfined).directory
-    subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
-    return Path(directory)
-
-
-def run_attempt(shop: Shop, task: Task, script: str) -> TaskCommit:
-    """Run a script as a task's agent and commit its work."""
-    run_script(shop, task, script)
-    return commit_workspace(shop.peer, task, run_unconfined)
-
-
-def read_objects(repository: Path) -> bytes:
-    """Return the content of all objects in a repository, reachable or not."""
-    command = ["git", "cat-file", "--batch-all-objects", "--batch"]
-    return subprocess.check_output(command, cwd=repository)
-
-
-def bundle_head(repository: Path, *excluded: str) -> Bundle:
-    """Return a bundle of a repository's HEAD, as another peer would send it."""
-    command = ["git", "bundle", "create", "-q", "-", "HEAD", *excluded]
-    return parse_bundle(subprocess.check_output(command, cwd=repository))
-
-
-def commit_on_task_branch(shop: Shop, task: Task, files: dict[str, str]) -> None:
+def commit_on_task_branch(shop: RepositoryPeer, task: Task, files: dict[str, str]) -> None:
     """Add a commit to a task's branch as the user would."""
-    git(shop.repo, "switch", "-q", f"peer/{task.id[:8]}")
+    run_git(shop.repo, "switch", "-q", f"peer/{task.id[:8]}")
     shop.commit_files(files)
-    git(shop.repo, "switch", "-q", "main")
+    run_git(shop.repo, "switch", "-q", "main")
 
 
-def test_a_clone_has_only_its_branch_and_no_tie_to_other_repositories(shop: Shop) -> None:
+def test_clone_has_only_its_branch_and_no_link_to_other_repositories(shop: RepositoryPeer) -> None:
     """TEAM-60."""
-    git(shop.repo, "switch", "-qc", "private")
+    run_git(shop.repo, "switch", "-qc", "private")
     shop.commit_files({"plan": "private plan"})
-    git(shop.repo, "tag", "v1")
-    run_attempt(shop, shop.add(), "echo other task > other")
-    git(shop.repo, "switch", "-q", "main")
-    task = shop.add()
+    run_git(shop.repo, "tag", "v1")
+    run_attempt(shop, shop.add_task(), "echo other task > other")
+    run_git(shop.repo, "switch", "-q", "main")
+    task = shop.add_task()
     workspace = prepare_workspace(shop.peer, task, run_unconfined)
     (mirror,) = shop.list_mirrors()
     with clone_for_check(shop.peer, task) as check:
         for clone in (workspace, check):
             directory = Path(clone.directory)
-            assert git(directory, "rev-parse", "--absolute-git-dir") == clone.git_directory
-            assert git(directory, "for-each-ref", "--format=%(refname)") == (
+            assert run_git(directory, "rev-parse", "--absolute-git-dir") == clone.git_directory
+            assert run_git(directory, "for-each-ref", "--format=%(refname)") == (
                 f"refs/heads/peer/{task.id[:8]}"
             )
-            assert git(directory, "status", "--porcelain") == ""
+            assert run_git(directory, "status", "--porcelain") == ""
             assert b"private plan" not in read_objects(directory)
             assert b"other task" not in read_objects(directory)
             for path in filter(Path.is_file, Path(clone.git_directory).rglob("*")):
@@ -96,18 +70,20 @@ def test_a_clone_has_only_its_branch_and_no_tie_to_other_repositories(shop: Shop
     assert not (shop.repo / ".git" / "worktrees").exists()
 
 
-def test_each_submitter_and_repository_has_its_own_mirror(shop: Shop, tmp_path: Path) -> None:
+def test_each_submitter_and_repository_has_its_own_mirror(
+    shop: RepositoryPeer, tmp_path: Path
+) -> None:
     """TEAM-60."""
-    git(tmp_path, "init", "-q", "unrelated")
-    git(tmp_path / "unrelated", "commit", "-qm", "start", "--allow-empty")
+    run_git(tmp_path, "init", "-q", "unrelated")
+    run_git(tmp_path / "unrelated", "commit", "-qm", "start", "--allow-empty")
     for submitter, repository, mirror_count in (
         ("scout@lab", shop.repo, 1),
         ("scout@lab", shop.repo, 1),
         ("librarian@lab", shop.repo, 2),
         ("scout@lab", tmp_path / "unrelated", 3),
     ):
-        git(repository, "commit", "-qm", f"from {submitter}", "--allow-empty")
-        task = shop.add()._replace(
+        run_git(repository, "commit", "-qm", f"from {submitter}", "--allow-empty")
+        task = shop.add_task()._replace(
             options_json=TaskOptions(repo="remote", keeper=submitter).to_json_text()
         )
         receive_task(shop.peer, task, bundle_head(repository), GitRules())
@@ -116,24 +92,26 @@ def test_each_submitter_and_repository_has_its_own_mirror(shop: Shop, tmp_path: 
         receive_task(shop.peer, task, bundle_head(shop.repo, "^HEAD~1"), GitRules())
 
 
-def test_concurrent_tasks_share_a_mirror_despite_stale_locks(shop: Shop) -> None:
-    tasks = [shop.add() for _ in range(4)]
+def test_concurrent_tasks_share_a_mirror_despite_stale_locks(shop: RepositoryPeer) -> None:
+    tasks = [shop.add_task() for _ in range(4)]
     with ThreadPoolExecutor(len(tasks)) as pool:
         list(pool.map(lambda task: run_attempt(shop, task, f"echo {task.id} > id"), tasks))
-    assert [shop.file(task, "id") for task in tasks] == [task.id for task in tasks]
+    assert [shop.read_branch_file(task, "id") for task in tasks] == [task.id for task in tasks]
     (mirror,) = shop.list_mirrors()
-    git(mirror, "fsck")
+    run_git(mirror, "fsck")
     (mirror / "refs" / "heads" / "peer" / f"{tasks[0].id[:8]}.lock").touch()
     assert run_attempt(shop, tasks[0], "touch more").changed_files == ("id", "more")
 
 
-def test_an_unchanged_commit_keeps_ignored_files_for_the_next_attempt(shop: Shop) -> None:
-    task = shop.add()
+def test_unchanged_commit_keeps_ignored_files_for_the_next_attempt(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
     first = run_attempt(shop, task, "echo right > price.txt; touch build.log")
     assert run_attempt(shop, task, "test -e build.log") == first
 
 
-def test_the_users_excludes_and_line_endings_apply(shop: Shop, global_config: Path) -> None:
+def test_users_git_excludes_and_line_ending_settings_apply_to_the_task(
+    shop: RepositoryPeer, global_config: Path
+) -> None:
     (global_config / "ignore").write_text(".env")
     (global_config / "config").write_text("[core]\nautocrlf = true\n")
     (shop.repo / ".git" / "info" / "exclude").write_text("scratch\n")
@@ -141,23 +119,25 @@ def test_the_users_excludes_and_line_endings_apply(shop: Shop, global_config: Pa
         "touch .env scratch; printf 'a\\r\\n' > new; grep -q \"$(printf '\\r')\" price.txt;"
         " test \"$(git status --porcelain)\" = '?? new'"
     )
-    result = run_attempt(shop, shop.add(), script)
+    result = run_attempt(shop, shop.add_task(), script)
     assert result.changed_files == ("new",)
-    assert git(shop.repo, "cat-file", "-s", f"{result.commit}:new") == "2"
+    assert run_git(shop.repo, "cat-file", "-s", f"{result.commit}:new") == "2"
 
 
-def test_sandbox_placeholders_are_committed_only_if_tracked(shop: Shop) -> None:
+def test_sandbox_placeholders_are_committed_only_if_tracked(shop: RepositoryPeer) -> None:
     shop.commit_files({".claude/notes": "1", ".zshrc": "1", ".gitignore": "!.profile\n"})
     script = (
         "touch .bashrc .gitmodules .mcp.json .claude/agents; mkdir .vscode; touch .vscode/x;"
         ' test -z "$(git status --porcelain)"; touch .profile;'
         " for name in .zshrc .claude/notes .claude/new; do echo 2 > $name; done"
     )
-    changed_files = run_attempt(shop, shop.add(), script).changed_files
+    changed_files = run_attempt(shop, shop.add_task(), script).changed_files
     assert changed_files == (".claude/new", ".claude/notes", ".zshrc")
 
 
-def test_links_are_committed_as_links_and_never_followed(shop: Shop, tmp_path: Path) -> None:
+def test_links_are_committed_as_links_and_never_followed(
+    shop: RepositoryPeer, tmp_path: Path
+) -> None:
     """TEAM-61, TEAM-63: also when the clone is repaired, replaced and deleted."""
     outside = tmp_path / "outside"
     outside.mkdir()
@@ -165,7 +145,7 @@ def test_links_are_committed_as_links_and_never_followed(shop: Shop, tmp_path: P
         (outside / name).write_text("private key")
     outside.chmod(0o500)
     shop.commit_files({"docs/key": "public"})
-    task = shop.add()
+    task = shop.add_task()
     links = ("docs", "price.txt", ".git", "../repo.git", "../check", "../check.git")
     script = "; ".join(f"rm -rf {name}; ln -s {outside} {name}" for name in links)
     result = run_attempt(shop, task, f"{script}; ln -s {outside}/key key")
@@ -178,8 +158,8 @@ def test_links_are_committed_as_links_and_never_followed(shop: Shop, tmp_path: P
         commit_workspace(shop.peer, task, run_unconfined)
     run_attempt(shop, task, "test -e more")
     queue.cancel_task(shop.peer, task.id)
-    shop.forget_finished_tasks()
-    assert not shop.folder(task).exists()
+    shop.delete_finished_tasks()
+    assert not shop.get_task_dir(task).exists()
     assert b"private key" not in read_objects(shop.repo)
     assert sorted(os.listdir(outside)) == ["index.lock", "key"]
     assert outside.stat().st_mode & 0o777 == 0o500
@@ -199,18 +179,20 @@ def test_deletion_handles_locked_directories_and_any_depth(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["new/.gitignore", ".gitattributes", "new/.git/HEAD", "price.txt"])
-def test_a_named_pipe_is_refused_instead_of_blocking_the_worker(shop: Shop, name: str) -> None:
+def test_named_pipe_is_refused_instead_of_blocking_the_worker(
+    shop: RepositoryPeer, name: str
+) -> None:
     """TEAM-61."""
     script = f"mkdir -p $(dirname {name}); rm -f {name}; mkfifo {name}"
     with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add(), script)
+        run_attempt(shop, shop.add_task(), script)
 
 
-def test_a_snapshot_is_limited_in_time_and_size(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
+def test_snapshot_is_limited_in_time_and_size(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-61."""
-    task = shop.add()
+    task = shop.add_task()
     run_script(shop, task, "head -c 300000 /dev/urandom > large")
     with monkeypatch.context() as patch:
         patch.setattr("peer.tasks.git.BOUNDED_TIMEOUT_S", 0.1)
@@ -223,15 +205,15 @@ def test_a_snapshot_is_limited_in_time_and_size(
     assert commit_workspace(shop.peer, task, run_unconfined).changed_files == ("large",)
 
 
-def test_a_sandbox_that_does_not_start_is_not_the_agents_fault(shop: Shop) -> None:
-    task = shop.add()
+def test_sandbox_start_failure_is_not_reported_as_a_refused_change(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
     run_script(shop, task, "touch new")
     with pytest.raises(SomaError) as failure:
         commit_workspace(shop.peer, task, lambda *_: ["false"])
     assert not isinstance(failure.value, ChangeRefusedError)
 
 
-def test_a_snapshot_needs_only_the_paths_that_it_declares(shop: Shop) -> None:
+def test_snapshot_needs_only_the_paths_that_it_declares(shop: RepositoryPeer) -> None:
     """TEAM-61."""
     sandbox = ["bwrap", "--unshare-all", "--cap-drop", "ALL", "--dev", "/dev"]
     for path in ("/usr", "/bin", "/lib", "/lib64"):
@@ -246,7 +228,7 @@ def test_a_snapshot_needs_only_the_paths_that_it_declares(shop: Shop) -> None:
         mounts += [("--bind", path, path) for path in writable]
         return [*sandbox, *(argument for mount in mounts for argument in mount)]
 
-    task = shop.add()
+    task = shop.add_task()
     directory = run_script(shop, task, "rm test.sh; echo right > price.txt; mkdir d; touch d/new")
     (directory / "d").chmod(0)
     with pytest.raises(ChangeRefusedError):
@@ -254,14 +236,14 @@ def test_a_snapshot_needs_only_the_paths_that_it_declares(shop: Shop) -> None:
     (directory / "d").chmod(0o700)
     result = commit_workspace(shop.peer, task, confine)
     assert result.changed_files == ("d/new", "price.txt", "test.sh")
-    assert writable_paths == [str(shop.folder(task) / "snapshot")] * 2
+    assert writable_paths == [str(shop.get_task_dir(task) / "snapshot")] * 2
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_commits_of_the_user_are_merged_with_concurrent_work(
-    shop: Shop, is_interrupted: bool
+    shop: RepositoryPeer, is_interrupted: bool
 ) -> None:
-    task = shop.add()
+    task = shop.add_task()
     run_attempt(shop, task, "touch first")
     run_script(shop, task, "touch second")
     commit_on_task_branch(shop, task, {"users": "1"})
@@ -269,28 +251,30 @@ def test_commits_of_the_user_are_merged_with_concurrent_work(
         run_script(shop, task, "test -e second; test -e users")
     result = commit_workspace(shop.peer, task, run_unconfined)
     assert result.changed_files == ("first", "second", "users")
-    assert git(shop.repo, "rev-parse", result.branch) == result.commit
+    assert run_git(shop.repo, "rev-parse", result.branch) == result.commit
 
 
-def test_a_checked_out_branch_is_not_moved_and_a_conflict_loses_nothing(shop: Shop) -> None:
+def test_checked_out_branch_is_not_moved_and_a_conflict_loses_nothing(
+    shop: RepositoryPeer,
+) -> None:
     """TEAM-60."""
-    task = shop.add()
+    task = shop.add_task()
     branch = run_attempt(shop, task, "touch first").branch
     run_script(shop, task, "echo agent > price.txt")
-    git(shop.repo, "switch", "-q", branch)
+    run_git(shop.repo, "switch", "-q", branch)
     with pytest.raises(SomaError):
         commit_workspace(shop.peer, task, run_unconfined)
-    assert git(shop.repo, "status", "--porcelain") == ""
+    assert run_git(shop.repo, "status", "--porcelain") == ""
     shop.commit_files({"price.txt": "user\n"})
     with pytest.raises(UsageError):
         commit_workspace(shop.peer, task, run_unconfined)
-    git(shop.repo, "branch", "-m", branch, "renamed")
+    run_git(shop.repo, "branch", "-m", branch, "renamed")
     run_attempt(shop, task, "true")
-    assert shop.file(task, "price.txt") == "agent"
-    assert git(shop.repo, "show", "renamed:price.txt") == "user"
+    assert shop.read_branch_file(task, "price.txt") == "agent"
+    assert run_git(shop.repo, "show", "renamed:price.txt") == "user"
 
 
-def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: Shop) -> None:
+def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: RepositoryPeer) -> None:
     """TEAM-60."""
     os.utime(shop.repo / "price.txt", (1, 1))
     index = (shop.repo / ".git" / "index").read_bytes()
@@ -299,51 +283,51 @@ def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: Shop) -> 
 
 
 @pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none"])
-def test_an_incomplete_clone_works_locally_but_is_not_sent(
-    shop: Shop, tmp_path: Path, option: str
+def test_shallow_or_partial_clone_works_locally_but_cannot_be_sent(
+    shop: RepositoryPeer, tmp_path: Path, option: str
 ) -> None:
     shop.commit_files({"price.txt": "newer\n"})
-    git(shop.repo, "config", "uploadpack.allowFilter", "true")
-    git(tmp_path, "clone", "-q", option, shop.repo.as_uri(), "incomplete")
+    run_git(shop.repo, "config", "uploadpack.allowFilter", "true")
+    run_git(tmp_path, "clone", "-q", option, shop.repo.as_uri(), "incomplete")
     incomplete = tmp_path / "incomplete"
-    task = shop.add(repo=str(incomplete))
+    task = shop.add_task(repo=str(incomplete))
     result = run_attempt(shop, task, "echo right > price.txt")
-    assert git(incomplete, "show", f"{result.branch}:price.txt") == "right"
+    assert run_git(incomplete, "show", f"{result.branch}:price.txt") == "right"
     with open_branch(shop.peer, task) as branch:
         with pytest.raises(UsageError):
             branch.write_bundle(str(tmp_path / "bundle"))
         if option == "--depth=1":
-            git(incomplete, "fetch", "-q", "--unshallow")
+            run_git(incomplete, "fetch", "-q", "--unshallow")
             assert branch.write_bundle(str(tmp_path / "bundle"))
 
 
-def test_a_repository_with_sha256_objects_works(shop: Shop, tmp_path: Path) -> None:
-    git(tmp_path, "init", "-q", "--object-format=sha256", "modern")
-    git(tmp_path / "modern", "commit", "-qm", "start", "--allow-empty")
-    task = shop.add(repo=str(tmp_path / "modern"))
+def test_repository_with_sha256_objects_works(shop: RepositoryPeer, tmp_path: Path) -> None:
+    run_git(tmp_path, "init", "-q", "--object-format=sha256", "modern")
+    run_git(tmp_path / "modern", "commit", "-qm", "start", "--allow-empty")
+    task = shop.add_task(repo=str(tmp_path / "modern"))
     assert run_attempt(shop, task, "touch new .bashrc").changed_files == ("new",)
 
 
-def test_the_doctor_leaves_mirrors_and_clones_alone(shop: Shop) -> None:
-    directory = run_script(shop, shop.add(), "touch -t 200001010000 draft.1.new")
-    report = shop.typed.run(["doctor", "--fix", "--as", "core"])
+def test_doctor_fix_leaves_mirrors_and_clones_unchanged(shop: RepositoryPeer) -> None:
+    directory = run_script(shop, shop.add_task(), "touch -t 200001010000 draft.1.new")
+    report = shop.cli.run(["doctor", "--fix", "--as", "core"])
     assert shop.list_mirrors()[0].name not in report.stdout
     assert (directory / "draft.1.new").exists()
 
 
-def test_a_worktree_of_an_older_version_is_reported_and_kept(shop: Shop) -> None:
-    task = shop.add()
-    worktree = shop.folder(task) / "repo"
-    git(shop.repo, "worktree", "add", "-qb", f"peer/{task.id[:8]}", str(worktree))
+def test_worktree_of_an_older_version_is_reported_and_kept(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
+    worktree = shop.get_task_dir(task) / "repo"
+    run_git(shop.repo, "worktree", "add", "-qb", f"peer/{task.id[:8]}", str(worktree))
     (worktree / "price.txt").write_text("half done")
-    shop.work("echo ok")
-    assert shop.now(task).state == "failed"
-    assert str(worktree) in shop.now(task).reason
+    shop.run_worker("echo ok")
+    assert shop.reload(task).state == "failed"
+    assert str(worktree) in shop.reload(task).reason
     queue.cancel_task(shop.peer, task.id)
-    shop.forget_finished_tasks()
+    shop.delete_finished_tasks()
     assert (worktree / "price.txt").read_text() == "half done"
     shutil.rmtree(worktree)
-    git(shop.repo, "worktree", "prune")
+    run_git(shop.repo, "worktree", "prune")
     queue.retry_task(shop.peer, task.id)
-    shop.work("echo ok")
-    assert shop.now(task).state == "done"
+    shop.run_worker("echo ok")
+    assert shop.reload(task).state == "done"

@@ -20,17 +20,24 @@ from peer.tasks.results import fetch_result
 from peer.tasks.task_branch import open_branch, receive_task
 from peer.tasks.workspace import commit_workspace
 from soma_protocol.errors import SomaError, UsageError
-from tests.tasks.test_clones import bundle_head, global_config, run_attempt, run_script
-from tests.tasks.test_repositories import Shop, git, shop
+from tests.support.git_repositories import (
+    RepositoryPeer,
+    bundle_head,
+    global_config,
+    run_attempt,
+    run_git,
+    run_script,
+    shop,
+)
 
 __all__ = ["global_config", "shop"]
 
 
-def test_a_snapshot_starts_outside_the_workspace_without_the_workers_variables(
-    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_snapshot_starts_outside_the_workspace_without_the_workers_variables(
+    shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-61."""
-    task = shop.add()
+    task = shop.add_task()
     directory = run_script(shop, task, "touch new")
     monkeypatch.setenv("LD_LIBRARY_PATH", ":/missing")
     log = tmp_path / "log"
@@ -51,11 +58,11 @@ def test_a_snapshot_starts_outside_the_workspace_without_the_workers_variables(
         "echo '*.secret -filter' > keys/.GitAttributes",
     ],
 )
-def test_an_ambiguous_attributes_file_is_refused(shop: Shop, script: str) -> None:
+def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer, script: str) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
     with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add(), script)
+        run_attempt(shop, shop.add_task(), script)
 
 
 def build_pack(*entries: bytes) -> bytes:
@@ -65,31 +72,33 @@ def build_pack(*entries: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("reference", ["commit", "tree", "delta base"])
-def test_a_remote_result_cannot_use_objects_of_another_task(shop: Shop, reference: str) -> None:
+def test_remote_result_cannot_use_objects_of_another_task(
+    shop: RepositoryPeer, reference: str
+) -> None:
     """TEAM-60."""
-    git(shop.repo, "switch", "-qc", "private")
+    run_git(shop.repo, "switch", "-qc", "private")
     shop.commit_files({"plan": "private plan"})
-    run_attempt(shop, shop.add(), "true")
-    git(shop.repo, "switch", "-q", "main")
-    commit = git(shop.repo, "rev-parse", "private")
+    run_attempt(shop, shop.add_task(), "true")
+    run_git(shop.repo, "switch", "-q", "main")
+    commit = run_git(shop.repo, "rev-parse", "private")
     pack = build_pack()
     if reference == "tree":
-        commit = git(shop.repo, "commit-tree", "private:", "-p", "main", "-m", "steal")
+        commit = run_git(shop.repo, "commit-tree", "private:", "-p", "main", "-m", "steal")
         command = ["git", "pack-objects", "-q", "--stdout"]
         pack = subprocess.check_output(command, cwd=shop.repo, input=f"{commit}\n".encode())
     elif reference == "delta base":
-        commit = git(shop.repo, "rev-parse", "main")
-        blob = bytes.fromhex(git(shop.repo, "rev-parse", "private:plan"))
+        commit = run_git(shop.repo, "rev-parse", "main")
+        blob = bytes.fromhex(run_git(shop.repo, "rev-parse", "private:plan"))
         copy_seven_bytes = bytes([len("private plan"), 7, 0x90, 7])
         pack = build_pack(b"\x74" + blob + zlib.compress(copy_seven_bytes))
-    with open_branch(shop.peer, shop.add()) as branch:
+    with open_branch(shop.peer, shop.add_task()) as branch:
         with pytest.raises(SomaError):
             branch.receive_result(Bundle(commit, "sha1", pack), "scout@lab")
         assert branch.state.tip == branch.state.base
 
 
-def test_a_git_command_that_hangs_fails_even_as_a_query(
-    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_git_query_that_hangs_raises_instead_of_returning_empty(
+    shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     os.mkfifo(tmp_path / "pipe")
     monkeypatch.setattr("peer.tasks.git.COMMAND_TIMEOUT_S", 0.1)
@@ -97,87 +106,93 @@ def test_a_git_command_that_hangs_fails_even_as_a_query(
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
 
 
-def bundle_remote_result(shop: Shop, script: str, *identity: str) -> Bundle:
+def bundle_remote_result(shop: RepositoryPeer, script: str, *identity: str) -> Bundle:
     """Run a script in a clone, and return its changes as another peer would send them."""
     clone = shop.repo.parent / "worker"
-    git(clone.parent, "clone", "-q", str(shop.repo), clone.name)
+    run_git(clone.parent, "clone", "-q", str(shop.repo), clone.name)
     subprocess.run(["sh", "-ec", script], cwd=clone, check=True)
-    git(clone, "add", "--all", "--force")
-    git(clone, *identity, "commit", "-qm", "result")
+    run_git(clone, "add", "--all", "--force")
+    run_git(clone, *identity, "commit", "-qm", "result")
     return bundle_head(clone, "^origin/main")
 
 
-def test_the_clean_up_keeps_a_remote_result_that_was_never_published(shop: Shop) -> None:
-    task = shop.add()
+def test_clean_up_keeps_a_remote_result_that_was_never_published(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
     bundle = bundle_remote_result(shop, "echo right > price.txt")
     with open_branch(shop.peer, task) as branch:
         branch.synchronize()
-        git(shop.repo, "switch", "-q", branch.name)
+        run_git(shop.repo, "switch", "-q", branch.name)
         with pytest.raises(SomaError):
             branch.receive_result(bundle, "scout@lab")
-    git(shop.repo, "switch", "-q", "main")
+    run_git(shop.repo, "switch", "-q", "main")
     queue.cancel_task(shop.peer, task.id)
-    shop.forget_finished_tasks()
+    shop.delete_finished_tasks()
     (mirror,) = shop.list_mirrors()
-    assert git(mirror, "show", f"{branch.name}:price.txt") == "right"
+    assert run_git(mirror, "show", f"{branch.name}:price.txt") == "right"
 
 
 @pytest.mark.parametrize(
     "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
 )
-def test_a_result_that_would_replace_an_ignored_file_is_refused(shop: Shop, script: str) -> None:
+def test_result_that_would_replace_an_ignored_file_is_refused(
+    shop: RepositoryPeer, script: str
+) -> None:
     (shop.repo / "logs").mkdir()
     for name in ("my.log", "logs/old.log"):
         (shop.repo / name).write_text("precious")
     bundle = bundle_remote_result(shop, script)
-    with open_branch(shop.peer, shop.add()) as branch, pytest.raises(ChangeRefusedError):
+    with open_branch(shop.peer, shop.add_task()) as branch, pytest.raises(ChangeRefusedError):
         branch.receive_result(bundle, "scout@lab")
     with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add(), f"rm .gitignore; {script}")
-    result = run_attempt(shop, shop.add(), "rm .gitignore; mkdir logs; touch logs/new.log")
+        run_attempt(shop, shop.add_task(), f"rm .gitignore; {script}")
+    result = run_attempt(shop, shop.add_task(), "rm .gitignore; mkdir logs; touch logs/new.log")
     assert result.changed_files == (".gitignore", "logs/new.log")
 
 
 @pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
-def test_a_remote_commit_always_names_its_worker(shop: Shop, honest_roles: tuple[str, ...]) -> None:
+def test_remote_commit_always_names_its_worker(
+    shop: RepositoryPeer, honest_roles: tuple[str, ...]
+) -> None:
     identity = []
     for role in honest_roles:
         identity += ["-c", f"{role}.name=scout@lab", "-c", f"{role}.email=scout@lab"]
     bundle = bundle_remote_result(shop, "touch new", *identity)
-    with open_branch(shop.peer, shop.add()) as branch:
+    with open_branch(shop.peer, shop.add_task()) as branch:
         branch.receive_result(bundle, "scout@lab")
-    names = git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
+    names = run_git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
     assert names.split() == ["scout@lab"] * 4
     assert (branch.state.tip == bundle.commit) == (len(honest_roles) == 2)
 
 
 @pytest.mark.parametrize("kind", ["branch", "tag"])
-def test_fetching_refuses_a_name_that_belongs_to_another_commit(shop: Shop, kind: str) -> None:
-    git(shop.repo, kind, "release")
-    task = shop.add()
+def test_fetching_refuses_a_name_that_belongs_to_another_commit(
+    shop: RepositoryPeer, kind: str
+) -> None:
+    run_git(shop.repo, kind, "release")
+    task = shop.add_task()
     result = run_attempt(shop, task, "touch new")
     with pytest.raises(UsageError):
         fetch_result(shop.peer, task.id, None, "release")
-    assert git(shop.repo, "rev-parse", "release") == git(shop.repo, "rev-parse", "main")
+    assert run_git(shop.repo, "rev-parse", "release") == run_git(shop.repo, "rev-parse", "main")
     for _ in range(2):
         fetch_result(shop.peer, task.id, None, "unused")
-    assert git(shop.repo, "rev-parse", "unused") == result.commit
+    assert run_git(shop.repo, "rev-parse", "unused") == result.commit
 
 
-def test_a_result_names_the_files_that_were_omitted_as_placeholders(shop: Shop) -> None:
-    task = shop.add()
-    shop.work(
+def test_result_names_the_files_that_were_omitted_as_placeholders(shop: RepositoryPeer) -> None:
+    task = shop.add_task()
+    shop.run_worker(
         "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
     )
-    assert shop.made(task)["changed"] == ["new"]
-    assert shop.made(task)["omitted"] == ".mcp.json, .vscode/launch.json"
+    assert shop.get_metadata(task)["changed"] == ["new"]
+    assert shop.get_metadata(task)["omitted"] == ".mcp.json, .vscode/launch.json"
 
 
-def test_the_workers_excludes_do_not_apply_to_another_peers_task(
-    shop: Shop, global_config: Path
+def test_workers_excludes_do_not_apply_to_another_peers_task(
+    shop: RepositoryPeer, global_config: Path
 ) -> None:
     (global_config / "ignore").write_text("notes\n")
-    task = shop.add()._replace(
+    task = shop.add_task()._replace(
         options_json=TaskOptions(repo="remote", keeper="scout@lab").to_json_text()
     )
     receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())

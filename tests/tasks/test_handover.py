@@ -1,4 +1,4 @@
-"""A task with a repository goes from machine to machine: each has a home and processes."""
+"""A task with a repository moves between machines, each with its own home and processes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,74 +18,60 @@ from peer.core.context import open_peer
 from peer.storage.paths import select_identity
 from peer.tasks import dispatch
 from peer.tick.phases import run_tick
+from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import PeerCli, make_network
 
-_ME = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
-
-
-def git(folder: Path, *words: str) -> str:
-    ran = subprocess.run(["git", *_ME, *words], cwd=folder, capture_output=True, text=True)
-    assert ran.returncode == 0, ran.stderr
-    return ran.stdout.strip()
+__all__ = ["repo"]
 
 
 class Machine:
-    """One peer with a home of its own, and an agent that is a shell script."""
+    """One peer with its own home, whose agent is a shell script."""
 
     def __init__(self, base: Path, name: str, script: str = "") -> None:
         self.name = name
         self.home = base / f"of {name}"
         self.agent = base / f"{name}.sh"
         shutil.copytree(base / "home", self.home)
-        self.typed = PeerCli(base, {"PEER_HOME": str(self.home), "PEER_NAME": name})
+        self.cli = PeerCli(base, {"PEER_HOME": str(self.home), "PEER_NAME": name})
         self.agent.write_text(script)
-        self.typed("config", "set", "work.normal", "hand")
+        self.cli("config", "set", "work.normal", "hand")
         if script:
-            self.typed("config", "set", "engines.hand", f"sh {self.agent}")
-            self.typed("config", "set", "work.full", "dev")
+            self.cli("config", "set", "engines.hand", f"sh {self.agent}")
+            self.cli("config", "set", "work.full", "dev")
 
-    def tasks(self) -> Any:
-        return self.typed("tasks", "--all", "--json").json
+    def list_tasks(self) -> Any:
+        return self.cli("tasks", "--all", "--json").json
 
-    def until(self, is_so: Callable[[], bool]) -> None:
-        """Tick until something is so."""
-        end = time.monotonic() + 300
-        while not is_so():
-            assert time.monotonic() < end, json.dumps(self.tasks())
-            self.typed("tick")
+    def tick_until(self, condition: Callable[[], bool]) -> None:
+        """Tick until a condition holds."""
+        deadline = time.monotonic() + 300
+        while not condition():
+            assert time.monotonic() < deadline, json.dumps(self.list_tasks())
+            self.cli("tick")
             time.sleep(0.2)
 
 
-@pytest.fixture
-def repo(tmp_path: Path) -> Path:
-    made = tmp_path / "shop"
-    made.mkdir()
-    git(made, "init", "-q", "-b", "main")
-    (made / "price.txt").write_text("wrong\n")
-    git(made, "add", ".")
-    git(made, "commit", "-qm", "begun")
-    return made
-
-
 @pytest.mark.slow
-def test_another_machine_finishes_what_a_dead_one_had(
+def test_another_peer_finishes_the_task_of_a_dead_assignee(
     tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-10, TEAM-11, TEAM-12: and where the check refuses it, the same agent hears why."""
+    """TEAM-10, TEAM-11, TEAM-12: after a failed check, the same agent is given the reason."""
     make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     core = Machine(tmp_path, "core")
-    begun = tmp_path / "begun"
+    pid_file = tmp_path / "begun"
     prompts = tmp_path / "prompts"
-    others = {
+    assignees = {
         name: Machine(
-            tmp_path, name, f"echo $PPID $$ > {begun}.new; mv {begun}.new {begun}; exec sleep 600"
+            tmp_path,
+            name,
+            f"echo $PPID $$ > {pid_file}.new; mv {pid_file}.new {pid_file}; exec sleep 600",
         )
         for name in ("librarian", "scout")
     }
-    for one in (*others.values(), core):
-        one.typed("tick")
+    for machine in (*assignees.values(), core):
+        machine.cli("tick")
     (tmp_path / "notes.txt").write_text("in euros")
-    task = core.typed(
+    task = core.cli(
         "do",
         "--squad",
         "dev",
@@ -96,87 +81,89 @@ def test_another_machine_finishes_what_a_dead_one_had(
         "grep right price.txt",
         "--attach",
         str(tmp_path / "notes.txt"),
-        "mend the price",
+        "fix the price",
         "--json",
     ).json
-    core.until(lambda: core.tasks()[0]["state"] == "running")
-    dead = others.pop(core.tasks()[0]["agent"].partition("@")[0])
-    dead.until(begun.exists)
-    for pid in begun.read_text().split():  # its worker, and its agent
+    core.tick_until(lambda: core.list_tasks()[0]["state"] == "running")
+    dead = assignees.pop(core.list_tasks()[0]["agent"].partition("@")[0])
+    dead.tick_until(pid_file.exists)
+    for pid in pid_file.read_text().split():  # The worker and its agent.
         os.kill(int(pid), signal.SIGKILL)
     dead.home.rename(tmp_path / "lost")
 
-    (other,) = others.values()
+    (other,) = assignees.values()
     other.agent.write_text(
         f'printf "%s\\0" "$1" >> {prompts}\ntest -e tried && echo right > price.txt\n'
         "touch tried; cat ../files/notes.txt"
     )
-    core.typed("tick")  # which reads its last heartbeat
-    with monkeypatch.context() as soon:
-        soon.setattr(dispatch, "LEASE_MS_MIN", 0)
-        soon.setattr(dispatch, "LEASE_BEATS", 0)
+    core.cli("tick")  # This reads the dead peer's last heartbeat.
+    with monkeypatch.context() as patch:
+        patch.setattr(dispatch, "MIN_LEASE_MS", 0)
+        patch.setattr(dispatch, "HEARTBEATS_PER_LEASE", 0)
         run_tick(open_peer(*select_identity(str(core.home), "peers", "core", None)))
 
     def is_done() -> bool:
-        other.typed("tick")
-        return bool(core.tasks()[0]["state"] == "done")
+        other.cli("tick")
+        return bool(core.list_tasks()[0]["state"] == "done")
 
-    core.until(is_done)
+    core.tick_until(is_done)
     first, second = prompts.read_text().split("\0")[:-1]
-    assert "mend the price" in first
+    assert "fix the price" in first
     assert "not accepted" in second
-    shown = core.typed("task", "show", task["id"]).stdout
-    made = core.typed("task", "show", task["id"], "--json").json["made"]
-    core.typed("task", "fetch", task["id"], "--branch", "mended")
-    assert git(repo, "show", "mended:price.txt") == "right"
-    assert made["commit"] == git(repo, "rev-parse", "mended")
-    assert made["by"] == f"{other.name}@lab"
-    assert made["check"]["status"] == 0
-    assert core.tasks()[0]["result"] == "in euros"
-    assert made["message"] in shown
-    assert task["id"] in git(repo, "log", "-1", "mended"), "a commit names the wish"
-    assert "merged" not in made
-    git(repo, "merge", "-q", "mended")
-    assert "merged     main" in core.typed("task", "show", task["id"]).stdout
+    output = core.cli("task", "show", task["id"]).stdout
+    metadata = core.cli("task", "show", task["id"], "--json").json["made"]
+    core.cli("task", "fetch", task["id"], "--branch", "fixed")
+    assert run_git(repo, "show", "fixed:price.txt") == "right"
+    assert metadata["commit"] == run_git(repo, "rev-parse", "fixed")
+    assert metadata["by"] == f"{other.name}@lab"
+    assert metadata["check"]["status"] == 0
+    assert core.list_tasks()[0]["result"] == "in euros"
+    assert metadata["message"] in output
+    assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
+    assert "merged" not in metadata
+    run_git(repo, "merge", "-q", "fixed")
+    assert "merged     main" in core.cli("task", "show", task["id"]).stdout
 
 
 @pytest.mark.slow
-def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: Path) -> None:
+def test_rate_limited_assignee_passes_branch_and_notes_to_the_next(
+    tmp_path: Path, repo: Path
+) -> None:
     """TEAM-12, TEAM-13."""
     make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     first = Machine(tmp_path, "librarian", "echo half > price.txt; echo usage limit; exit 1")
     second = Machine(tmp_path, "scout", 'echo whole >> price.txt; echo "$1"')
     core = Machine(tmp_path, "core")
-    for one in (first, second, core):
-        one.typed("tick")
-    task = core.typed("do", "--squad", "dev", "--repo", str(repo), "mend it").stdout.strip()
-    core.typed("task", "tell", task, "in euros")
+    for machine in (first, second, core):
+        machine.cli("tick")
+    task = core.cli("do", "--squad", "dev", "--repo", str(repo), "fix it").stdout.strip()
+    core.cli("task", "tell", task, "in euros")
 
     def is_done() -> bool:
-        first.typed("tick")
-        second.typed("tick")
-        return bool(core.tasks()[0]["state"] == "done")
+        first.cli("tick")
+        second.cli("tick")
+        return bool(core.list_tasks()[0]["state"] == "done")
 
-    core.until(is_done)
-    assert git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
-    assert "in euros" in core.tasks()[0]["result"]
-    assert r"librarian\@lab began this" in core.tasks()[0]["result"]
+    core.tick_until(is_done)
+    assert run_git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
+    assert "in euros" in core.list_tasks()[0]["result"]
+    assert r"librarian\@lab started this task" in core.list_tasks()[0]["result"]
 
 
 @pytest.mark.slow
-def test_who_waits_gets_a_long_result_whole_checked_and_with_its_proof(tmp_path: Path) -> None:
-    """TEAM-11, TEAM-14: though nobody else ticks for it."""
+def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path: Path) -> None:
+    """TEAM-11, TEAM-14: `--wait` syncs by itself."""
     make_network(tmp_path)
     core = Machine(tmp_path, "core")
     scout = Machine(tmp_path, "scout")
-    scout.typed("config", "set", "methods.count", "seq 9000")
+    scout.cli("config", "set", "methods.count", "seq 9000")
     check = ("--check", "grep 9000 *")
-    words = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
-    task = core.typed(*words).stdout.strip()
-    scout.until(lambda: [one["state"] for one in scout.tasks()] == ["done"])
-    assert core.typed(*words, "--wait").stdout.endswith("characters more\n")
-    whole = Path(core.typed("task", "fetch", task).stdout.strip()).read_bytes()
-    assert whole.decode() == scout.tasks()[0]["result"]
-    made = core.typed("task", "show", task, "--json").json["made"]
-    assert (made["command"], made["status"]) == ("count", "0")
-    assert made["sha256"] == [hashlib.sha256(whole).hexdigest()]
+    argv = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
+    task = core.cli(*argv).stdout.strip()
+    scout.tick_until(lambda: [row["state"] for row in scout.list_tasks()] == ["done"])
+    assert core.cli(*argv, "--wait").stdout.endswith("more characters\n")
+    content = Path(core.cli("task", "fetch", task).stdout.strip()).read_bytes()
+    assert content.decode() == scout.list_tasks()[0]["result"]
+    metadata = core.cli("task", "show", task, "--json").json["made"]
+    assert (metadata["command"], metadata["status"]) == ("count", "0")
+    assert metadata["sha256"] == [hashlib.sha256(content).hexdigest()]

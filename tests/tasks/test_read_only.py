@@ -10,8 +10,9 @@ import pytest
 
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, queue
+from peer.tasks import dispatch, queue, submit, updates
 from peer.tasks.git_rules import GitRules
+from peer.tasks.paths import MIRRORS
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.task_branch import open_branch
 from peer.tick.phases import run_tick
@@ -19,8 +20,15 @@ from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import UsageError
 from tests.integrations.test_mcp_task_tools import opened
-from tests.tasks.test_clones import bundle_head, global_config, read_objects, run_attempt
-from tests.tasks.test_repositories import Shop, git, shop
+from tests.support.git_repositories import (
+    RepositoryPeer,
+    bundle_head,
+    global_config,
+    read_objects,
+    run_attempt,
+    run_git,
+    shop,
+)
 
 __all__ = ["global_config", "shop"]
 
@@ -34,12 +42,12 @@ def assert_no_plaintext(*repositories: Path) -> None:
 
 
 @pytest.mark.parametrize("first_ending", ["echo done", "exit 1", "kill -9 $PPID"])
-def test_a_secret_is_never_committed_however_the_attempt_ends(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch, first_ending: str
+def test_secret_is_never_committed_however_the_attempt_ends(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, first_ending: str
 ) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE})
-    task = shop.add()
+    task = shop.add_task()
     script = f"{_ADD_SECRET}; git add .; git commit -qm secret; {first_ending}"
     if first_ending == "exit 1":
         # This worker runs in the test's process, so that it does not wait between tries.
@@ -47,22 +55,24 @@ def test_a_secret_is_never_committed_however_the_attempt_ends(
         shop.script.write_text(script)
         run_slot(shop.peer, 0, make_task_runner(0))
     else:
-        shop.work(script)
-    shop.work("echo done")
-    assert shop.now(task).state == "failed"
+        shop.run_worker(script)
+    shop.run_worker("echo done")
+    assert shop.reload(task).state == "failed"
     with pytest.raises(UsageError):
         queue.accept_result(shop.peer, task.id)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
-def test_a_refused_change_goes_back_to_the_agent_with_the_path(shop: Shop) -> None:
+def test_refused_change_goes_back_to_the_agent_with_the_path(shop: RepositoryPeer) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE})
-    task = shop.add()
-    shop.work(f"rm new.secret @*.secret || {{ {_ADD_SECRET}; touch @key.secret kept; }}; echo ok")
-    assert (shop.now(task).state, shop.made(task)["changed"]) == ("done", ["kept"])
-    assert "new.secret" in shop.now(task).reason + shop.told()[1]
-    assert "@key" not in shop.told()[1]
+    task = shop.add_task()
+    shop.run_worker(
+        f"rm new.secret @*.secret || {{ {_ADD_SECRET}; touch @key.secret kept; }}; echo ok"
+    )
+    assert (shop.reload(task).state, shop.get_metadata(task)["changed"]) == ("done", ["kept"])
+    assert "new.secret" in shop.reload(task).reason + shop.list_prompts()[1]
+    assert "@key" not in shop.list_prompts()[1]
 
 
 @pytest.mark.parametrize(
@@ -79,27 +89,27 @@ def test_a_refused_change_goes_back_to_the_agent_with_the_path(shop: Shop) -> No
     ],
 )
 def test_no_change_to_the_attributes_makes_a_filtered_file_writable(
-    shop: Shop, script: str
+    shop: RepositoryPeer, script: str
 ) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
     with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add(), script)
+        run_attempt(shop, shop.add_task(), script)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
-def test_a_filter_that_an_earlier_attempt_removed_still_applies(shop: Shop) -> None:
+def test_filter_that_an_earlier_attempt_removed_still_applies(shop: RepositoryPeer) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE})
-    task = shop.add()
+    task = shop.add_task()
     run_attempt(shop, task, "rm .gitattributes")
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
 
 
 @pytest.mark.parametrize("location", ["info", "global", "configured"])
-def test_attributes_outside_the_commits_apply(
-    shop: Shop, global_config: Path, location: str
+def test_git_attributes_outside_the_commits_make_files_read_only(
+    shop: RepositoryPeer, global_config: Path, location: str
 ) -> None:
     """TEAM-62."""
     path = {
@@ -109,23 +119,27 @@ def test_attributes_outside_the_commits_apply(
     }[location]
     path.write_text("[attr]encrypted filter=crypt\n*.secret encrypted\n")
     if location == "configured":
-        git(shop.repo, "config", "core.attributesFile", str(path))
+        run_git(shop.repo, "config", "core.attributesFile", str(path))
     with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add(), _ADD_SECRET)
+        run_attempt(shop, shop.add_task(), _ADD_SECRET)
 
 
 @pytest.mark.parametrize("state", ["untracked", "staged", "only staged"])
 @pytest.mark.parametrize("directory", ["", "subdirectory"])
-def test_uncommitted_attributes_apply(shop: Shop, state: str, directory: str) -> None:
+def test_uncommitted_gitattributes_make_files_read_only(
+    shop: RepositoryPeer, state: str, directory: str
+) -> None:
     """TEAM-62."""
     attributes = shop.repo / ".gitattributes"
     attributes.write_text("/new.secret filter=crypt\n")
     if state != "untracked":
-        git(shop.repo, "add", ".gitattributes")
+        run_git(shop.repo, "add", ".gitattributes")
     if state == "only staged":
         attributes.write_text("")
     (shop.repo / directory).mkdir(exist_ok=True)
-    task = queue.add_task(shop.peer, "add it", options=TaskOptions(repo=str(shop.repo / directory)))
+    task = submit.add_task(
+        shop.peer, "add it", options=TaskOptions(repo=str(shop.repo / directory))
+    )
     assert run_attempt(shop, task, "touch plain").changed_files == ("plain",)
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
@@ -134,35 +148,39 @@ def test_uncommitted_attributes_apply(shop: Shop, state: str, directory: str) ->
 
 @pytest.mark.parametrize("scope", ["--local", "--worktree"])
 def test_relative_attributes_file_of_a_linked_worktree_applies(
-    shop: Shop, tmp_path: Path, scope: str
+    shop: RepositoryPeer, tmp_path: Path, scope: str
 ) -> None:
     """TEAM-62: the rule is also among those that a remote worker receives."""
     worktree = tmp_path / "linked"
-    git(shop.repo, "config", "extensions.worktreeConfig", "true")
-    git(shop.repo, "worktree", "add", "-q", str(worktree))
-    git(worktree, "config", scope, "core.attributesFile", ".rules")
+    run_git(shop.repo, "config", "extensions.worktreeConfig", "true")
+    run_git(shop.repo, "worktree", "add", "-q", str(worktree))
+    run_git(worktree, "config", scope, "core.attributesFile", ".rules")
     (worktree / ".rules").write_text(_RULE)
-    task = queue.add_task(shop.peer, "add it", options=TaskOptions(repo=str(worktree)))
+    task = submit.add_task(shop.peer, "add it", options=TaskOptions(repo=str(worktree)))
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
     with open_branch(shop.peer, task) as branch:
         assert branch.read_rules().global_attributes == _RULE
 
 
-def test_a_global_filter_decrypts_nothing_for_the_agent(shop: Shop, global_config: Path) -> None:
+def test_global_filter_decrypts_nothing_for_the_agent(
+    shop: RepositoryPeer, global_config: Path
+) -> None:
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
     (global_config / "config").write_text('[filter "crypt"]\nsmudge = echo plaintext\n')
-    result = run_attempt(shop, shop.add(), "grep -q ciphertext old.secret; touch old.secret new")
+    result = run_attempt(
+        shop, shop.add_task(), "grep -q ciphertext old.secret; touch old.secret new"
+    )
     assert result.changed_files == ("new",)
 
 
 @pytest.mark.skipif(not shutil.which("git-crypt"), reason="git-crypt is not installed")
-def test_a_git_crypt_repository_allows_changes_to_plain_files_only(shop: Shop) -> None:
+def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: RepositoryPeer) -> None:
     """TEAM-62."""
-    git(shop.repo, "crypt", "init")
+    run_git(shop.repo, "crypt", "init")
     attributes = "* text=auto\n*.secret filter=git-crypt diff=git-crypt\n"
     shop.commit_files({".gitattributes": attributes, "old.secret": "plaintext"})
-    task = shop.add()
+    task = shop.add_task()
     result = run_attempt(shop, task, "grep -qa GITCRYPT old.secret; echo right > price.txt")
     assert result.changed_files == ("price.txt",)
     with pytest.raises(ChangeRefusedError):
@@ -182,35 +200,37 @@ def test_a_git_crypt_repository_allows_changes_to_plain_files_only(shop: Shop) -
         "rm test.sh; git init -q test.sh",
     ],
 )
-def test_submodules_are_read_only_and_nested_repositories_refused(shop: Shop, script: str) -> None:
+def test_submodules_are_read_only_and_nested_repositories_refused(
+    shop: RepositoryPeer, script: str
+) -> None:
     """TEAM-62."""
-    head = git(shop.repo, "rev-parse", "HEAD")
-    git(shop.repo, "update-index", "--add", "--cacheinfo", f"160000,{head},library")
+    head = run_git(shop.repo, "rev-parse", "HEAD")
+    run_git(shop.repo, "update-index", "--add", "--cacheinfo", f"160000,{head},library")
     shop.commit_files({".gitmodules": '[submodule "library"]\npath = library\n'})
-    task = shop.add()
+    task = shop.add_task()
     assert run_attempt(shop, task, "touch new").changed_files == ("new",)
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, script)
 
 
 @pytest.mark.parametrize("is_removed_again", [False, True])
-def test_the_submitter_lets_no_secret_of_another_peer_into_the_repository(
-    shop: Shop, tmp_path: Path, is_removed_again: bool
+def test_submitter_keeps_filtered_files_of_a_remote_result_out_of_the_repository(
+    shop: RepositoryPeer, tmp_path: Path, is_removed_again: bool
 ) -> None:
-    """TEAM-62: not in an intermediate commit either."""
+    """TEAM-62: this includes intermediate commits."""
     shop.commit_files({".gitattributes": _RULE})
-    git(tmp_path, "clone", "-q", str(shop.repo), "worker")
+    run_git(tmp_path, "clone", "-q", str(shop.repo), "worker")
     script = f"rm .gitattributes; {_ADD_SECRET}; git add -A"
     subprocess.run(["sh", "-ec", script], cwd=tmp_path / "worker", check=True)
-    git(tmp_path / "worker", "commit", "-qm", "add a secret")
-    task = shop.add()
+    run_git(tmp_path / "worker", "commit", "-qm", "add a secret")
+    task = shop.add_task()
     with open_branch(shop.peer, task) as branch:
         if is_removed_again:
-            git(tmp_path / "worker", "mv", "price.txt", "cost.txt")
-            git(tmp_path / "worker", "rm", "-q", "new.secret")
-            git(tmp_path / "worker", "commit", "-qm", "remove it")
+            run_git(tmp_path / "worker", "mv", "price.txt", "cost.txt")
+            run_git(tmp_path / "worker", "rm", "-q", "new.secret")
+            run_git(tmp_path / "worker", "commit", "-qm", "remove it")
             branch.receive_result(bundle_head(tmp_path / "worker", "^origin/main"), "scout@lab")
-            assert shop.file(task, "cost.txt") == "wrong"
+            assert shop.read_branch_file(task, "cost.txt") == "wrong"
         else:
             with pytest.raises(ChangeRefusedError):
                 branch.receive_result(bundle_head(tmp_path / "worker", "^origin/main"), "scout@lab")
@@ -220,26 +240,28 @@ def test_the_submitter_lets_no_secret_of_another_peer_into_the_repository(
 @pytest.mark.slow
 @pytest.mark.parametrize("is_worker_honest", [True, False])
 @pytest.mark.parametrize("ending", ["echo done", "exit 1"])
-def test_a_remote_task_that_adds_a_secret_fails(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_worker_honest: bool, ending: str
+def test_remote_task_that_adds_a_filtered_file_fails(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_worker_honest: bool, ending: str
 ) -> None:
     """TEAM-10, TEAM-62: an honest worker learns the submitter's attributes and sends nothing."""
-    shop.typed("squad", "add", "dev", "core", "scout")
+    shop.cli("squad", "add", "dev", "core", "scout")
     settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.full": "dev"}
-    update_settings(str(shop.typed.get_peer_dir("scout")), settings)
+    update_settings(str(shop.cli.get_peer_dir("scout")), settings)
     shop.script.write_text(f"{_ADD_SECRET}; {ending}")
     (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
     monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
     if not is_worker_honest:
         monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
-    task = queue.add_task(shop.peer, "add it", options=TaskOptions(on="scout", repo=str(shop.repo)))
-    with opened(shop.typed, "scout") as worker:
+    task = submit.add_task(
+        shop.peer, "add it", options=TaskOptions(on="scout", repo=str(shop.repo))
+    )
+    with opened(shop.cli, "scout") as worker:
         for _ in range(12):
             for peer in (worker, shop.peer):
                 run_tick(peer)
                 run_slot(peer, 0, make_task_runner(0))
-                dispatch.flush_outbox(peer, dispatch.dispatch_pending(peer))
-    assert (shop.now(task).state, shop.now(task).failed_attempts) == ("failed", 3)
+                updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+    assert (shop.reload(task).state, shop.reload(task).failed_attempts) == ("failed", 3)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
-    (worker_mirror,) = (shop.typed.get_peer_dir("scout") / queue.MIRRORS).glob("*.git")
+    (worker_mirror,) = (shop.cli.get_peer_dir("scout") / MIRRORS).glob("*.git")
     assert (b"plaintext" not in read_objects(worker_mirror)) == is_worker_honest

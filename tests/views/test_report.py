@@ -6,13 +6,13 @@ from pathlib import Path
 
 from peer.core import settings
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import submit
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.integrations.test_mcp_task_tools import opened
+from tests.support.json_server import serve_json
 from tests.support.peer_cli import make_network, run_on_terminal
-from tests.tasks.test_approvals import governed
-from tests.worker.test_api_agent import model
+from tests.support.task_network import make_governed_network
 
 
 def test_a_steward_reads_what_the_peers_of_his_home_did_within_80_columns(tmp_path: Path) -> None:
@@ -20,8 +20,8 @@ def test_a_steward_reads_what_the_peers_of_his_home_did_within_80_columns(tmp_pa
     typist.add_steward_mailbox()
     with opened(typist, "core") as core:
         for number in range(10):
-            queue.add_task(core, f"echo {number} " + "many words " * 30)
-        task = queue.add_task(core, "echo look", options=TaskOptions(review=True))
+            submit.add_task(core, f"echo {number} " + "many words " * 30)
+        task = submit.add_task(core, "echo look", options=TaskOptions(review=True))
         run_slot(core, 0, make_task_runner(0))
     said = run_on_terminal(typist, ["report", "--as", "kay"], 80)
     assert "10 tasks were done.\n1 thing needs you." in said
@@ -40,13 +40,13 @@ def test_reports_that_were_stopped_can_be_asked_for_again(tmp_path: Path) -> Non
 
 
 def test_an_address_gets_it_also_after_it_was_away() -> None:
-    network = governed()
+    network = make_governed_network()
     answers = [503, 200]
     core = network.peers["core"]
-    with model(lambda body: (answers.pop(0), {})) as (url, asked):
+    with serve_json(lambda body: (answers.pop(0), {})) as (url, asked):
         core.settings = settings.build_settings({"report.url": url})
-        queue.add_task(core, "echo copper")
-        queue.add_task(core, "the last 100 hours", method="report")
+        submit.add_task(core, "echo copper")
+        submit.add_task(core, "the last 100 hours", method="report")
         for _ in range(3):
             run_slot(core, 0, make_task_runner(0))
             network.clock.advance(48 * 3_600_000)

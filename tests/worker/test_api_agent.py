@@ -1,13 +1,9 @@
-"""The agent `api`: models paid by the token, over a server that speaks as theirs do."""
+"""The `api` engine for pay-per-token models, tested against a fake provider."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,189 +14,166 @@ import pytest
 from peer.core.settings import ApiSettings
 from peer.core.settings_editor import update_settings
 from peer.worker import api_agent
-from tests.cli.test_run import eventually
+from tests.support.json_server import Json, Responder, serve_json
 from tests.support.peer_cli import PeerCli, make_network
-
-Json = dict[str, Any]
-Mind = Callable[[Json], tuple[int, Json]]
+from tests.support.polling import wait_until
 
 
-@contextmanager
-def model(mind: Mind) -> Iterator[tuple[str, list[Json]]]:
-    """Its address, and what it was asked."""
-    asked: list[Json] = []
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            asked.append(body | {"path": self.path, "headers": dict(self.headers)})
-            status, said = mind(body)
-            data = json.dumps(said).encode()
-            self.send_response(status)
-            self.send_header("Content-Length", str(len(data)))
-            self.end_headers()
-            self.wfile.write(data)
-
-        def log_message(self, format: str, *args: object) -> None:
-            """Nobody reads it."""
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}", asked
-        server.shutdown()
-
-
-def anthropic(body: Json) -> tuple[int, Json]:
-    """It hands in a result with its tool, then ends."""
-    used = {"input_tokens": 1_000, "output_tokens": 100}
+def respond_as_anthropic(body: Json) -> tuple[int, Json]:
+    """Call the tool `finish`, then end the turn."""
+    usage = {"input_tokens": 1_000, "output_tokens": 100}
     last = body["messages"][-1]["content"]
     if isinstance(last, str):
         call = {"type": "tool_use", "id": "c1", "name": "finish", "input": {"text": "42"}}
-        return 200, {"content": [{"type": "text", "text": "I see"}, call], "usage": used}
+        return 200, {"content": [{"type": "text", "text": "I see"}, call], "usage": usage}
     assert "Handed in" in last[0]["content"], last
-    return 200, {"content": [{"type": "text", "text": "done"}], "usage": used}
+    return 200, {"content": [{"type": "text", "text": "done"}], "usage": usage}
 
 
-def openai(body: Json) -> tuple[int, Json]:
-    used = {"prompt_tokens": 1_000, "completion_tokens": 100}
+def respond_as_openai(body: Json) -> tuple[int, Json]:
+    usage = {"prompt_tokens": 1_000, "completion_tokens": 100}
     last = body["messages"][-1]
     function = {"name": "finish", "arguments": '{"text": "43"}'}
     message: Json = {"role": "assistant", "content": "done"}
     if last["role"] == "user":
         message |= {"tool_calls": [{"id": "c1", "type": "function", "function": function}]}
-    return 200, {"choices": [{"message": message}], "usage": used}
+    return 200, {"choices": [{"message": message}], "usage": usage}
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def configure(typist: PeerCli, url: str, **more: str) -> None:
-    """Let core pay for a model there."""
-    values = {"paid": "yes", "url": url, "key": "MY_KEY", **more}
-    said = {f"api.{name}": value for name, value in values.items()} | {"work.normal": "api"}
-    update_settings(str(typist.get_peer_dir("core")), said)
+def configure_api(cli: PeerCli, url: str, **overrides: str) -> None:
+    """Configure core to use the paid model API at a URL."""
+    values = {"paid": "yes", "url": url, "key": "MY_KEY", **overrides}
+    api_settings = {f"api.{name}": value for name, value in values.items()} | {"work.normal": "api"}
+    update_settings(str(cli.get_peer_dir("core")), api_settings)
 
 
 @pytest.mark.parametrize(
-    ("shape", "mind", "says"),
+    ("shape", "respond", "expected_result"),
     [
-        ("anthropic", anthropic, "42"),
-        ("openai", openai, "43"),
+        ("anthropic", respond_as_anthropic, "42"),
+        ("openai", respond_as_openai, "43"),
     ],
 )
-def test_a_model_does_a_task_with_its_tools_and_is_paid(
-    typist: PeerCli, shape: str, mind: Mind, says: str
+def test_api_agent_finishes_task_with_tools_and_records_its_cost(
+    cli: PeerCli, shape: str, respond: Responder, expected_result: str
 ) -> None:
-    with model(mind) as (url, asked):
-        configure(typist, url, shape=shape)
+    with serve_json(respond) as (url, requests):
+        configure_api(cli, url, shape=shape)
         env = {"MY_KEY": "secret"}
-        words = ("do", "--as", "core", "--wait", "--model", "tiny", "what is it?", "--json")
-        done = typist(*words, env=env).json
-        assert asked[0]["model"] == "tiny"
-        assert (done["result"], done["tokens"], done["cost"]) == (says, 2_200, 0.009)
-        assert "secret" in str(asked[0]["headers"])
-        assert "add_task" in str(asked[0]["tools"])
+        argv = ("do", "--as", "core", "--wait", "--model", "tiny", "what is it?", "--json")
+        task = cli(*argv, env=env).json
+        assert requests[0]["model"] == "tiny"
+        assert (task["result"], task["tokens"], task["cost"]) == (expected_result, 2_200, 0.009)
+        assert "secret" in str(requests[0]["headers"])
+        assert "add_task" in str(requests[0]["tools"])
 
 
-def test_nothing_is_paid_before_a_person_says_so(typist: PeerCli) -> None:
-    said = typist("do", "--as", "core", "--engine", "api", "what is it?", code=6).stderr
-    assert "`peer config set api.paid yes" in said
+def test_api_engine_is_refused_until_api_paid_is_enabled(cli: PeerCli) -> None:
+    error = cli("do", "--as", "core", "--engine", "api", "what is it?", code=6).stderr
+    assert "`peer config set api.paid yes" in error
 
 
-def test_a_limit_lets_it_rest(typist: PeerCli) -> None:
-    with model(lambda body: (429, {"error": "rate limit"})) as (url, _):
-        configure(typist, url)
-        typist("do", "--as", "core", "what is it?")
-        eventually(lambda: "rests until" in typist("engines", "--as", "core").stdout)
-        typist(
-            "task", "stop", typist("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core"
-        )
+def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
+    with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
+        configure_api(cli, url)
+        cli("do", "--as", "core", "what is it?")
+        wait_until(lambda: "rests until" in cli("engines", "--as", "core").stdout)
+        cli("task", "stop", cli("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core")
 
 
 class KilledError(BaseException):
-    """The process is gone."""
+    """Simulates the death of the process."""
 
 
-class Night:
-    """A model that wants three tools twice, with the same ids; it dies at the `step`th step."""
+class CrashingSession:
+    """A model that calls three tools twice with the same IDs, and a crash at a given step."""
 
     TOOLS = ("recall", "send_message", "add_task")
 
     def __init__(self, log: Path, shape: str, step: int) -> None:
         self.log = log
         self.shape = shape
-        self.steps = step
-        self.ran: list[str] = []
-        self.told: list[str] = []
+        self.steps_left = step
+        self.executed: list[str] = []
+        self.tool_results: list[str] = []
 
     def step(self) -> None:
-        self.steps -= 1
-        if self.steps == 0:
+        self.steps_left -= 1
+        if self.steps_left == 0:
             with self.log.open("ab") as file:
                 file.write(b'{"done": "recall", "sa')
             raise KilledError
 
-    def called(self, url: str, body: Json, *more: object) -> Json:
-        """As strict as the real ones: each call is answered once."""
+    def post_json(self, url: str, body: Json, *args: object) -> Json:
+        """Answer a request, checking as real providers do that each call has exactly one result."""
         messages = body["messages"]
-        lists = [one["content"] for one in messages if isinstance(one["content"], list)]
-        parts = [*messages, *(part for one in lists for part in one)]
-        self.told = [one["content"] for one in parts if {"tool_call_id", "tool_use_id"} & {*one}]
-        turn = min(sum(one["role"] == "assistant" for one in messages), 2)
-        assert len(self.told) == 3 * turn
+        lists = [sent["content"] for sent in messages if isinstance(sent["content"], list)]
+        parts = [*messages, *(part for content in lists for part in content)]
+        self.tool_results = [
+            part["content"] for part in parts if {"tool_call_id", "tool_use_id"} & {*part}
+        ]
+        turn = min(sum(sent["role"] == "assistant" for sent in messages), 2)
+        assert len(self.tool_results) == 3 * turn
         self.step()
-        wanted = self.TOOLS * (turn < 2)
-        given = {"turn": turn}
-        uses = [{"type": "tool_use", "id": one, "name": one, "input": given} for one in wanted]
+        tool_names = self.TOOLS * (turn < 2)
+        arguments = {"turn": turn}
+        uses = [
+            {"type": "tool_use", "id": name, "name": name, "input": arguments}
+            for name in tool_names
+        ]
         calls = [
-            {"id": one, "function": {"name": one, "arguments": json.dumps(given)}} for one in wanted
+            {"id": name, "function": {"name": name, "arguments": json.dumps(arguments)}}
+            for name in tool_names
         ]
         message = {"role": "assistant", "content": "done", "tool_calls": calls}
         content = [{"type": "text", "text": "done"}, *uses]
         return {"content": content, "choices": [{"message": message}]}
 
-    async def call_tool(self, name: str, given: Json) -> Any:
-        self.ran.append(f"{name} {given['turn']}")
+    async def call_tool(self, name: str, arguments: Json) -> Any:
+        self.executed.append(f"{name} {arguments['turn']}")
         self.step()
-        return SimpleNamespace(content=[SimpleNamespace(text=self.ran[-1])])
+        return SimpleNamespace(content=[SimpleNamespace(text=self.executed[-1])])
 
     def run(self) -> Json:
-        tools = [SimpleNamespace(name=one, description="", input_schema={}) for one in self.TOOLS]
-        job = {"log": str(self.log), "model": "", "micros": 0, "session": "api-0"}
+        tools = [SimpleNamespace(name=name, description="", input_schema={}) for name in self.TOOLS]
+        job = {"log": str(self.log), "model": "", "micro_usd": 0, "session": "api-0"}
         return asyncio.run(
             api_agent.ApiAgent(job, ApiSettings(shape=self.shape), self, tools).run("go")
         )
 
 
 @pytest.mark.parametrize("shape", ["anthropic", "openai"])
-def test_killed_after_any_write_call_or_reply_it_goes_on_and_sends_nothing_twice(
+def test_api_agent_resumes_after_crash_at_any_step_without_resending(
     tmp_path: Path, shape: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    every = [f"{name} {turn}" for turn in (0, 1) for name in Night.TOOLS]
+    all_calls = [f"{name} {turn}" for turn in (0, 1) for name in CrashingSession.TOOLS]
     for step in count(1):
-        night = Night(tmp_path / str(step), shape, step)
-        monkeypatch.setattr(api_agent, "called", night.called)
-        monkeypatch.setattr("os.fsync", lambda _, night=night: night.step())
+        session = CrashingSession(tmp_path / str(step), shape, step)
+        monkeypatch.setattr(api_agent, "post_json", session.post_json)
+        monkeypatch.setattr("os.fsync", lambda _, session=session: session.step())
         try:
-            night.run()
+            session.run()
             break
         except KilledError:
-            assert night.run()["answer"] == "done"
-        assert len(night.ran) <= len(every) + 1
-        for call, told in zip(every, night.told, strict=True):
+            assert session.run()["answer"] == "done"
+        assert len(session.executed) <= len(all_calls) + 1
+        for call, result in zip(all_calls, session.tool_results, strict=True):
             is_sent = call.startswith("send")
-            assert told == call or (is_sent and "nobody knows whether" in told)
-            assert not is_sent or night.ran.count(call) <= 1
-    assert (step, night.ran) == (28, every)
+            assert result == call or (is_sent and "outcome is unknown" in result)
+            assert not is_sent or session.executed.count(call) <= 1
+    assert (step, session.executed) == (28, all_calls)
 
 
-def test_of_a_reply_that_was_cut_off_no_tool_runs(
+def test_truncated_model_reply_runs_no_tools(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    night = Night(tmp_path / "log", "anthropic", -1)
-    cut = {"stop_reason": "max_tokens"}
-    monkeypatch.setattr(api_agent, "called", lambda *asked: night.called(*asked) | cut)
-    assert "cut off" in night.run()["fault"]
-    assert not night.ran
+    session = CrashingSession(tmp_path / "log", "anthropic", -1)
+    truncation = {"stop_reason": "max_tokens"}
+    monkeypatch.setattr(api_agent, "post_json", lambda *args: session.post_json(*args) | truncation)
+    assert "truncated" in session.run()["error"]
+    assert not session.executed

@@ -1,4 +1,4 @@
-"""What the programs of agents print, and what a worker makes of it."""
+"""Parsing the output of agent programs, and recognizing rate limits and outages."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MINUTE = 60_000
 
 
 @pytest.mark.parametrize(
-    ("said", "minutes"),
+    ("error", "minutes"),
     [
         ("You've hit your usage limit. Try again in 2 hours 5 minutes.", 125),
         ("You've hit your limit · resets 3:30pm", 210),
@@ -30,18 +30,18 @@ MINUTE = 60_000
         ("Invalid API key · Please run /login", 10),
     ],
 )
-def test_what_passes_by_itself_lets_an_engine_rest(said: str, minutes: int) -> None:
-    assert cooldown_end_ms(said, NOON) == NOON + minutes * MINUTE
+def test_rate_limit_outage_or_login_error_sets_the_cooldown_time(error: str, minutes: int) -> None:
+    assert cooldown_end_ms(error, NOON) == NOON + minutes * MINUTE
 
 
 @pytest.mark.parametrize(
-    "said", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
+    "error", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
 )
-def test_other_faults_count_as_tries(said: str) -> None:
-    assert cooldown_end_ms(said, NOON) is None
+def test_unrecognized_error_causes_no_cooldown(error: str) -> None:
+    assert cooldown_end_ms(error, NOON) is None
 
 
-def test_claude_tells_errors_by_a_flag_whatever_else_it_says() -> None:
+def test_claude_result_is_an_error_only_if_is_error_is_set() -> None:
     event = {"type": "result", "subtype": "success", "is_error": True, "result": "Invalid API key"}
     assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
         ended=True, error="Invalid API key"
@@ -53,11 +53,11 @@ def test_claude_tells_errors_by_a_flag_whatever_else_it_says() -> None:
     )
 
 
-def test_tools_at_work_are_counted() -> None:
+def test_tool_call_start_and_end_events_are_counted() -> None:
     use = {"type": "tool_use", "name": "Bash", "input": {"command": "ls"}}
-    begun = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
+    started = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
     ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}
-    assert ClaudeEngine().parse_line(json.dumps(begun)) == EngineEvent(
+    assert ClaudeEngine().parse_line(json.dumps(started)) == EngineEvent(
         text='So.\n> Bash {"command": "ls"}', calls=1
     )
     assert ClaudeEngine().parse_line(json.dumps(ended)).calls == -1
@@ -66,7 +66,7 @@ def test_tools_at_work_are_counted() -> None:
         assert CodexEngine().parse_line(json.dumps({"type": kind, "item": item})).calls == calls
 
 
-STRANGE = (
+MALFORMED_LINES = (
     "",
     "no JSON",
     "[]",
@@ -78,13 +78,13 @@ STRANGE = (
 )
 
 
-@pytest.mark.parametrize("line", STRANGE)
-def test_no_line_is_a_surprise(line: str) -> None:
+@pytest.mark.parametrize("line", MALFORMED_LINES)
+def test_malformed_output_line_is_tolerated_by_all_engines(line: str) -> None:
     for engine in (ClaudeEngine(), CodexEngine(), CommandEngine("any")):
         assert not engine.parse_line(line).ended
 
 
-def test_any_program_answers_in_text_or_in_json() -> None:
+def test_command_engine_accepts_text_or_json_answers() -> None:
     for lines, answer in (
         (["Two", "lines"], "Two\nlines"),
         (['{"response": "Hello", "stats": {}}'], "Hello"),
@@ -94,11 +94,11 @@ def test_any_program_answers_in_text_or_in_json() -> None:
         for line in lines:
             program.parse_line(line)
         assert program.handle_exit(0).answer == answer
-        assert program.handle_exit(3).error.startswith("it ended with 3")
+        assert program.handle_exit(3).error.startswith("the agent exited with code 3")
 
 
-def test_codex_that_cannot_begin_says_why() -> None:
+def test_codex_startup_error_is_included_in_the_exit_message() -> None:
     codex = CodexEngine()
     for line in ("Error: no server of tools", "Stack backtrace:", "   0: <unknown>"):
         codex.parse_line(line)
-    assert codex.handle_exit(1).error == "it ended with 1: no server of tools"
+    assert codex.handle_exit(1).error == "the agent exited with code 1: no server of tools"

@@ -1,4 +1,4 @@
-"""Programs that do tasks are heard to their last word."""
+"""Reading the output of a task's child process."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import pytest
 from peer.worker.process import TaskProcess
 
 
-def test_what_a_program_says_as_it_ends_is_heard_on_a_busy_machine(
+def test_output_printed_just_before_exit_is_not_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said = "sleep 0.3; echo the answer"
-    program = TaskProcess(["sh", "-c", said], str(tmp_path), dict(os.environ), lock_fd=None)
-    # Between "nothing has come" and "does it still run?" it speaks, and ends.
+    script = "sleep 0.3; echo the answer"
+    program = TaskProcess(["sh", "-c", script], str(tmp_path), dict(os.environ), lock_fd=None)
+    # The process prints and exits between the read timeout and the check for its exit.
     monkeypatch.setattr(program._process, "poll", program._process.wait)
     assert "the answer" in list(program.read_lines(idle_s=0.1))
     program.stop()
