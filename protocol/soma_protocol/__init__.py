@@ -1,13 +1,12 @@
-"""The protocol of the network: bytes and values in, values out.
+"""The network protocol as pure functions: wire types, validation and decision rules.
 
-Nothing in this package reads a clock, a disk, an environment variable or a source of randomness,
-and nothing logs: time, keys, salts and nonces are arguments. SPEC.md states the same rules in
-words; every rule that can be broken from outside has an id there, carried by `RuleError`.
+Nothing in this package reads a clock, a disk, the environment or a source of randomness, and
+nothing logs. Time, keys, salts and nonces are arguments. SPEC.md states the same rules in prose,
+and `RuleError` carries the id of the rule that an input breaks.
 
-What it does *not* do: find, store or send anything. That is `registry` (the shared folder) and
-`peer`.
+Storage and transport are in `soma_registry` and `peer`.
 """
 
-# Times are milliseconds, on the wire and everywhere else.
+# All times are in milliseconds, on the wire and in the code.
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -1,10 +1,11 @@
-"""Answers remembered: a process that runs many peers verifies each document once, not once a peer.
+"""Optional memoization, so that a process with many peers verifies each document only once.
 
-Off unless somebody is inside `remembering`, and then nearly free; the answers are the same either
-way. Fit for it are functions whose answer follows from their arguments alone, whose arguments are
-bytes, text or frozen values of one type each, and whose answers nobody changes. RuleErrors are
-answers, too: each asking raises one of its own, so that no traceback grows.
-What is remembered is let go when the block ends. Not here: a bound in bytes.
+Caching is active only inside `enable_cache` and never changes a result. A memoized function must be
+pure, take bytes, text or frozen values of one type per parameter, and return a value that callers
+do not modify. A `RuleError` is cached too, and raised as a new exception each time so that its
+traceback does not grow.
+
+The cache is bounded in entries, not in bytes, and is released when the block ends.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ T = TypeVar("T")
 
 @record
 class _CachedError:
-    """What a RuleError said."""
+    """The rule id and reason of a cached `RuleError`."""
 
     rule: str
     reason: str
 
 
 class _GenerationalCache:
-    """Two generations: whatever is asked for while it is old becomes young again."""
+    """An approximate LRU cache in which a hit moves an old entry to the young generation."""
 
-    __slots__ = ("_old", "_max_young_entries", "young")
+    __slots__ = ("_max_young_entries", "_old", "young")
 
     def __init__(self, max_entries: int) -> None:
         self._max_young_entries = max(max_entries // 2, 1)
@@ -40,10 +41,10 @@ class _GenerationalCache:
         self._old: dict[Hashable, Any] = {}
 
     def promote(self, key: Hashable) -> Any:
-        found = self._old.get(key, _MISSING)
-        if found is not _MISSING:
-            self.put(key, found)
-        return found
+        result = self._old.get(key, _MISSING)
+        if result is not _MISSING:
+            self.put(key, result)
+        return result
 
     def put(self, key: Hashable, result: Any) -> None:
         if len(self.young) >= self._max_young_entries:
@@ -53,43 +54,41 @@ class _GenerationalCache:
 
 
 _MISSING: Final = object()
-_active_caches: list[
-    _GenerationalCache
-] = []  # those of the blocks that we are in; the innermost one is used
+_active_caches: list[_GenerationalCache] = []  # One per open block; the innermost is used.
 
 
 @contextmanager
 def enable_cache(max_entries: int) -> Iterator[None]:
-    """Remember answers, at most `entries_max` of them, until the block ends."""
-    memory = _GenerationalCache(max_entries)
-    _active_caches.append(memory)
+    """Cache up to `max_entries` results of `@memoized` functions until the block ends."""
+    cache = _GenerationalCache(max_entries)
+    _active_caches.append(cache)
     try:
         yield
     finally:
-        _active_caches.remove(memory)
+        _active_caches.remove(cache)
 
 
 def memoized(function: Callable[P, T]) -> Callable[P, T]:
-    """Let a function be remembered, where its arguments are given by position."""
+    """Decorate a pure function so that positional calls are cached inside `enable_cache`."""
 
     @wraps(function)
-    def ask(*arguments: P.args, **named: P.kwargs) -> T:
-        if not _active_caches or named:
-            return function(*arguments, **named)
-        memory = _active_caches[-1]
+    def wrapper(*arguments: P.args, **keywords: P.kwargs) -> T:
+        if not _active_caches or keywords:
+            return function(*arguments, **keywords)
+        cache = _active_caches[-1]
         key = (function, arguments)
-        found = memory.young.get(key, _MISSING)
-        if found is _MISSING:
-            found = memory.promote(key)
-        if found is _MISSING:
-            found = _call_capturing_rule_error(function, arguments)
-            memory.put(key, found)
-        if type(found) is _CachedError:
-            raise RuleError(found.rule, found.reason)
-        answer: T = found
-        return answer
+        cached = cache.young.get(key, _MISSING)
+        if cached is _MISSING:
+            cached = cache.promote(key)
+        if cached is _MISSING:
+            cached = _call_capturing_rule_error(function, arguments)
+            cache.put(key, cached)
+        if type(cached) is _CachedError:
+            raise RuleError(cached.rule, cached.reason)
+        result: T = cached
+        return result
 
-    return ask
+    return wrapper
 
 
 def _call_capturing_rule_error(function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
@@ -100,12 +99,18 @@ def _call_capturing_rule_error(function: Callable[..., Any], arguments: tuple[An
 
 
 def prime_cache(function: Callable[..., T], arguments: tuple[Hashable, ...], result: T) -> None:
-    """Say what a remembered function would answer, where that is known without the work."""
+    """Store the known result of a memoized call, so that it need not be computed.
+
+    Args:
+        function: A function decorated with `memoized`.
+        arguments: The positional arguments of the call.
+        result: The value that the call would return.
+    """
     if _active_caches:
         _active_caches[-1].put((function.__wrapped__, arguments), result)  # type: ignore[attr-defined]
 
 
 @memoized
 def intern_bytes(data: bytes) -> bytes:
-    """Equal bytes as one object, where many peers remember together."""
+    """Return one shared object for equal byte strings while the cache is on, to save memory."""
     return data

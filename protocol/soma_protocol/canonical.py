@@ -1,13 +1,13 @@
-"""Canonical JSON, and the three spellings of bytes as text that the wire uses.
+"""Canonical JSON, and the base64, base32 and hex encodings of the wire format.
 
-Canonical is RFC 8785 restricted to what every language spells alike: object keys are ASCII, there
-are no floats, integers lie within ±(2^53−1), nesting is bounded. Under these restrictions orjson's
-sorted output *is* the canonical form (a property test holds it against the `rfc8785` package).
-`decode` accepts exactly the bytes that `encode` would write, so a value has one spelling, a hash
-of the bytes is a hash of the value, and re-encoding part of a document gives what was signed.
+Canonical JSON is RFC 8785, restricted to values that every language serializes identically: ASCII
+object keys, no floats, integers within ±(2^53−1) and bounded nesting. Under these restrictions
+orjson's sorted output is the canonical form, which a property test checks against the `rfc8785`
+package.
 
-No Unicode normalisation: two spellings of "é" are two texts. What this module does *not* do: it
-does not limit sizes (whoever reads the file did) and does not know what a document means.
+`decode` accepts exactly the bytes that `encode` would write. A value therefore has one encoding and
+one hash, and re-encoding part of a document reproduces the signed bytes. Unicode is not normalized,
+so the two encodings of "é" are different texts. Callers enforce size limits.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ import orjson
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
 
-# OPT_STRICT_INTEGER is the ±(2^53−1) check, in C. orjson would also write dates, dataclasses and
-# subclasses; `_check` lets none of them through.
+# OPT_STRICT_INTEGER checks the integer range in C. orjson would also serialize dates, dataclasses
+# and subclasses, which `_check_structure` rejects.
 _DUMP_OPTIONS = orjson.OPT_SORT_KEYS | orjson.OPT_STRICT_INTEGER
 _SCALAR_TYPES = frozenset((str, int, bool, type(None)))
 _CONTAINER_TYPES = frozenset((dict, list, tuple))
@@ -29,16 +29,15 @@ _CONTAINER_TYPES = frozenset((dict, list, tuple))
 _TO_URLSAFE = bytes.maketrans(b"+/", b"-_")
 _FROM_URLSAFE = bytes.maketrans(b"-_", b"+/")
 
-_BASE32_ALPHABET = (
-    b"abcdefghijklmnopqrstuvwxyz234567" * 8
-)  # a table for every byte, of which 0 to 31 occur
-_BASE32_BLOCK_BYTES = 20  # bytes, of 32 letters
+# `bytes.translate` needs 256 entries, although only the values 0 to 31 occur.
+_BASE32_ALPHABET = b"abcdefghijklmnopqrstuvwxyz234567" * 8
+_BASE32_BLOCK_BYTES = 20  # One block encodes to 32 characters.
 
 
 def _half_masks(group_size: int) -> tuple[int, int]:
-    """The lower half of every so many letters of a block, then the upper one, as masks of bits."""
+    """Return bit masks for the lower and upper half of each group of base32 digits."""
     half = group_size // 2
-    lower = sum(((1 << 5 * half) - 1) << 8 * at for at in range(0, 32, group_size))
+    lower = sum(((1 << 5 * half) - 1) << 8 * start for start in range(0, 32, group_size))
     return lower, lower << 5 * half
 
 
@@ -48,101 +47,112 @@ def _half_masks(group_size: int) -> tuple[int, int]:
 
 
 def encode(value: Any) -> bytes:
-    """The canonical bytes of `value`; tuples are written as arrays.
+    """Serialize a value as canonical JSON. Tuples become arrays.
 
-    Raises ValueError for what has no canonical form: that is our own mistake, not a peer's.
+    Raises:
+        ValueError: The value has no canonical form, which indicates a bug in the caller.
     """
     try:
         _check_structure(value)
         return encode_unchecked(value)
-    except (RuleError, TypeError) as fault:
-        raise ValueError(f"no canonical JSON: {fault}") from fault
+    except (RuleError, TypeError) as error:
+        raise ValueError(f"cannot encode as canonical JSON: {error}") from error
 
 
 def encode_unchecked(value: Any) -> bytes:
-    """`encode` of what `decode` returned, or of a part of it: nothing is left to be checked."""
-    # A copy: what orjson returns holds on to the 8 KB and more that it was written into.
+    """Serialize a value that `decode` returned, or a part of it, without validating it again."""
+    # Copy the result, because orjson's own keeps a buffer of at least 8 KB alive.
     return b"%b" % orjson.dumps(value, option=_DUMP_OPTIONS)
 
 
 def decode(data: bytes) -> Any:
-    """The value whose canonical bytes are exactly `data`; RuleError CANON-1 … CANON-6 otherwise."""
+    """Parse canonical JSON, rejecting any other encoding of the same value.
+
+    Raises:
+        RuleError: The bytes are not canonical JSON (CANON-1 to CANON-6).
+    """
     try:
         value = orjson.loads(data)
-    except ValueError as fault:
-        raise RuleError("CANON-1", f"not JSON in UTF-8: {fault}") from fault
-    _check_structure(
-        value
-    )  # before encoding again: orjson's encoder has a nesting limit of its own
+    except ValueError as error:
+        raise RuleError("CANON-1", f"not valid UTF-8 JSON: {error}") from error
+    # Check before re-encoding, because orjson's encoder has its own nesting limit.
+    _check_structure(value)
     try:
-        again = orjson.dumps(value, option=_DUMP_OPTIONS)
-    except TypeError as fault:
-        raise RuleError("CANON-3", "an integer lies outside ±(2^53-1)") from fault
-    if again != data:
-        raise RuleError("CANON-6", _describe_difference(data, again))
+        reencoded = orjson.dumps(value, option=_DUMP_OPTIONS)
+    except TypeError as error:
+        raise RuleError("CANON-3", "an integer is outside the range ±(2^53-1)") from error
+    if reencoded != data:
+        raise RuleError("CANON-6", _describe_difference(data, reencoded))
     return value
 
 
 def _check_structure(value: Any) -> None:
-    """Refuse floats, non-ASCII keys and deep nesting; level by level, so depth costs no stack."""
+    """Reject floats, non-ASCII keys and deep nesting, breadth first so as to use no stack."""
     level: list[Any] = [[value]]
     for _ in range(limits.depth_max + 1):
-        below: list[Any] = []
+        next_level: list[Any] = []
         for node in level:
-            members = node
+            children = node
             if type(node) is dict:
                 if not "".join(node).isascii():
                     raise RuleError("CANON-4", "an object key is not ASCII")
-                members = node.values()
-            for member in members:
-                kind = type(member)
-                if kind not in _SCALAR_TYPES:
-                    if kind not in _CONTAINER_TYPES:
-                        raise _unsupported_type_error(kind)
-                    below.append(member)
-        if not below:
+                children = node.values()
+            for child in children:
+                child_type = type(child)
+                if child_type not in _SCALAR_TYPES:
+                    if child_type not in _CONTAINER_TYPES:
+                        raise _unsupported_type_error(child_type)
+                    next_level.append(child)
+        if not next_level:
             return
-        level = below
-    raise RuleError("CANON-5", f"nested more than {limits.depth_max} deep")
+        level = next_level
+    raise RuleError("CANON-5", f"JSON is nested more than {limits.depth_max} levels deep")
 
 
-def _unsupported_type_error(kind: type) -> Exception:
-    if kind is float:  # orjson reads integers over 64 bits as floats, too
+def _unsupported_type_error(value_type: type) -> Exception:
+    if value_type is float:  # orjson also parses integers over 64 bits as floats.
         return RuleError("CANON-2", "a number has a fraction, an exponent or over 64 bits")
-    return TypeError(f"{kind.__name__} is not a JSON type")
+    return TypeError(f"{value_type.__name__} is not a JSON type")
 
 
 def _describe_difference(data: bytes, expected: bytes) -> str:
-    """Where two unequal spellings part; the shorter may be the beginning of the longer."""
+    """Describe the first byte at which the input differs from its canonical form."""
     pairs = enumerate(zip(data, expected, strict=False))
-    at = next((at for at, (ours, theirs) in pairs if ours != theirs), min(len(data), len(expected)))
-    return f"not the canonical spelling from byte {at} on (order, spaces, escapes or a key twice)"
+    offset = next(
+        (offset for offset, (actual_byte, expected_byte) in pairs if actual_byte != expected_byte),
+        min(len(data), len(expected)),
+    )
+    return f"not canonical JSON from byte {offset} (key order, spaces, escapes or a duplicate key)"
 
 
 def encode_base64(data: bytes) -> str:
-    """Unpadded base64url (RFC 4648 §5): keys and signatures."""
+    """Encode bytes as unpadded base64url (RFC 4648 §5), the format of keys and signatures."""
     return b2a_base64(data, newline=False).translate(_TO_URLSAFE).rstrip(b"=").decode("ascii")
 
 
 def decode_base64(text: str, length: int) -> bytes:
-    """The `length` bytes whose only spelling is `text`; RuleError CANON-7 otherwise."""
+    """Decode unpadded base64url into exactly `length` bytes.
+
+    Raises:
+        RuleError: The text is not the canonical encoding of that many bytes (CANON-7).
+    """
     if len(text) != (length * 8 + 5) // 6:
-        raise RuleError("CANON-7", f"{len(text)} characters cannot be {length} bytes of base64url")
+        raise RuleError("CANON-7", f"{len(text)} base64url characters cannot encode {length} bytes")
     try:
         data = a2b_base64(text.encode("ascii").translate(_FROM_URLSAFE) + b"=" * (-len(text) % 4))
-    except ValueError as fault:
-        raise RuleError("CANON-7", f"not base64url: {fault}") from fault
-    if encode_base64(data) != text:  # foreign characters, or bits beyond the last byte
-        raise RuleError("CANON-7", f"not the one base64url spelling of {length} bytes")
+    except ValueError as error:
+        raise RuleError("CANON-7", f"invalid base64url: {error}") from error
+    if encode_base64(data) != text:  # This catches invalid characters and nonzero trailing bits.
+        raise RuleError("CANON-7", f"not the canonical base64url encoding of {length} bytes")
     return data
 
 
 def encode_base32(data: bytes) -> str:
-    """Unpadded lower-case base32 (RFC 4648 §6): ids and fingerprints."""
+    """Encode bytes as unpadded lower-case base32 (RFC 4648 §6), the format of ids."""
     if len(data) > _BASE32_BLOCK_BYTES:
         return encode_base32(data[:_BASE32_BLOCK_BYTES]) + encode_base32(data[_BASE32_BLOCK_BYTES:])
-    # Five bits are a letter. All of them get a byte of their own in five steps: the upper half
-    # moves up, then that of each half, and so on; several times the speed of the standard library.
+    # Spread the 5-bit digits to one byte each by shifting the upper half of ever smaller groups.
+    # This is several times faster than the standard library.
     bits = int.from_bytes(data, "big") << 8 * (_BASE32_BLOCK_BYTES - len(data))
     bits = bits & _low32 | (bits & _high32) << 48
     bits = bits & _low16 | (bits & _high16) << 24
@@ -154,7 +164,7 @@ def encode_base32(data: bytes) -> str:
 
 
 def sha256_hex(data: bytes) -> str:
-    """SHA-256 as 64 lower-case hexadecimal digits."""
-    from hashlib import sha256  # with OpenSSL, which whoever only looks at mail need not load
+    """Return the SHA-256 hash of the data as 64 lower-case hexadecimal digits."""
+    from hashlib import sha256  # Deferred: it loads OpenSSL, which `peer inbox` does not need.
 
     return sha256(data).hexdigest()

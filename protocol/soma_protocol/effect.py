@@ -1,7 +1,7 @@
-"""Effects: what a handler may ask for. A closed set of values; one module of the peer applies them.
+"""Effects: the closed set of actions that a handler can request.
 
-A decision is data, so it can be tested, refused by policy, shown to a person and simulated.
-Nothing here does anything.
+A handler returns effects as plain data, and `peer.tick.effects` applies them. A decision can
+therefore be tested, rejected by policy, shown to the user and simulated.
 """
 
 from __future__ import annotations
@@ -16,9 +16,13 @@ Level = Literal["info", "warn", "human"]
 
 @record(kw_only=True)
 class Send:
-    """Write a message to `to` (full address), in reply to the item that is being handled.
+    """An effect that sends a direct message in reply to the item being handled.
 
-    `then`: what the author of that item is told, once the message goes without having to wait.
+    Attributes:
+        to: The recipient's full address.
+        body: The content of the message.
+        acknowledgement: A reply for the handled item's author, sent if the message goes out without
+            waiting for approval.
     """
 
     name: ClassVar[str] = "send"
@@ -29,7 +33,7 @@ class Send:
 
 @record(kw_only=True)
 class Publish:
-    """Publish an item to everybody who follows me."""
+    """An effect that publishes an item to the local peer's feed."""
 
     name: ClassVar[str] = "publish"
     body: Body
@@ -37,7 +41,7 @@ class Publish:
 
 @record(kw_only=True)
 class StoreKnowledge:
-    """The item that is being handled is known from now on, as one about these topics, too."""
+    """An effect that adds the handled item to the knowledge graph, under additional topics."""
 
     name: ClassVar[str] = "remember"
     topics: tuple[str, ...]
@@ -45,9 +49,11 @@ class StoreKnowledge:
 
 @record(kw_only=True)
 class RecordEvidence:
-    """The author of the item that is being handled vouches for, or contradicts, `about`.
+    """An effect that records the handled item as an endorsement or dispute of another item.
 
-    Which of them it does, and about what, the item itself says; `kind` is its kind.
+    Attributes:
+        about: The id of the item that is endorsed or disputed.
+        kind: The kind of the handled item.
     """
 
     name: ClassVar[str] = "record-evidence"
@@ -57,9 +63,13 @@ class RecordEvidence:
 
 @record(kw_only=True)
 class Escalate:
-    """A person should know; `human`: and only a person can mend it.
+    """An effect that raises a notice for the user.
 
-    `about`: the item of the same author that told of the same before, and whose place this takes.
+    Attributes:
+        text: The description of the problem.
+        remedy: How to fix it.
+        level: The urgency. `human` means that only a person can fix it.
+        about: The id of the same author's earlier item about this problem, which this one replaces.
     """
 
     name: ClassVar[str] = "escalate"
@@ -71,21 +81,21 @@ class Escalate:
 
 @record(kw_only=True)
 class DelegateAnswer:
-    """An agent answers the question that is being handled, unless somebody reads it first."""
+    """An effect that lets an agent answer the handled question unless it is read first."""
 
     name: ClassVar[str] = "delegate"
 
 
 @record(kw_only=True)
 class HandleTask:
-    """The item that is being handled is a task for me, or tells of one."""
+    """An effect that passes the handled task offer or task update to the task queue."""
 
     name: ClassVar[str] = "engage"
 
 
 @record(kw_only=True)
 class ResolveAlert:
-    """The author of the item that is being handled says that its trouble `about` is over."""
+    """An effect that marks the author's earlier alert, with item id `about`, as resolved."""
 
     name: ClassVar[str] = "settle"
     about: str
@@ -93,9 +103,9 @@ class ResolveAlert:
 
 @record(kw_only=True)
 class CountVote:
-    """The published item that is being handled proposes, votes, or proves what was agreed on.
+    """An effect that counts the handled proposal, vote or certificate.
 
-    What it says counts as far as its own signatures bear it out; see `soma_protocol.voting`.
+    Its content counts only as far as its own signatures verify; see `soma_protocol.voting`.
     """
 
     name: ClassVar[str] = "count-vote"
@@ -103,7 +113,12 @@ class CountVote:
 
 @record(kw_only=True)
 class RecordEscalation:
-    """In a steward's mailbox: the item is what its author has to say of `matter` from now on."""
+    """An effect that stores the handled item in a steward's mailbox as its topic's latest state.
+
+    Attributes:
+        topic: The key of the escalation, which is unique per author.
+        resolved: Whether the author reports the problem as fixed.
+    """
 
     name: ClassVar[str] = "enter"
     topic: str

@@ -1,24 +1,21 @@
-"""Encryption: an item, and its attachments, that only one reader can open.
+"""End-to-end encryption of an item and its attachments for one recipient.
 
-An encrypted item is an ordinary item of the kind `encrypted`: its body is a box made for the X25519
-key of the reader, with a key that was drawn for this box alone. The box is bound to the network,
-author, audience and salt of the item around it, so it can be opened nowhere else and under no other
-name:
+An encrypted item is an ordinary item of kind `encrypted`. Its body holds a ciphertext (the *box*)
+for the recipient's X25519 key, made with a fresh ephemeral key. The associated data binds the box
+to the network, author, audience and salt of the enclosing item, so it cannot be replayed elsewhere.
 
-    key     HKDF-SHA256(X25519(ephemeral, reader), salt = ephemeral key ‖ reader's key)
-    box     ChaCha20-Poly1305(key, nonce 0, canonical JSON of what is said, associated data)
+    key     HKDF-SHA256(X25519(ephemeral, recipient), salt = ephemeral key ‖ recipient key)
+    box     ChaCha20-Poly1305(key, nonce 0, canonical JSON plaintext, associated data)
 
-Encrypted attachments are chunks of 64 KiB, each encrypted with a counter and a mark of the last one
-as its nonce (as STREAM, Hoang et al. 2015, does it) under a key that stands inside the item. A
-peer's X25519 key is derived from the seed of its signing key: there is no second secret to keep.
-
-Not here: random numbers (they are arguments), whose key is whose (the roster), files.
+Attachments are encrypted in 64 KiB chunks under a key that is inside the box. Each nonce is a
+counter and a last-chunk flag, as in STREAM (Hoang et al. 2015). A peer's X25519 key is derived from
+its signing seed, so there is no second secret to store. Callers supply the randomness.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
@@ -43,27 +40,27 @@ chunk_bytes = 64 * 1024
 tag_bytes = 16
 _KEY_DERIVATION_INFO = b"soma/encryption-key/1"
 _BOX_KEY_INFO = b"soma/encrypted/1"
-_NONCE = bytes(12)  # every key encrypts one box
+_NONCE = bytes(12)  # A fixed nonce is safe because each key encrypts only one box.
 
 
 class DecryptionKey:
-    """The private X25519 key of a reader; `key` is the public one, in base64url."""
+    """An X25519 private key. `public` is the raw public key and `key` its base64url form."""
 
     __slots__ = ("_private", "key", "public")
 
     def __init__(self, seed: bytes) -> None:
-        """`seed` are the 32 bytes of RFC 7748."""
+        """Create the key from a 32-byte RFC 7748 private key."""
         self._private = X25519PrivateKey.from_private_bytes(seed)
         self.public = self._private.public_key().public_bytes_raw()
         self.key = canonical.encode_base64(self.public)
 
     def exchange(self, public_key: bytes) -> bytes:
-        """The 32 bytes that both sides know; ValueError for a public key of small order."""
+        """Return the 32-byte X25519 shared secret; raise ValueError for a small-order key."""
         return self._private.exchange(X25519PublicKey.from_public_bytes(public_key))
 
 
 def can_encrypt(key: str) -> bool:
-    """Whether a public key, in base64url, is one to encrypt with, and none of small order."""
+    """Return whether a base64url X25519 public key is well formed and not of small order."""
     try:
         DecryptionKey(bytes(32)).exchange(canonical.decode_base64(key, 32))
     except (ValueError, RuleError):
@@ -72,15 +69,19 @@ def can_encrypt(key: str) -> bool:
 
 
 def derive_decryption_key(signer: Signer) -> DecryptionKey:
-    """The key with which a peer opens what was encrypted for it (SEAL-1)."""
+    """Derive a peer's X25519 decryption key from its signing key (SEAL-1)."""
     return DecryptionKey(signer.derive_secret(_KEY_DERIVATION_INFO))
 
 
 @record(kw_only=True)
 class EncryptedAttachment:
-    """An attachment as only the reader knows it: its plain `size`, its `name`, its key.
+    """The metadata of an encrypted attachment, which only the recipient can read.
 
-    `sha256` is that of the encrypted file, which the item outside names.
+    Attributes:
+        sha256: The hash of the encrypted file, which the enclosing item also lists.
+        size: The size of the plaintext in bytes.
+        name: The file name.
+        key: The key that decrypts the file.
     """
 
     sha256: Hash
@@ -91,7 +92,7 @@ class EncryptedAttachment:
 
 @record(kw_only=True)
 class _PlaintextHead:
-    """What a box says besides its body."""
+    """The fields of the plaintext other than its body."""
 
     kind: str
     re: ItemId | None = None
@@ -101,7 +102,7 @@ class _PlaintextHead:
 
 @record
 class DecryptedItem:
-    """An encrypted item as its author wrote it, under the id of the encrypted one."""
+    """A decrypted item, which keeps the encrypted item's id, and its attachments' metadata."""
 
     item: Item
     files: tuple[EncryptedAttachment, ...]
@@ -116,69 +117,103 @@ def encrypt_item(
     recipient_key: str,
     seed: bytes,
 ) -> tuple[Item, bytes]:
-    """The encrypted item for the key `reader`, and what is in its box.
+    """Encrypt an item for one recipient.
 
-    `files`: each with the bytes of the encrypted file; `seed`: 32 random bytes for this box alone.
-    ValueError where it would be too large.
+    Args:
+        head: The head of the item. Its kind, reply id and thread are moved into the ciphertext.
+        body: The content to encrypt.
+        files: Each attachment's metadata, with the size in bytes of its encrypted file.
+        network: The network id.
+        audience: The recipient's full address.
+        recipient_key: The recipient's X25519 public key in base64url.
+        seed: 32 random bytes that are used for this item only.
+
+    Returns:
+        The encrypted item and its plaintext.
+
+    Raises:
+        ValueError: The encrypted item would be too large.
     """
-    inside = _PlaintextHead(
-        kind=body.kind, re=head.re, thread=head.thread, attachments=tuple(one for one, _ in files)
+    inner_head = _PlaintextHead(
+        kind=body.kind,
+        re=head.re,
+        thread=head.thread,
+        attachments=tuple(attachment for attachment, _ in files),
     )
-    said = wire.dump(inside) | {"body": wire.dump(body)}
+    fields = wire.dump(inner_head) | {"body": wire.dump(body)}
     if not files:
-        del said["attachments"]
-    plain = canonical.encode(said)
+        del fields["attachments"]
+    plaintext = canonical.encode(fields)
     ephemeral = DecryptionKey(seed)
     key = _derive_box_key(ephemeral, canonical.decode_base64(recipient_key, 32), ephemeral.public)
-    bound = build_associated_data(network, head.author, audience, head.salt)
-    box = ChaCha20Poly1305(key).encrypt(_NONCE, plain, bound)
-    outside = replace(
+    associated_data = build_associated_data(network, head.author, audience, head.salt)
+    box = ChaCha20Poly1305(key).encrypt(_NONCE, plaintext, associated_data)
+    outer_head = replace(
         head,
         kind=Encrypted.kind,
         re=None,
         thread=None,
-        attachments=tuple(Attachment(sha256=one.sha256, size=size) for one, size in files),
+        attachments=tuple(
+            Attachment(sha256=attachment.sha256, size=size) for attachment, size in files
+        ),
     )
-    return build_item(
-        outside, Encrypted(ephemeral=ephemeral.key, box=canonical.encode_base64(box))
-    ), plain
+    encrypted = Encrypted(ephemeral=ephemeral.key, box=canonical.encode_base64(box))
+    return build_item(outer_head, encrypted), plaintext
 
 
 def decrypt_item(
     item: Item, network: str, audience: str, decryption_keys: Iterable[DecryptionKey]
 ) -> DecryptedItem | None:
-    """The item in the box, by the first key that opens it; None where none does."""
+    """Decrypt an item with the first key that works, or return None if none does.
+
+    Args:
+        item: The encrypted item.
+        network: The network id.
+        audience: The full address that the item was sent to.
+        decryption_keys: The keys to try, in order.
+    """
     encrypted = item.body
     if not isinstance(encrypted, Encrypted):
         return None
-    bound = build_associated_data(network, item.head.author, audience, item.head.salt)
+    associated_data = build_associated_data(network, item.head.author, audience, item.head.salt)
     try:
         ephemeral = canonical.decode_base64(encrypted.ephemeral, 32)
         box = canonical.decode_base64(encrypted.box, len(encrypted.box) * 3 // 4)
     except RuleError:
         return None
-    for opener in decryption_keys:
+    for key in decryption_keys:
         try:
-            cipher = ChaCha20Poly1305(_derive_box_key(opener, ephemeral, ephemeral, opener.public))
-            return parse_plaintext(item, cipher.decrypt(_NONCE, box, bound))
+            cipher = ChaCha20Poly1305(_derive_box_key(key, ephemeral, ephemeral, key.public))
+            return parse_plaintext(item, cipher.decrypt(_NONCE, box, associated_data))
         except (InvalidTag, ValueError, RuleError):
             continue
     return None
 
 
 def parse_plaintext(item: Item, plaintext: bytes) -> DecryptedItem:
-    """An encrypted item by what is in its box; RuleError where that is none."""
+    """Combine an encrypted item with its plaintext; raise RuleError if that is malformed."""
     value = canonical.decode(plaintext)
-    inside = wire.validate(_PlaintextHead, plaintext, "SEAL-4")
-    head = replace(item.head, kind=inside.kind, re=inside.re, thread=inside.thread)
-    body = None if inside.kind == Encrypted.kind else parse_body(inside.kind, value.get("body"))
-    return DecryptedItem(replace(item, head=head, body=body), inside.attachments)
+    inner_head = wire.validate(_PlaintextHead, plaintext, "SEAL-4")
+    head = replace(item.head, kind=inner_head.kind, re=inner_head.re, thread=inner_head.thread)
+    body = (
+        None
+        if inner_head.kind == Encrypted.kind
+        else parse_body(inner_head.kind, value.get("body"))
+    )
+    return DecryptedItem(replace(item, head=head, body=body), inner_head.attachments)
 
 
 def build_associated_data(network: str, author: str, audience: str, salt: str) -> bytes:
-    """The associated data of a box (SEAL-3)."""
-    said: dict[str, Any] = {"audience": audience, "author": author}
-    return canonical.encode(said | {"network": network, "salt": salt})
+    """Return the AEAD associated data that binds a ciphertext to its enclosing item (SEAL-3).
+
+    Args:
+        network: The network id.
+        author: The author's full address.
+        audience: The recipient's full address.
+        salt: The salt of the enclosing item.
+    """
+    fields = {"audience": audience, "author": author, "network": network, "salt": salt}
+    return canonical.encode(fields)
 
 
 def _derive_box_key(
@@ -193,39 +228,43 @@ def _derive_box_key(
 
 
 def encrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """A file encrypted under a key that encrypts nothing else; parts of any size."""
+    """Encrypt a file given as parts of any size. The key must be used for this file only."""
     cipher = ChaCha20Poly1305(key)
-    for number, chunk, last in _iter_chunks(parts, chunk_bytes):
-        yield cipher.encrypt(_chunk_nonce(number, last), chunk, None)
+    for index, chunk, is_last in _iter_chunks(parts, chunk_bytes):
+        yield cipher.encrypt(_chunk_nonce(index, is_last), chunk, None)
 
 
 def decrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """The file again; RuleError SEAL-7 where anything in it, or its end, was changed.
+    """Decrypt a file given as parts of any size, yielding the plaintext chunk by chunk.
 
-    What came before that has been given out: whoever writes it down takes it back.
+    Raises:
+        RuleError: The file was modified or truncated (SEAL-7). The caller must discard the chunks
+            that were already yielded.
     """
     cipher = ChaCha20Poly1305(key)
-    for number, chunk, last in _iter_chunks(parts, chunk_bytes + tag_bytes):
+    for index, chunk, is_last in _iter_chunks(parts, chunk_bytes + tag_bytes):
         try:
-            yield cipher.decrypt(_chunk_nonce(number, last), chunk, None)
-        except (InvalidTag, ValueError) as fault:
-            raise RuleError("SEAL-7", "the attachment is not what its author encrypted") from fault
+            yield cipher.decrypt(_chunk_nonce(index, is_last), chunk, None)
+        except (InvalidTag, ValueError) as error:
+            raise RuleError(
+                "SEAL-7", "the encrypted attachment was modified or truncated"
+            ) from error
 
 
 def _iter_chunks(parts: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes, bool]]:
-    """(number, chunk, whether it is the last); the last one may be shorter, or empty alone."""
-    rest = b""
-    number = 0
+    """Yield (index, chunk, is_last). The last chunk may be short, or empty for an empty file."""
+    buffer = b""
+    index = 0
     for part in parts:
-        rest = rest + part if rest else part
-        at = 0
-        while len(rest) - at > size:
-            yield number, rest[at : at + size], False
-            at = at + size
-            number = number + 1
-        rest = rest[at:]
-    yield number, rest, True
+        buffer = buffer + part if buffer else part
+        offset = 0
+        while len(buffer) - offset > size:
+            yield index, buffer[offset : offset + size], False
+            offset += size
+            index += 1
+        buffer = buffer[offset:]
+    yield index, buffer, True
 
 
-def _chunk_nonce(number: int, is_last: bool) -> bytes:
-    return number.to_bytes(11, "big") + bytes((is_last,))
+def _chunk_nonce(index: int, is_last: bool) -> bytes:
+    return index.to_bytes(11, "big") + bytes((is_last,))

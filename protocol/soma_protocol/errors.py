@@ -1,40 +1,42 @@
-"""The errors of the project. A class says whose fault it is; `exit_code` what a command returns.
+"""The project's exceptions. The class identifies the cause and the command's exit code.
 
-    SomaError                           1
-    ├── RuleError                       1   somebody else's bytes break a rule of SPEC.md
-    ├── UsageError                      2   what the caller typed
-    ├── NotFoundError                   3   no such peer, item or document
-    ├── TimedOutError                   4   what was waited for did not happen in time
-    ├── ShareError                      5   the shared folder, or one file in it
-    │   ├── ShareUnavailableError           gone, frozen, I/O error
-    │   ├── ShareFullError                  no space, no quota
-    │   ├── ShareDeniedError                permission, read-only
-    │   ├── WrongShareError                 no marker, or another network's
-    │   ├── MissingError                    no such file or folder
-    │   ├── OversizedError                  larger than the reader's limit
-    │   └── SpecialFileError                not a regular file: link, folder, FIFO, device
-    ├── HumanNeededError                6   only a person can go on from here
-    │   └── WaitingError                    6   signed by one steward, and others have to
-    └── HomeError                       1   the home cannot be used: its disk, its permissions
-        └── DamagedHomeError                its database is gone, empty or unreadable
+    SomaError                       1
+    ├── RuleError                   1   input from another peer breaks a rule of SPEC.md
+    ├── UsageError                  2   invalid input from the user
+    ├── NotFoundError               3   no such peer, item or document
+    ├── TimedOutError               4   a wait timed out
+    ├── ShareError                  5   the shared folder, or one file in it
+    │   ├── ShareUnavailableError       missing, hung or I/O error
+    │   ├── ShareFullError              out of space or quota
+    │   ├── ShareDeniedError            no permission, or read-only
+    │   ├── WrongShareError             no marker, or that of another network
+    │   ├── MissingError                no such file or folder
+    │   ├── OversizedError              larger than the size limit
+    │   └── SpecialFileError            not a regular file: link, folder, FIFO, device
+    ├── HumanNeededError            6   a person has to act
+    │   └── WaitingError            6   more stewards have to sign
+    └── HomeError                   1   the local home is unusable
+        └── DamagedHomeError            its database is missing, empty or unreadable
 
-`str(error)` is one line: what is wrong and what to do next. Our own mistakes are not in this tree:
-they are `ValueError`, `TypeError`, `AssertionError`, and they end the program.
+`str(error)` is one line that states the problem and the fix. Programming errors are not part of
+this hierarchy: they raise `ValueError`, `TypeError` or `AssertionError` and end the program.
 """
 
 from __future__ import annotations
 
 
 class SomaError(Exception):
-    """Anything this project raises on purpose."""
+    """Base class of all expected errors. `exit_code` is the command's exit status."""
 
     exit_code = 1
 
 
 class RuleError(SomaError):
-    """Bytes written by somebody else break a rule; they go to quarantine and the tick goes on.
+    """Input from another peer breaks a protocol rule. It is quarantined and the tick continues.
 
-    `rule` is an id of SPEC.md such as "PAGE-3"; `reason` says in plain words what was found.
+    Attributes:
+        rule: The id of the rule in SPEC.md, such as "PAGE-3".
+        reason: A description of the violation.
     """
 
     def __init__(self, rule: str, reason: str) -> None:
@@ -47,79 +49,78 @@ class RuleError(SomaError):
 
     @property
     def may_be_incomplete(self) -> bool:
-        """Whether the bytes may be half of a file that is still being written (PAGE-14).
+        """Whether the input may be a partly written file, because its JSON is invalid (PAGE-14).
 
-        They are no canonical JSON. A key or signature that is misspelled (CANON-7) stands in a
-        document that is whole.
+        A badly encoded key or signature (CANON-7) does not count, since that document is complete.
         """
         return self.rule.startswith("CANON-") and self.rule != "CANON-7"
 
 
 class UsageError(SomaError):
-    """What the caller typed cannot be meant: unknown option, bad name, contradiction."""
+    """The user's input is invalid, such as an unknown option, a bad name or conflicting options."""
 
     exit_code = 2
 
 
 class NotFoundError(SomaError):
-    """No such peer, item or document."""
+    """The requested peer, item or document does not exist."""
 
     exit_code = 3
 
 
 class TimedOutError(SomaError):
-    """What was waited for did not happen in time; it may still happen."""
+    """A wait timed out. The awaited event may still happen."""
 
     exit_code = 4
 
 
 class ShareError(SomaError):
-    """The shared folder, or one file in it, cannot be used as asked."""
+    """An operation on the shared folder, or on a file in it, failed."""
 
     exit_code = 5
 
 
 class ShareUnavailableError(ShareError):
-    """The shared folder is gone, frozen, or answers with I/O errors."""
+    """The shared folder is missing, hung or returning I/O errors."""
 
 
 class ShareFullError(ShareError):
-    """No space or no quota left in the shared folder."""
+    """The shared folder is out of space or quota."""
 
 
 class ShareDeniedError(ShareError):
-    """No permission, or the shared folder is mounted read-only."""
+    """Access to the shared folder is denied, or it is mounted read-only."""
 
 
 class WrongShareError(ShareError):
-    """The folder has no marker, or the marker of another network."""
+    """The folder has no `NETWORK.json`, or belongs to a different network."""
 
 
 class MissingError(ShareError):
-    """No such file or folder in the shared folder."""
+    """A file or folder does not exist in the shared folder."""
 
 
 class OversizedError(ShareError):
-    """A file is larger than the reader's limit; none of it was kept."""
+    """A file in the shared folder exceeds the size limit, so none of it was returned."""
 
 
 class SpecialFileError(ShareError):
-    """Something other than a regular file stands there: link, folder, FIFO, device."""
+    """A path in the shared folder has the wrong file type, such as a link, FIFO or device."""
 
 
 class HumanNeededError(SomaError):
-    """Only a person can go on from here: a halt, a fork, a choice that is not ours."""
+    """The operation cannot continue until a person acts, for example because of a halt or fork."""
 
     exit_code = 6
 
 
 class WaitingError(HumanNeededError):
-    """What was signed waits until other stewards signed it, too."""
+    """A document was signed but needs the signatures of more stewards."""
 
 
 class HomeError(SomaError):
-    """The home cannot be used: its disk is full, others own it, or something is damaged."""
+    """The peer's local storage is unusable because of a full disk, wrong ownership or damage."""
 
 
 class DamagedHomeError(HomeError):
-    """The database of a home is gone, empty or unreadable; `peer repair` saves what it holds."""
+    """The peer's database is missing, empty or unreadable. `peer repair` salvages its content."""

@@ -1,12 +1,12 @@
-"""Who knows most about a topic, from what others say of its contributions; and whom to ask.
+"""Score peers' expertise on a topic from others' ratings, and choose which peers to ask.
 
-A judgement is an endorsement or a dispute of an insight on the topic, or of an answer to a question
-on it (an answer is accepted by endorsing it). It fades like any experience (`soma_protocol.reputation`);
-the score is the 5 % lower bound, so one lucky hit is little and a long record much.
+A rating is an endorsement or dispute of an insight on the topic, or of an answer to a question on
+it. Ratings decay like all experiences (see `soma_protocol.reputation`). The score is the 5 % lower
+bound, so a long record counts for more than one lucky answer.
 
-Rules: a function of the set of judgements. Of one witness one judgement of a contribution counts,
-and none where it says both. Its k-th of the same kind, the newest first, counts 1/k, and all of
-them 2: a friend who endorses everything gives little. Nobody judges itself.
+The result depends only on the set of ratings. Each witness has one rating per contribution, or none
+if it both endorsed and disputed it. A witness's k-th newest rating of the same kind has weight 1/k,
+up to a total of 2, so a friend who endorses everything adds little. Peers cannot rate themselves.
 """
 
 from __future__ import annotations
@@ -18,15 +18,21 @@ from itertools import count
 from soma_protocol.records import record
 from soma_protocol.reputation import Experience, Reputation, compute_reputation
 
-MAX_WITNESS_WEIGHT = 2.0  # what all good, or all bad, judgements of one witness count
-UNRATED_SCORE = Reputation().lower_bound  # more than has who was only disputed
+MAX_WITNESS_WEIGHT = 2.0  # The most that one witness's good, or bad, ratings weigh in total.
+# This is higher than the score of a peer that was only disputed.
+UNRATED_SCORE = Reputation().lower_bound
 
 
 @record
 class Rating:
-    """What a witness (full address) said of a contribution (its id), so many days ago.
+    """One peer's endorsement or dispute of another peer's contribution.
 
-    `trust`: how far the witness is believed, 0 to 1.
+    Attributes:
+        witness: The full address of the peer that gave the rating.
+        target: The id of the rated item.
+        good: True for an endorsement, False for a dispute.
+        age_days: The age of the rating.
+        trust: The trust in the witness, from 0 to 1.
     """
 
     witness: str
@@ -38,7 +44,13 @@ class Rating:
 
 @record
 class ExpertCandidate:
-    """Somebody who could be asked: its score, 0 to 1, and how much it was asked lately."""
+    """A peer that could be asked a question.
+
+    Attributes:
+        address: Its full address.
+        score: Its expertise, from 0 to 1.
+        load: The number of times that it was asked recently.
+    """
 
     address: str
     score: float
@@ -46,19 +58,22 @@ class ExpertCandidate:
 
 
 def compute_expertise(ratings: Iterable[Rating]) -> Reputation:
-    """What the judgements of others say of one author on one topic."""
+    """Compute one author's reputation on one topic from other peers' ratings."""
     by_target: dict[tuple[str, str], list[Rating]] = defaultdict(list)
-    for one in ratings:
-        by_target[one.witness, one.target].append(one)
+    for rating in ratings:
+        by_target[rating.witness, rating.target].append(rating)
     by_witness: dict[tuple[str, bool], list[Rating]] = defaultdict(list)
-    for several in by_target.values():
-        if len({one.good for one in several}) == 1:  # who says both says nothing
-            newest = min(several, key=_recency_key)
+    for group in by_target.values():
+        # Contradictory ratings by one witness cancel out.
+        if len({rating.good for rating in group}) == 1:
+            newest = min(group, key=_recency_key)
             by_witness[newest.witness, newest.good].append(newest)
     return compute_reputation(
-        Experience(one.good, one.age_days, one.trust * weight)
-        for several in by_witness.values()
-        for one, weight in zip(sorted(several, key=_recency_key), _harmonic_weights(), strict=False)
+        Experience(rating.good, rating.age_days, rating.trust * weight)
+        for group in by_witness.values()
+        for rating, weight in zip(
+            sorted(group, key=_recency_key), _harmonic_weights(), strict=False
+        )
     )
 
 
@@ -67,28 +82,33 @@ def _recency_key(rating: Rating) -> tuple[float, float]:
 
 
 def _harmonic_weights() -> Iterator[float]:
-    """1, 1/2, 1/3 and so on, as long as they come to no more than what one witness may give."""
-    left = MAX_WITNESS_WEIGHT
-    for place in count(1):
-        if left <= 0:
+    """Yield 1, 1/2, 1/3 and so on, until the total reaches `MAX_WITNESS_WEIGHT`."""
+    remaining = MAX_WITNESS_WEIGHT
+    for rank in count(1):
+        if remaining <= 0:
             return
-        yield min(1 / place, left)
-        left -= 1 / place
+        yield min(1 / rank, remaining)
+        remaining -= 1 / rank
 
 
 def select_experts(candidates: Iterable[ExpertCandidate], max_experts: int) -> list[str]:
-    """The addresses of those who should be asked first, the best first.
+    """Return the addresses of the best peers to ask, best first.
 
-    Load is spread: whoever was asked n times lately has its score divided by 1 + n.
+    To spread the load, the score of a peer that was recently asked n times is divided by 1 + n.
     """
-    ranked = sorted(candidates, key=lambda one: (-one.score / (1 + one.load), one.address))
-    return [one.address for one in ranked[:max_experts]]
+    ranked = sorted(
+        candidates,
+        key=lambda candidate: (-candidate.score / (1 + candidate.load), candidate.address),
+    )
+    return [candidate.address for candidate in ranked[:max_experts]]
 
 
 def merge_topic_scores(scores: Iterable[Mapping[str, float]]) -> dict[str, float]:
-    """Scores on several topics as one for each address: the mean, `UNJUDGED` where it has none."""
-    several = list(scores)
-    names = {name for one in several for name in one}
+    """Average each peer's scores over several topics, using `UNRATED_SCORE` for missing ones."""
+    by_topic = list(scores)
+    names = {name for topic_scores in by_topic for name in topic_scores}
     return {
-        name: sum(one.get(name, UNRATED_SCORE) for one in several) / len(several) for name in names
+        name: sum(topic_scores.get(name, UNRATED_SCORE) for topic_scores in by_topic)
+        / len(by_topic)
+        for name in names
     }

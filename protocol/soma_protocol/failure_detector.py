@@ -1,9 +1,10 @@
-"""What silence means: the φ accrual failure detector and the states it leads to.
+"""The φ accrual failure detector, which classifies peers by how overdue their heartbeat is.
 
-Rules: time is somebody's own elapsed time, handed in; a neighbour's clock is never used.
-Source: Hayashibara, Défago, Yared, Katayama: The φ accrual failure detector (SRDS 2004), with a
-normal fit. Deviation: σ is a fixed quarter of the mean, because a peer that beats every six
-hours never gives enough samples to estimate it.
+Elapsed time is measured on the local clock and passed in. A remote clock is never used.
+
+Source: Hayashibara, Défago, Yared and Katayama, The φ accrual failure detector (SRDS 2004), with a
+normal distribution. Unlike in the paper, σ is fixed at a quarter of the mean, because a peer that
+ticks every six hours gives too few samples to estimate it.
 """
 
 from __future__ import annotations
@@ -15,17 +16,24 @@ PHI_LATE = 1.0
 PHI_SUSPECT = 3.0
 PHI_DEAD = 8.0
 PHI_MAX = 100.0
-# erfc underflows beyond z = 38; φ is 100 at z = 21.2 already.
+# erfc underflows beyond z = 38, and φ already reaches 100 at z = 21.2.
 Z_MAX = 30.0
-# Weight of the newest interval in the observed mean: three or four beats forget the one before.
+# The weight of the newest interval in the moving average. Older ones fade in three or four
+# heartbeats.
 OBSERVED_WEIGHT = 0.25
 _SQRT_2 = sqrt(2)
 
 
 def compute_phi(elapsed_ms: int, announced_ms: int, observed_ms: int) -> float:
-    """φ = −log10 P(a beat comes later than `elapsed_ms`), mean = max(announced, observed).
+    """Return the suspicion level φ, from 0 to 100, of a peer whose heartbeat is outstanding.
 
-    φ 1, 3, 8 are reached at about 1.3, 1.8 and 2.4 periods. 0 ≤ φ ≤ 100.
+    φ = −log10 P(a heartbeat arrives later than `elapsed_ms`), where the mean is the larger of the
+    two intervals. φ reaches 1, 3 and 8 after about 1.3, 1.8 and 2.4 intervals.
+
+    Args:
+        elapsed_ms: The time since the peer's last heartbeat.
+        announced_ms: The heartbeat interval that the peer announced.
+        observed_ms: The mean interval that was observed.
     """
     mean = max(announced_ms, observed_ms, 1)
     z = (elapsed_ms - mean) / (SIGMA_OF_MEAN * mean)
@@ -36,7 +44,7 @@ def compute_phi(elapsed_ms: int, announced_ms: int, observed_ms: int) -> float:
 
 
 def classify_phi(phi: float) -> str:
-    """`alive`, `late`, `suspect` or `dead`."""
+    """Map a suspicion level φ to `alive`, `late`, `suspect` or `dead`."""
     if phi >= PHI_DEAD:
         return "dead"
     if phi >= PHI_SUSPECT:
@@ -45,22 +53,30 @@ def classify_phi(phi: float) -> str:
 
 
 def classify_liveness(elapsed_ms: int, announced_ms: int, observed_ms: int) -> str:
-    """The state that a suspicion leads to; that of whoever is not overdue needs no arithmetic."""
-    if elapsed_ms <= announced_ms or elapsed_ms <= observed_ms:  # φ is 0.3 at most
+    """Classify a peer as `alive`, `late`, `suspect` or `dead` from its heartbeat timing.
+
+    Args:
+        elapsed_ms: The time since the peer's last heartbeat.
+        announced_ms: The heartbeat interval that the peer announced.
+        observed_ms: The mean interval that was observed.
+    """
+    # φ is at most 0.3, so skip computing it.
+    if elapsed_ms <= announced_ms or elapsed_ms <= observed_ms:
         return "alive"
     return classify_phi(compute_phi(elapsed_ms, announced_ms, observed_ms))
 
 
 def update_mean_interval(mean_ms: int, interval_ms: int) -> int:
-    """The running mean of observed intervals; `mean_ms` 0 means there was none yet."""
+    """Add a heartbeat interval to the moving average. A mean of 0 means no earlier sample."""
     if mean_ms == 0:
         return interval_ms
     return round(mean_ms + OBSERVED_WEIGHT * (interval_ms - mean_ms))
 
 
 def is_local_outage(monitored_count: int, newly_silent_count: int) -> bool:
-    """Whether so many others fell silent in one tick that the fault is rather mine.
+    """Return whether so many peers stopped sending heartbeats that the failure is likely local.
 
-    More than half of four or more: a mount that broke looks exactly like everybody dying.
+    A broken mount looks like every peer failing at once. The threshold is more than half of at
+    least four monitored peers in one tick.
     """
     return monitored_count >= 4 and 2 * newly_silent_count > monitored_count

@@ -1,4 +1,4 @@
-"""What handlers are given: an item, and a view of the world."""
+"""The handler interface: a received item and a read-only view go in, and effects come out."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ from soma_protocol.records import record
 
 @record
 class FoundClaim:
-    """A claim that is known, and what may be believed of it."""
+    """A search result: a stored claim and the local peer's belief in it."""
 
     item: Item
     belief: Belief
 
 
 class HandlerView(Protocol):
-    """A handler's view of the home. It returns only the items that the sender may see."""
+    """A handler's read-only view of the local peer, limited to items that the sender may see."""
 
     @property
     def address(self) -> str:
-        """My own full address."""
+        """The local peer's full address."""
 
     @property
     def goals(self) -> tuple[Goal, ...]:
-        """What the stewards want of me: the goals in force, those of the widest scope first."""
+        """The active charter goals for the local peer, from the broadest scope first."""
 
     def get_goals(self, address: str) -> tuple[Goal, ...]:
-        """What they want of somebody else (full address), as far as I know."""
+        """Return the active charter goals for another peer, as far as they are known locally."""
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether I am the mailbox of a steward: a person reads here, and nobody else acts."""
+        """Whether the local peer is a steward's mailbox, which a person reads and no agent uses."""
 
     def search_claims(
         self,
@@ -50,57 +50,65 @@ class HandlerView(Protocol):
         author: str = "",
         exclude_author: str = "",
     ) -> list[FoundClaim]:
-        """Find the insights that match a text and topics and that the sender may see, best first.
+        """Search the insights that the sender may see, and return the best matches first.
 
-        Of `by` alone, where somebody is named, and never of `but` (full addresses).
+        Args:
+            text: The search text.
+            topics: The topics to match.
+            max_hits: The maximum number of results.
+            author: If set, return only insights by this full address.
+            exclude_author: If set, omit insights by this full address.
         """
 
     @property
     def has_agent(self) -> bool:
-        """Whether an agent answers here what I cannot."""
+        """Whether an agent is configured to answer the questions that handlers cannot."""
 
     def may_search_for(self, address: str) -> bool:
-        """Whether I may look something up for somebody, who asked not too much in this hour."""
+        """Return whether a peer is within its hourly rate limit for knowledge searches."""
 
     def may_auto_reply_to(self, address: str) -> bool:
-        """Whether I may still write to somebody (full address) by myself in this hour."""
+        """Return whether the hourly rate limit allows another automatic message to a peer."""
 
     def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
-        """Who knows something about these topics, is a member and seems alive; not myself."""
+        """Return the other members that are alive and have expertise on these topics."""
 
     def list_announcements(self) -> list[Item]:
-        """My own announcements that still stand, the newest first."""
+        """Return the local peer's current announcements of its work, newest first."""
 
     def list_mentorships(self) -> list[Mentorship]:
-        """Who is my mentor, whom I guide, and how that stands now."""
+        """Return the local peer's mentorships, as mentor and as mentee, in their current state."""
 
     @property
     def age_ms(self) -> int:
-        """How long my home has lived."""
+        """The monotonic age of the local home."""
 
     @property
     def mentees_max(self) -> int:
-        """How many newcomers I am ready to guide at a time."""
+        """The maximum number of new peers that the local peer mentors at a time."""
 
     def build_onboarding_digest(
         self, topics: Sequence[str], recipient: str
     ) -> OnboardingDigest | None:
-        """What `reader` (full address) should know first; None where I know nothing."""
+        """Summarize the key insights on these topics for a new peer, or return None if none."""
 
     @property
     def votable_keys(self) -> Collection[str]:
-        """The keys on whose value my cluster may agree, by the charter in force."""
+        """The keys that the charter lets the local cluster decide by vote."""
 
     @property
     def agreed_values(self) -> Mapping[str, str]:
-        """What my cluster agreed on: key → value."""
+        """The values that the local cluster has agreed on by vote, by key."""
 
 
 @record
 class Received:
-    """An item with its place in the world: `audience` is my address, or `all`.
+    """An incoming item as it is passed to a handler.
 
-    `cause`: where the item answers what I had asked by myself, the question for whose sake I did.
+    Attributes:
+        item: The item.
+        audience: The local peer's address for a direct message, or `all` for a published item.
+        cause: If the item answers a question that the local peer forwarded, the original question.
     """
 
     item: Item
@@ -109,9 +117,9 @@ class Received:
 
 
 def is_direct_question(received: Received) -> bool:
-    """Whether this is a question to me alone, for its author's own sake.
+    """Return whether an item is a question sent directly to the local peer and not forwarded.
 
-    Such a one is answered, also where nobody typed it.
+    Such a question is answered even if it was generated automatically.
     """
     body = received.item.body
     return received.audience != ALL and isinstance(body, Question) and body.asker is None
@@ -121,7 +129,7 @@ Handler = Callable[[Received, HandlerView], list[Effect]]
 
 
 def combine_handlers(first: Handler, second: Handler) -> Handler:
-    """A handler that wants what either wants, in this order; where one raises, nothing happens."""
+    """Return a handler that concatenates the effects of two. If either raises, none apply."""
 
     def handle(received: Received, view: HandlerView) -> list[Effect]:
         return [*first(received, view), *second(received, view)]

@@ -1,10 +1,8 @@
-"""A peer's own troubles: when the others are told of one, told again, and told that it is over.
+"""Alerting rules for a peer's own health issues: when to alert, remind and resolve.
 
-Rules: one alert tells of a trouble; worse than was told is told at once; what is still open is told
-again after each day, so many times at most; its end is told once. A trouble that comes back within
-an hour is the same one, so its end counts only when it was not seen for so long: what comes and
-goes floods nobody. Times are arguments, in ms that a home has lived. Not here: how troubles are
-found, and who is told.
+A new issue causes one alert, and so does a rise in severity. An open issue is repeated daily, up to
+`MAX_ALERTS` times. It is reported as resolved once, after it has been absent for an hour, so a
+flapping issue does not flood other peers. Times are the home's monotonic age in milliseconds.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from soma_protocol.records import record
 
 REMINDER_INTERVAL_MS: Final = DAY_MS
 RESOLVE_AFTER_MS: Final = HOUR_MS
-MAX_ALERTS: Final = 8  # the first time, and then seven times more
+MAX_ALERTS: Final = 8  # The first alert and seven reminders.
 MAX_TEXT_CHARS: Final = 300
 SEVERITY_RANK: Final[dict[Severity, int]] = {"info": 0, "warn": 1, "critical": 2}
 _match_issue_key = re.compile(r"[a-z0-9][a-z0-9._/-]*\Z").match
@@ -28,9 +26,13 @@ AlertAction = Literal["tell", "worse", "again", "over", "wait"]
 
 @record
 class HealthIssue:
-    """What a check found: `key` says which trouble it is, and stays the same while it lasts.
+    """A problem that a health check found on the local peer.
 
-    `text` is told to everybody, `mend` (how to mend it) only to the peer's own people.
+    Attributes:
+        key: An identifier that stays the same for as long as the issue lasts.
+        severity: `warn` or `critical`.
+        text: The description, which is published to all peers.
+        remedy: How to fix it, which is shown only to the local user.
     """
 
     key: str
@@ -41,9 +43,13 @@ class HealthIssue:
 
 @record
 class IssueState:
-    """A trouble as it is remembered: when it was last seen, and what was told of it.
+    """The alert history of one health issue.
 
-    `worst` is the severity of which others know; `told_ms` None: nobody could be told yet.
+    Attributes:
+        last_seen_ms: The home's age when a check last found the issue.
+        reported_severity: The highest severity that was published.
+        last_alert_ms: The home's age at the last alert, or None if none could be sent yet.
+        alert_count: The number of alerts sent.
     """
 
     last_seen_ms: int
@@ -53,32 +59,43 @@ class IssueState:
 
 
 def validate_issue(issue: HealthIssue) -> HealthIssue:
-    """The same with a text of one harmless line; ValueError where it is none."""
+    """Validate a health issue and return it with its text sanitized to one line.
+
+    Raises:
+        ValueError: The severity or key is invalid, or the text is empty.
+    """
     if issue.severity not in ("warn", "critical"):
-        raise ValueError(f"{issue.severity!r} is no severity of a trouble: warn or critical")
+        raise ValueError(f"invalid health issue severity {issue.severity!r}; use warn or critical")
     if not _match_issue_key(issue.key) or len(issue.key) > limits.word_chars_max:
         raise ValueError(
-            f"{issue.key[:80]!r} is no key: use a-z, digits and . _ / -, beginning with a"
-            f" letter or digit; at most {limits.word_chars_max} of them"
+            f"invalid health issue key {issue.key[:80]!r}; use up to {limits.word_chars_max} "
+            "characters from a-z, 0-9 and . _ / -, starting with a letter or digit"
         )
     text = sanitize_issue_text(issue.text)
     if not text:
-        raise ValueError("a trouble without a text says nothing")
+        raise ValueError("a health issue needs a non-empty text")
     return HealthIssue(issue.key, issue.severity, text, issue.remedy)
 
 
 def sanitize_issue_text(text: str) -> str:
-    """A text on one line, as long as one is told, with nothing in it that could not be seen."""
+    """Reduce a text to one printable line of at most `MAX_TEXT_CHARS` characters."""
     line = " ".join(text.split())
-    return "".join(c if c.isprintable() else "?" for c in line)[:MAX_TEXT_CHARS]
+    return "".join(char if char.isprintable() else "?" for char in line)[:MAX_TEXT_CHARS]
 
 
 def next_alert_action(
     severity: Severity | None, state: IssueState | None, now_ms: int
 ) -> AlertAction:
-    """What is to be told of a trouble that was found now, or (None) was not.
+    """Decide whether a health issue needs an alert, a reminder or a resolution now.
 
-    `known` is None where nothing is remembered of it; then something was found.
+    Args:
+        severity: The issue's current severity, or None if the check no longer finds it.
+        state: Its alert history, or None if it is new.
+        now_ms: The home's age.
+
+    Returns:
+        `tell` (first alert), `worse` (higher severity), `again` (reminder), `over` (resolved) or
+        `wait` (do nothing).
     """
     if severity is None:
         return (
@@ -88,5 +105,5 @@ def next_alert_action(
         return "tell"
     if SEVERITY_RANK[severity] > SEVERITY_RANK[state.reported_severity]:
         return "worse"
-    stale = now_ms - state.last_alert_ms >= REMINDER_INTERVAL_MS
-    return "again" if stale and state.alert_count < MAX_ALERTS else "wait"
+    reminder_due = now_ms - state.last_alert_ms >= REMINDER_INTERVAL_MS
+    return "again" if reminder_due and state.alert_count < MAX_ALERTS else "wait"

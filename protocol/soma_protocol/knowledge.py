@@ -1,12 +1,10 @@
-"""What items of knowledge say of each other, and what may be believed of a claim.
+"""The edges of the knowledge graph, and the belief in a claim that follows from them.
 
-The knowledge of a peer is a graph: items are its nodes, and what they say of others, of topics and
-of their author are its edges. All of it is a function of the set of items: neither the order nor
-how often they arrive matters.
+Items are the nodes of a peer's knowledge graph, and their references to other items, topics and
+authors are its edges. The graph depends only on the set of items, not on their order or repetition.
 
-Rules: of one author one stance counts for a claim, however often it says it; who both supports and
-disputes a claim counts for neither. Only an author takes back or supersedes what it said. What
-somebody else puts in the place of a claim speaks against it. Times are arguments.
+Each author has at most one stance on a claim, and none if it both supports and disputes it. Only a
+claim's author can retract or supersede it. If another peer supersedes it, that counts as a dispute.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ ClaimState = Literal["current", "early", "expired", "superseded", "retracted"]
 OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
 EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
 
-# Words of English that are in every question.
+# Common English words that carry no meaning in a search.
 _STOP_WORDS = frozenset(
     {
         "about",
@@ -116,10 +114,10 @@ _STOP_WORDS = frozenset(
     }
 )
 
-# Kana and Han: each character counts as a word.
+# Each kana and Han character counts as a word.
 _CJK_CHARACTER = re.compile("([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])")
 
-# How good what cannot be told at once is; the lower stand above the others.
+# The sort order of claim states in results; lower comes first.
 STATE_RANK: dict[ClaimState, int] = {
     "current": 0,
     "early": 1,
@@ -131,7 +129,7 @@ STATE_RANK: dict[ClaimState, int] = {
 
 @record
 class IncomingEdge:
-    """That an item `id` of `author` has this link to the claim in question."""
+    """A reference to a claim: its kind (`link`), and the referring item's author and id."""
 
     link: EdgeKind
     author: str
@@ -140,10 +138,14 @@ class IncomingEdge:
 
 @record
 class Belief:
-    """What may be believed of a claim.
+    """The local peer's assessment of a claim.
 
-    `supporters` and `doubters` are the authors whose stance counts, each in alphabetical order;
-    `inconsistent` those who said both, and count for neither.
+    Attributes:
+        opinion: The combined evidence for and against the claim.
+        state: Whether it is current, not yet valid (`early`), expired, superseded or retracted.
+        supporters: The peers that endorse it, sorted.
+        doubters: The peers that dispute it, sorted.
+        inconsistent: The peers that did both and are not counted.
     """
 
     opinion: Opinion
@@ -154,51 +156,54 @@ class Belief:
 
     @property
     def contested(self) -> bool:
-        """Whether somebody disputes what its author stands for."""
+        """Whether any other peer disputes the claim."""
         return bool(self.doubters)
 
     @property
     def rank(self) -> tuple[int, float]:
-        """The lowest first: what holds before what does not, then by standing."""
+        """The sort key for results: current claims first, then the best supported."""
         return STATE_RANK[self.state], -self.opinion.weight
 
 
 def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
-    """What an item says of others: (link, id of the other), each once."""
+    """Return an item's references to other items as (edge kind, item id), without duplicates."""
     body = item.body
-    re = item.head.re
-    named: list[tuple[EdgeKind, str | None]] = []
+    reply_to = item.head.re
+    edges: list[tuple[EdgeKind, str | None]] = []
     match body:
         case Endorsement():
-            named = [("supports", re)]
+            edges = [("supports", reply_to)]
         case Dispute():
-            named = [("refutes", re)]
+            edges = [("refutes", reply_to)]
         case Retraction():
-            named = [("retracts", re)]
+            edges = [("retracts", reply_to)]
         case Answer():
-            named = [("answers", re), *(("derived-from", id_) for id_ in body.claims)]
+            edges = [("answers", reply_to), *(("derived-from", target) for target in body.claims)]
         case Insight():
-            named = [("supersedes", id_) for id_ in body.supersedes]
-            named += [("derived-from", id_) for id_ in body.derived]
-    return tuple(dict.fromkeys((link, id_) for link, id_ in named if id_ and id_ != item.id))
+            edges = [("supersedes", target) for target in body.supersedes]
+            edges += [("derived-from", target) for target in body.derived]
+    return tuple(
+        dict.fromkeys((kind, target) for kind, target in edges if target and target != item.id)
+    )
 
 
 def extract_topics(item: Item) -> tuple[str, ...]:
-    """What an item is about, each topic once."""
+    """Return an item's topics without duplicates."""
     body = item.body
-    named = body.topics if isinstance(body, Insight | Question | Announcement) else ()
-    return tuple(dict.fromkeys(named))
+    topics = body.topics if isinstance(body, Insight | Question | Announcement) else ()
+    return tuple(dict.fromkeys(topics))
 
 
 def extract_keywords(text: str) -> frozenset[str]:
-    """The words of a text that say what it is about, in small letters.
+    """Return a text's case-folded search keywords, without stop words.
 
-    A word of one or two letters says little, unless it is an abbreviation (CI, v2) or belongs to a
-    language that writes no spaces.
+    Words of one or two letters are dropped unless they are abbreviations (CI, v2) or not ASCII.
     """
     words = "".join(char if char.isalnum() else " " for char in separate_cjk(text)).split()
-    telling = (one for one in words if len(one) > 2 or _is_abbreviation(one) or not one.isascii())
-    return frozenset(one.casefold() for one in telling) - _STOP_WORDS
+    significant = (
+        word for word in words if len(word) > 2 or _is_abbreviation(word) or not word.isascii()
+    )
+    return frozenset(word.casefold() for word in significant) - _STOP_WORDS
 
 
 def _is_abbreviation(word: str) -> bool:
@@ -206,40 +211,45 @@ def _is_abbreviation(word: str) -> bool:
 
 
 def separate_cjk(text: str) -> str:
-    """A text whose words stand apart."""
+    """Put spaces around each kana and Han character, so that it is indexed as a word."""
     return _CJK_CHARACTER.sub(r" \1 ", text)
 
 
 def compute_belief(
     claim: Item, edges: Iterable[IncomingEdge], trust: Callable[[str], float], now_ms: int
 ) -> Belief:
-    """What may be believed of an insight or an answer.
+    """Combine a claim's endorsements and disputes, weighted by trust, into a belief.
 
-    `said`: what others say of it, but for what its authors took back (`standing`). `trust`: how far
-    an author is believed, 0 to 1. `now_ms`: ms since 1970.
+    Args:
+        claim: An insight or an answer.
+        edges: The references to it, without those that their authors retracted.
+        trust: Returns the trust in an author, from 0 to 1.
+        now_ms: The current time in milliseconds since the Unix epoch.
     """
     author = claim.head.author
-    several = list(edges)
-    pro = {one.author for one in several if one.link == "supports"} - {author}
-    contra = {one.author for one in several if one.link in ("refutes", "supersedes")} - {author}
-    both = pro & contra
-    pro = pro - both
-    contra = contra - both
+    all_edges = list(edges)
+    supporters = {edge.author for edge in all_edges if edge.link == "supports"} - {author}
+    doubters = {edge.author for edge in all_edges if edge.link in ("refutes", "supersedes")} - {
+        author
+    }
+    inconsistent = supporters & doubters
+    supporters -= inconsistent
+    doubters -= inconsistent
     stance = claim.body.confidence / 1000 if isinstance(claim.body, Insight) else 1.0
     opinion = fuse_opinions(
         [
             discount_stance(stance, trust(author)),
-            *(discount_stance(1.0, trust(one)) for one in pro),
-            *(discount_stance(0.0, trust(one)) for one in contra),
+            *(discount_stance(1.0, trust(address)) for address in supporters),
+            *(discount_stance(0.0, trust(address)) for address in doubters),
         ]
     )
-    own = {one.link for one in several if one.author == author}
+    author_edges = {edge.link for edge in all_edges if edge.author == author}
     return Belief(
         opinion,
-        _claim_state(claim, own, now_ms),
-        tuple(sorted(pro)),
-        tuple(sorted(contra)),
-        tuple(sorted(both)),
+        _claim_state(claim, author_edges, now_ms),
+        tuple(sorted(supporters)),
+        tuple(sorted(doubters)),
+        tuple(sorted(inconsistent)),
     )
 
 

@@ -1,9 +1,9 @@
-"""Mentoring: what there is between a newcomer and who guides it, and how steps change that.
+"""The state machine for mentorships between a new peer and an experienced one.
 
-What two peers are to each other is a function of the messages that went between them: `ask`, then
-`offer` or `decline`, and `end` (`soma_protocol.messages.Mentoring`). Rules: an offer that nobody asked
-for is nothing; nobody has two mentors; time alone ends what nobody answered, and what is long ago,
-so no end need arrive. Times are ms that the own home has lived. Not here: who answers how.
+The state is a function of the `Mentoring` messages that the two exchange: `ask`, then `offer` or
+`decline`, and `end`. An unsolicited offer is ignored, and a peer has at most one mentor. Unanswered
+requests and old mentorships time out, so no `end` message has to arrive. Times are the local home's
+monotonic age in milliseconds.
 """
 
 from __future__ import annotations
@@ -19,21 +19,19 @@ from soma_protocol.records import record
 MentorshipRole = Literal["mentor", "mentee"]
 MentorshipState = Literal["asked", "active", "declined", "refused", "silent", "ended"]
 
-NEWCOMER_DAYS: Final = 7  # so long a home counts as new
-REQUEST_TIMEOUT_DAYS: Final = 2  # who has not answered by then is asked no more
-MENTORSHIP_DAYS: Final = 30  # so long somebody is guided
-MIN_TICK_LEAD: Final = 3  # so many more has a mentor seen, at least
-MAX_COUNTED_INSIGHTS: Final = 5  # insights; who published more is no better a mentor for it
-MAX_AUTOMATIC_REQUESTS: Final = 3  # so many are asked without a person saying so
-REPLY_INTERVAL_MS: Final = DAY_MS  # one answer to one newcomer in that time
+NEWCOMER_DAYS: Final = 7  # A home counts as new for this long.
+REQUEST_TIMEOUT_DAYS: Final = 2
+MENTORSHIP_DAYS: Final = 30
+MIN_TICK_LEAD: Final = 3  # A mentor must have run at least this many more ticks.
+MAX_COUNTED_INSIGHTS: Final = 5  # Further insights do not improve a candidate's rank.
+MAX_AUTOMATIC_REQUESTS: Final = 3  # Candidates that are asked without the user's involvement.
+REPLY_INTERVAL_MS: Final = DAY_MS  # A new peer gets at most one reply in this time.
 _ROLES: Final[tuple[MentorshipRole, ...]] = ("mentor", "mentee")
 _TIMEOUTS: Final[tuple[tuple[MentorshipState, MentorshipState, int], ...]] = (
     ("asked", "silent", REQUEST_TIMEOUT_DAYS),
     ("active", "ended", MENTORSHIP_DAYS),
 )
 
-# (whose step it is, step, what the other is) → the state before → the state after. A `decline` that
-# answers nothing is a `refuse` here: whoever was asked, guides or is guided says that it is over.
 _ALL_STATES: Final[tuple[MentorshipState | None, ...]] = (
     None,
     "asked",
@@ -50,6 +48,8 @@ _ENDED_BY_MENTOR: Final[_Transitions] = {
     "active": "ended",
 }
 _ENDED_BY_MENTEE: Final[_Transitions] = {"asked": "ended", "active": "ended", "silent": "ended"}
+# Maps (is outgoing, step, role of the other peer) to {old state: new state}. A `decline` that is
+# not a reply appears as `refuse`: either side ends the relation on its own initiative.
 _TRANSITIONS: Final[dict[tuple[bool, str, MentorshipRole], _Transitions]] = {
     (True, "ask", "mentor"): dict.fromkeys(_ALL_STATES, "asked"),
     (True, "offer", "mentee"): dict.fromkeys(_ALL_STATES, "active"),
@@ -69,10 +69,15 @@ _TRANSITIONS: Final[dict[tuple[bool, str, MentorshipRole], _Transitions]] = {
 
 @record
 class Mentorship:
-    """What `peer` (full address) is to me, and how that stands since `since_ms`.
+    """The local peer's mentoring relation with one other peer.
 
-    `refused` is my own no, `declined` the no of whoever was asked. `item`: the message that last
-    changed it.
+    Attributes:
+        peer: The other peer's full address.
+        role: The other peer's role.
+        state: The state. `refused` means rejected locally, `declined` that a request was turned
+            down, and `silent` that it timed out.
+        since_ms: The home's age when the state was entered.
+        item: The id of the message that last changed the state.
     """
 
     peer: str
@@ -84,7 +89,7 @@ class Mentorship:
 
 @record
 class OnboardingDigest:
-    """What a newcomer should know first, and the ids of the insights that say so."""
+    """A mentor's introduction for a new peer. `claims` are the ids of the cited insights."""
 
     text: str
     topics: tuple[str, ...]
@@ -93,10 +98,14 @@ class OnboardingDigest:
 
 @record
 class MentorCandidate:
-    """Somebody who could be a mentor.
+    """A peer that could be asked to be a mentor.
 
-    `score`: how much it knows, 0 to 1; `shared`: how many insights it published; `next_ms`: when it
-    said it would beat again; `ticks`: how often it did.
+    Attributes:
+        address: Its full address.
+        score: Its expertise, from 0 to 1.
+        insight_count: The number of insights that it has published.
+        next_ms: The interval that it announced until its next heartbeat.
+        ticks: The number of ticks that it has run.
     """
 
     address: str
@@ -107,63 +116,105 @@ class MentorCandidate:
 
 
 def apply_timeouts(mentorship: Mentorship, age_ms: int) -> Mentorship:
-    """The same after some time."""
-    for state, then, days in _TIMEOUTS:
+    """Return the mentorship with an unanswered request or an elapsed term marked as ended."""
+    for state, next_state, days in _TIMEOUTS:
         end_ms = mentorship.since_ms + days * DAY_MS
         if mentorship.state == state and age_ms >= end_ms:
-            return replace(mentorship, state=then, since_ms=end_ms)
+            return replace(mentorship, state=next_state, since_ms=end_ms)
     return mentorship
 
 
 def apply_message(
     mentorships: Iterable[Mentorship], address: str, message: Item, age_ms: int, *, outgoing: bool
 ) -> list[Mentorship]:
-    """The ties that a message changes; `ties` as they stand now, `mine`: I wrote it to `other`."""
+    """Return the mentorships that a mentoring message changes, in their new state.
+
+    Args:
+        mentorships: The current mentorships.
+        address: The other peer's full address.
+        message: An item with a `Mentoring` body.
+        age_ms: The home's age.
+        outgoing: Whether the local peer sent the message.
+    """
     assert isinstance(message.body, Mentoring)
     step = message.body.step
     if step == "decline" and message.head.re is None:
         step = "refuse"
-    known = list(mentorships)
+    current = list(mentorships)
     changed = []
     for role in _ROLES:
-        moves = _TRANSITIONS.get((outgoing, step, role), {})
-        state = next((t.state for t in known if (t.peer, t.role) == (address, role)), None)
-        if state not in moves or (not outgoing and step == "offer" and find_active_mentor(known)):
+        transitions = _TRANSITIONS.get((outgoing, step, role), {})
+        state = next(
+            (
+                mentorship.state
+                for mentorship in current
+                if (mentorship.peer, mentorship.role) == (address, role)
+            ),
+            None,
+        )
+        if state not in transitions or (
+            not outgoing and step == "offer" and find_active_mentor(current)
+        ):
             continue
-        changed.append(Mentorship(address, role, moves[state], age_ms, message.id))
+        changed.append(Mentorship(address, role, transitions[state], age_ms, message.id))
     return changed
 
 
 def find_active_mentor(mentorships: Iterable[Mentorship]) -> str | None:
-    """Who is my mentor."""
-    return next((t.peer for t in mentorships if t.role == "mentor" and t.state == "active"), None)
+    """Return the address of the local peer's current mentor, or None."""
+    return next(
+        (
+            mentorship.peer
+            for mentorship in mentorships
+            if mentorship.role == "mentor" and mentorship.state == "active"
+        ),
+        None,
+    )
 
 
 def count_free_mentee_slots(
     mentorships: Iterable[Mentorship], mentees_max: int, exclude: str = ""
 ) -> int:
-    """For how many more mentees there is room; `but` is not counted."""
-    full = sum(
-        t.role == "mentee" and t.state == "active" and t.peer != exclude for t in mentorships
+    """Return how many more mentees the local peer can accept.
+
+    Args:
+        mentorships: The current mentorships.
+        mentees_max: The maximum number of mentees.
+        exclude: The address of a mentee that is not counted.
+    """
+    occupied = sum(
+        mentorship.role == "mentee" and mentorship.state == "active" and mentorship.peer != exclude
+        for mentorship in mentorships
     )
-    return max(mentees_max - full, 0)
+    return max(mentees_max - occupied, 0)
 
 
 def is_senior(candidate_ticks: int, local_ticks: int) -> bool:
-    """Whether one was here before who ticked so often; nobody was where all began at once."""
+    """Return whether a candidate has run enough more ticks than the local peer to mentor it.
+
+    Peers that started at the same time do not qualify.
+    """
     return candidate_ticks >= max(local_ticks + MIN_TICK_LEAD, 2 * local_ticks)
 
 
 def select_mentor(candidates: Iterable[MentorCandidate], local_insight_count: int) -> str | None:
-    """Who should be asked, of those who published more than a newcomer that `shared` so much.
+    """Return the address of the best mentor among peers with more insights, or None.
 
-    Who knows most; of equals who published more, which counts up to `SHARED_ENOUGH`, as anybody can
-    publish much; then who comes back soonest, and is here longest.
+    Candidates are ranked by expertise, then by insight count (capped, because publishing is cheap),
+    then by the earliest next heartbeat, and then by the most ticks.
     """
-    able = [one for one in candidates if one.insight_count > local_insight_count]
+    eligible = [
+        candidate for candidate in candidates if candidate.insight_count > local_insight_count
+    ]
 
-    def order(one: MentorCandidate) -> tuple[float, int, int, int, str]:
-        enough = min(one.insight_count, MAX_COUNTED_INSIGHTS)
-        return (-round(one.score, 2), -enough, one.next_ms, -one.ticks, one.address)
+    def sort_key(candidate: MentorCandidate) -> tuple[float, int, int, int, str]:
+        counted_insights = min(candidate.insight_count, MAX_COUNTED_INSIGHTS)
+        return (
+            -round(candidate.score, 2),
+            -counted_insights,
+            candidate.next_ms,
+            -candidate.ticks,
+            candidate.address,
+        )
 
-    return min(able, key=order).address if able else None
+    return min(eligible, key=sort_key).address if eligible else None

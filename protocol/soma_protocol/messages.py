@@ -1,14 +1,11 @@
-"""Items: the messages and pieces of knowledge that travel inside pages.
+"""Items: the messages and pieces of knowledge that pages contain.
 
-An item is one canonical JSON object: a head that every kind shares and a `body` that belongs to
-the kind. Its id is taken from the hash of its bytes, and the bytes name their author, so an id
-stands for exactly one text of exactly one author: nobody can send somebody else's item as its own.
+An item is one canonical JSON object with a head that all kinds share and a kind-specific `body`.
+Its id derives from the hash of its bytes, which include the author, so no peer can pass off
+another's item as its own.
 
-Rules: an unknown kind, or a body that does not fit its kind, is no reason to lose an item; it is
-kept, receipted and shown as "not understood". A head that does not fit is the author's mistake
-and the item is refused alone, not with its page.
-
-Not here: who may send what (the roster), what a kind makes a peer do (handlers).
+An item with an unknown kind or an invalid body is still stored and acknowledged, and is displayed
+as unsupported. An invalid head causes only that item to be rejected, not its page.
 """
 
 from __future__ import annotations
@@ -50,7 +47,7 @@ Claims = Annotated[tuple[ItemId, ...], AtMost(limits.claims_max)]
 
 @record(kw_only=True)
 class Note:
-    """A plain message; it asks for nothing and causes nothing."""
+    """The body of a plain text message that needs no reply and triggers no action."""
 
     kind: ClassVar[str] = "note"
     text: Text
@@ -58,10 +55,12 @@ class Note:
 
 @record(kw_only=True)
 class Question:
-    """Someone wants to know; whoever does may answer.
+    """The body of a question, which any recipient may answer.
 
-    `first`: those who, as its author sees it, know most about it. `asker`: on whose behalf its
-    author passes it on; the answer is for it.
+    Attributes:
+        first: The peers that the author considers the best experts, who should answer first.
+        asker: The original asker, if the author forwards the question. The answer is meant for that
+            peer.
     """
 
     kind: ClassVar[str] = "question"
@@ -73,7 +72,7 @@ class Question:
 
 @record(kw_only=True)
 class Answer:
-    """A reply to a question; `claims` are ids of the insights it rests on."""
+    """The body of a reply to a question. `claims` are the ids of the insights that support it."""
 
     kind: ClassVar[str] = "answer"
     text: Text
@@ -82,10 +81,14 @@ class Answer:
 
 @record(kw_only=True)
 class Insight:
-    """What the author learned: "X about Y"; `confidence` is a probability in permille.
+    """The body of a claim that the author has learned and shares as knowledge.
 
-    It holds from `valid_from` on and before `valid_until`, ms since 1970. It takes the place of the
-    insights in `supersedes`, and was concluded from those in `derived`.
+    Attributes:
+        confidence: The author's confidence, in thousandths.
+        valid_from: The time from which it applies, in milliseconds since the Unix epoch.
+        valid_until: The time at which it stops applying.
+        supersedes: The ids of the insights that it replaces.
+        derived: The ids of the insights that it was derived from.
     """
 
     kind: ClassVar[str] = "insight"
@@ -101,9 +104,10 @@ class Insight:
 
 @record(kw_only=True)
 class Announcement:
-    """What the author works on; whoever works on the same can say so.
+    """The body of an item that states the author's current work, so others can spot overlap.
 
-    `serves` are the ids of the stewards' goals that it serves.
+    Attributes:
+        serves: The ids of the charter goals that the work serves.
     """
 
     kind: ClassVar[str] = "announcement"
@@ -114,7 +118,7 @@ class Announcement:
 
 @record(kw_only=True)
 class Alert:
-    """The author's own trouble: "my disk is full", "my model is degraded"."""
+    """The body of an item that reports a health issue of its author, such as a full disk."""
 
     kind: ClassVar[str] = "alert"
     text: Text
@@ -123,7 +127,7 @@ class Alert:
 
 @record(kw_only=True)
 class Endorsement:
-    """The author vouches for the item that the head's `re` names."""
+    """The body of an item that supports the item that its head's `re` field refers to."""
 
     kind: ClassVar[str] = "endorsement"
     text: Text = ""
@@ -131,7 +135,7 @@ class Endorsement:
 
 @record(kw_only=True)
 class Dispute:
-    """The author contradicts the item that the head's `re` names, and says why."""
+    """The body of an item that contradicts the item in its head's `re`, giving a reason."""
 
     kind: ClassVar[str] = "dispute"
     because: Text
@@ -139,7 +143,7 @@ class Dispute:
 
 @record(kw_only=True)
 class Retraction:
-    """The author takes back its own item that the head's `re` names."""
+    """The body of an item that withdraws the author's own item in its head's `re` field."""
 
     kind: ClassVar[str] = "retraction"
     because: Text = ""
@@ -147,7 +151,7 @@ class Retraction:
 
 @record(kw_only=True)
 class Erasure:
-    """The author's published items of these hashes are to be kept by nobody any more."""
+    """The body of a request to delete the author's published items with these hashes."""
 
     kind: ClassVar[str] = "erasure"
     items: Annotated[tuple[Hash, ...], AtMost(limits.erased_max)]
@@ -155,7 +159,13 @@ class Erasure:
 
 @record(kw_only=True)
 class Proposal:
-    """Let `key` be `value`: for the members of roster `roster` to vote on, as its `version`-th."""
+    """The body of a proposal to set `key` to `value` by a vote of the cluster.
+
+    Attributes:
+        roster: The version of the roster whose members vote.
+        version: The sequence number of this decision on the key.
+        because: The reason for the proposal.
+    """
 
     kind: ClassVar[str] = "proposal"
     key: Word
@@ -167,9 +177,14 @@ class Proposal:
 
 @record(kw_only=True)
 class Vote:
-    """A ballot and who signed it; `soma_protocol.voting` makes the signed document of it.
+    """The body of a signed yes or no vote on a proposal; see `soma_protocol.voting`.
 
-    `members` is the digest of the roster that decides, `proposal` the hash of what is voted on.
+    Attributes:
+        roster: The version of the roster whose members vote.
+        members: The digest of that roster.
+        version: The sequence number of this decision on the key.
+        proposal: The hash of the proposal item.
+        voter: The public key that signed the ballot.
     """
 
     kind: ClassVar[str] = "vote"
@@ -186,10 +201,13 @@ class Vote:
 
 @record(kw_only=True)
 class Certificate:
-    """Enough YES ballots for one proposal: what they say, once, and the signature of each voter.
+    """The body of a proof that a proposal reached its quorum of yes votes.
 
-    `voters` are the bits of those members of the roster who signed, `sigs` their signatures of 64
-    bytes in the roster's order, both base64url: those of 667 members fit into an item.
+    It holds the common ballot fields of `Vote` once, and up to 667 signatures fit into an item.
+
+    Attributes:
+        voters: A base64url bitmap of the roster members that signed.
+        sigs: Their 64-byte signatures in roster order, concatenated and encoded as base64url.
     """
 
     kind: ClassVar[str] = "certificate"
@@ -205,9 +223,13 @@ class Certificate:
 
 @record(kw_only=True)
 class Escalation:
-    """To a steward: something that only a person can mend, or (`over`) that it is mended.
+    """The body of a report to a steward about a problem that needs a person.
 
-    `key` stays the same for one matter; `times` counts how often it was told.
+    Attributes:
+        key: An identifier that stays the same for one problem.
+        mend: The suggested fix.
+        times: How often the problem has been reported.
+        over: Whether the problem is now resolved.
     """
 
     kind: ClassVar[str] = "escalation"
@@ -221,9 +243,13 @@ class Escalation:
 
 @record(kw_only=True)
 class Request:
-    """To a steward: may `item`, in exactly these bytes, go to `audience`? See `governance.request`.
+    """The body of a request for a steward's approval; see `soma_protocol.governance.request`.
 
-    `rule` says why it is asked; after `until`, ms since 1970 by the asker's clock, it asks no more.
+    Attributes:
+        audience: The intended audience of the item.
+        item: The exact item that needs approval.
+        rule: The policy rule that requires the approval.
+        until: The request's expiry on the requester's clock, in milliseconds since the Unix epoch.
     """
 
     kind: ClassVar[str] = "request"
@@ -235,7 +261,7 @@ class Request:
 
 @record(kw_only=True)
 class Digest:
-    """To a steward: what was done, or refused, that policy wants to be told of; a line each."""
+    """The body of a summary for a steward of actions that policy requires to be reported."""
 
     kind: ClassVar[str] = "digest"
     lines: Annotated[tuple[Line, ...], AtMost(limits.digest_lines_max)]
@@ -243,10 +269,12 @@ class Digest:
 
 @record(kw_only=True)
 class Mentoring:
-    """Between a newcomer and who may guide it: `step` says what its author does.
+    """The body of a message between a new peer and a mentor.
 
-    Known steps: ask (for a mentor), offer (with what to know first: `text`, and the insights that
-    it rests on), decline, end.
+    Attributes:
+        step: `ask` (request a mentor), `offer` (accept the request), `decline` or `end`.
+        text: In an offer, the onboarding digest.
+        claims: In an offer, the ids of the insights that the digest cites.
     """
 
     kind: ClassVar[str] = "mentoring"
@@ -258,11 +286,15 @@ class Mentoring:
 
 @record(kw_only=True)
 class Relay:
-    """A page from another cluster, brought by a member of both: of a feed, or of a message.
+    """The body of an item in which a bridge forwards a page from another cluster.
 
-    `page` is as its author signed it, in a feed with null for each item that was left out; in a
-    message it may be a receipt, and `card` is that of who signed it. `path` names who brought it
-    before, the first one first: it is shown, and decides nothing. See `soma_protocol.relay`.
+    See `soma_protocol.relay`.
+
+    Attributes:
+        page: The page as its author signed it, with null for each omitted feed item. In a direct
+            message it can also be a receipt.
+        path: The bridges that forwarded it earlier, in order. It is informational.
+        card: In a direct message, the card of the peer that signed `page`.
     """
 
     kind: ClassVar[str] = "relay"
@@ -273,15 +305,23 @@ class Relay:
 
 @record(kw_only=True)
 class TaskOffer:
-    """Something to be done: by its reader, or in a request by its author, who asks for a yes.
+    """The body of a message that assigns one attempt at a task to the recipient.
 
-    `task` is its id with its author, `check` a command that judges what comes of it there. Each
-    `attempt` is given to one peer, for as long as its heartbeats name it; `lease`: ms without one
-    that does, after which another peer is given the next. `before`: notes for its agent.
-    `budget` in millionths of a dollar, 0 for as much as it needs. `epoch`: that of its reader, as
-    its author last heard; in another one the reader may have forgotten that it did this.
-    `tokens`: how many this attempt may use up. `by_agent`: an agent, not a person, created the
-    task. `context`: texts that the agent gets as files, by name.
+    Inside an approval request, it describes a task that the author wants to run itself.
+
+    Attributes:
+        task: The id of the task at its owner.
+        check: A command that the owner runs to verify the result.
+        attempt: The number of the attempt. Each attempt is assigned to one peer.
+        lease: The milliseconds without a heartbeat that lists the attempt, after which the task is
+            reassigned.
+        before: Background notes for the agent.
+        budget: The cost limit in millionths of a dollar, or 0 for none.
+        tokens: The token limit of this attempt.
+        epoch: The assignee's epoch as the owner last saw it. In a later epoch, the assignee may
+            have no record of running the task.
+        by_agent: Whether an agent, not a person, created the task.
+        context: Texts that the agent receives as files, by file name.
     """
 
     kind: ClassVar[str] = "task"
@@ -302,11 +342,14 @@ class TaskOffer:
 
 @record(kw_only=True)
 class TaskUpdate:
-    """What its author did about an attempt at a task, or says to whoever does it.
+    """The body of a status message about one attempt at a task.
 
-    Who does it: done, failed, declined, refused (for good), note. Who keeps it: note, cancelled.
-    Who wants it: claim. `made`: what else came of it, such as a commit; `tokens` and `micros` (of a
-    dollar): what its author has spent on all attempts at this task.
+    Attributes:
+        step: From the assignee: `done`, `failed`, `declined`, `refused` (permanently) or `note`.
+            From the owner: `note` or `cancelled`. From a peer that wants the task: `claim`.
+        made: Result metadata, such as a commit.
+        tokens: The tokens that the sender has used on all attempts at the task.
+        micros: The cost of those attempts, in millionths of a dollar.
     """
 
     kind: ClassVar[str] = "step"
@@ -321,7 +364,7 @@ class TaskUpdate:
 
 @record(kw_only=True)
 class Encrypted:
-    """An item that only its reader can open; see `soma_protocol.encryption`."""
+    """The body of an item that only its recipient can decrypt; see `soma_protocol.encryption`."""
 
     kind: ClassVar[str] = "encrypted"
     ephemeral: Key
@@ -379,7 +422,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
 }
 
 
-# What becomes known, and may cross to other clusters.
+# These kinds enter the knowledge graph and may be forwarded to other clusters.
 KNOWLEDGE_KINDS = (
     Announcement.kind,
     Answer.kind,
@@ -393,9 +436,11 @@ KNOWLEDGE_KINDS = (
 
 @record(kw_only=True)
 class Attachment:
-    """A file that belongs to an item, named by its content; it lies in its author's `blobs/`.
+    """A reference to a file in the author's `blobs/` folder, identified by its hash.
 
-    `size` in bytes. `name` is what its author calls it: to be shown, and never a path.
+    Attributes:
+        size: The size in bytes.
+        name: The author's name for the file. It is for display and must never be used as a path.
     """
 
     sha256: Hash
@@ -405,10 +450,16 @@ class Attachment:
 
 @record(kw_only=True)
 class ItemHead:
-    """What every item says of itself, whatever its kind.
+    """The metadata that every item has, regardless of its kind.
 
-    `at` and `expires` are the author's wall clock in ms since 1970: shown, never compared with
-    another clock to decide anything. `depth` counts the automatic replies since a person wrote.
+    Attributes:
+        at: The creation time on the author's clock, in milliseconds since the Unix epoch. It is
+            only displayed, never compared with another clock.
+        auto: Whether the item was generated automatically.
+        depth: The number of automatic replies since a person last wrote.
+        re: The id of the item that this one replies to.
+        thread: The id of the first item of the conversation.
+        expires: The expiry time on the author's clock, also for display only.
     """
 
     author: AddressText
@@ -426,9 +477,13 @@ class ItemHead:
 
 @record
 class Item:
-    """One item as its bytes say it; `body` is None where this version does not understand it.
+    """A parsed message or piece of knowledge, together with its canonical bytes.
 
-    `hash` is `item_hash(data)`, of which the id is a part.
+    Attributes:
+        id: The item id, which derives from `hash`.
+        body: The content, or None if this version of the software does not support it.
+        data: The canonical bytes.
+        hash: The SHA-256 hash of `data` in hex.
     """
 
     id: str
@@ -442,19 +497,23 @@ _HEAD_DEFAULTS = {"auto": False, "depth": 0, "priority": 2, "attachments": []}
 
 
 def build_item(head: ItemHead, body: Body) -> Item:
-    """The item of a head and a body; ValueError when it would exceed the size of an item."""
+    """Encode a head and a body as an item.
+
+    Raises:
+        ValueError: Their kinds differ, or the text or item is too large.
+    """
     if head.kind != body.kind:
-        raise ValueError(f"the head says {head.kind}, the body is of kind {body.kind}")
+        raise ValueError(f"the head has kind {head.kind} but the body has kind {body.kind}")
     for name in ("text", "because"):
         if len(getattr(body, name, "")) > limits.text_chars_max:
-            raise ValueError(f"text of over {limits.text_chars_max} characters")
-    said = wire.dump(head)
-    for name, usual in _HEAD_DEFAULTS.items():
-        if said[name] == usual:
-            del said[name]
-    data = canonical.encode(said | {"body": wire.dump(body)})
+            raise ValueError(f"the text is longer than {limits.text_chars_max} characters")
+    fields = wire.dump(head)
+    for name, default in _HEAD_DEFAULTS.items():
+        if fields[name] == default:
+            del fields[name]
+    data = canonical.encode(fields | {"body": wire.dump(body)})
     if len(data) > limits.item_bytes_max:
-        raise ValueError(f"item of {len(data)} bytes; at most {limits.item_bytes_max} are allowed")
+        raise ValueError(f"the item has {len(data)} bytes; the limit is {limits.item_bytes_max}")
     return _make_item(head, body, data)
 
 
@@ -464,48 +523,62 @@ def _make_item(head: ItemHead, body: Body | None, data: bytes) -> Item:
 
 
 def item_hash(data: bytes) -> str:
-    """sha256 of an item's bytes, lower-case hex: what a page's header lists."""
+    """Return the hex SHA-256 hash of an encoded item, as listed in page headers."""
     return hashlib.sha256(data).hexdigest()
 
 
 def item_id(data: bytes) -> str:
-    """The first 26 characters of base32(sha256(item)): 130 bits."""
+    """Return the id of an encoded item: the first 26 base32 characters of its SHA-256 hash."""
     return id_of_hash(item_hash(data))
 
 
 def id_of_hash(digest: str) -> str:
-    """The id that belongs to a hash of a page's header."""
+    """Convert an item's hex SHA-256 hash to its 26-character item id."""
     return canonical.encode_base32(bytes.fromhex(digest[:34]))[: limits.item_id_chars]
 
 
 def parse_item(value: Any, data: bytes, digest: str, author: str) -> Item:
-    """The item of a verified page of `author`: `value` as decoded, `data` as encoded, its hash.
+    """Validate an item from a verified page. An unsupported kind or body gives `body=None`.
 
-    Raises RuleError (ITEM-1 to ITEM-3) where the head is wrong, names another author, or the
-    item is too large. A kind or body that is not understood raises nothing: `body` is None.
+    Args:
+        value: The decoded item.
+        data: Its canonical bytes.
+        digest: Its hash.
+        author: The full address of the page's author.
+
+    Raises:
+        RuleError: The item is too large, has an invalid head, or has another author (ITEM-1 to
+            ITEM-3).
     """
     if len(data) > limits.item_bytes_max:
-        raise RuleError("ITEM-1", f"item of {len(data)} bytes, more than {limits.item_bytes_max}")
+        raise RuleError(
+            "ITEM-1", f"the item has {len(data)} bytes; the limit is {limits.item_bytes_max}"
+        )
     head = wire.validate(ItemHead, data, "ITEM-2")
     if head.author != author:
-        raise RuleError("ITEM-3", f"item of {head.author} in a page of {author}")
+        raise RuleError("ITEM-3", f"an item by {head.author} is in a page signed by {author}")
     body = parse_body(head.kind, value.get("body"))
     return Item(id_of_hash(digest), head, body, data, digest)
 
 
 def parse_body(kind: str, value: Any) -> Body | None:
-    """The body of an item; None where this version does not understand it (ITEM-4)."""
-    form = BODY_TYPES_BY_KIND.get(kind)
-    if form is None or not isinstance(value, dict):
+    """Validate an item's body, or return None if it is invalid or of an unknown kind (ITEM-4)."""
+    body_type = BODY_TYPES_BY_KIND.get(kind)
+    if body_type is None or not isinstance(value, dict):
         return None
     try:
-        return wire.validate(form, canonical.encode_unchecked(value), "ITEM-4")
+        return wire.validate(body_type, canonical.encode_unchecked(value), "ITEM-4")
     except RuleError:
         return None
 
 
 def load_stored_item(data: bytes, understood: bool) -> Item:
-    """The item of bytes that this home verified before: no validation, so no pydantic."""
+    """Parse an item that this home has already validated, without loading pydantic.
+
+    Args:
+        data: The item's canonical bytes.
+        understood: Whether its body was valid. If not, the result has no body.
+    """
     return _load_stored_item(data, understood)
 
 
@@ -513,6 +586,6 @@ def load_stored_item(data: bytes, understood: bool) -> Item:
 def _load_stored_item(data: bytes, understood: bool) -> Item:
     value = canonical.decode(data)
     head = wire.trusted(ItemHead, value)
-    form = BODY_TYPES_BY_KIND.get(head.kind) if understood else None
-    body = None if form is None else wire.trusted(form, value["body"])
+    body_type = BODY_TYPES_BY_KIND.get(head.kind) if understood else None
+    body = None if body_type is None else wire.trusted(body_type, value["body"])
     return _make_item(head, body, data)

@@ -1,11 +1,10 @@
-"""Names of peers, of clusters, and full addresses such as `core@lab.eu`.
+"""Validation of peer names, cluster names and full addresses such as `core@lab.eu`.
 
-A name becomes a folder and part of file names on drives of every kind, so it is what all of them
-keep apart and none of them reserves: lower case only, no dots, no device names of Windows. A
-cluster is labels joined by dots, most specific first; every label follows the rules of a name.
+Names are used in file and folder names, so they must be distinct and unreserved on every file
+system: lower case, no dots, and no Windows device names. A cluster name consists of labels joined
+by dots, most specific first, and each label follows the rules for names.
 
-The checks raise RuleError NAME-1 … NAME-6 (a command turns that into a usage error). What this
-module does *not* do: know which peers exist.
+The checks raise `RuleError` (NAME-1 to NAME-6), which commands report as usage errors.
 """
 
 from __future__ import annotations
@@ -14,7 +13,8 @@ from soma_protocol import limits
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
 
-# For the JSON Schema; the words that are not free (NAME-3, NAME-4) stand in `check_name` only.
+# These patterns are for the JSON Schemas. Only `check_name` rejects reserved names (NAME-3,
+# NAME-4).
 name_pattern = "[a-z0-9]([a-z0-9-]*[a-z0-9])?"
 cluster_pattern = rf"{name_pattern}(\.{name_pattern})*"
 address_pattern = f"{name_pattern}@{cluster_pattern}"
@@ -29,25 +29,28 @@ _CONFUSABLE_CHARACTERS = str.maketrans("01i258", "ollzsb", "-")
 
 
 def check_name(text: str) -> str:
-    """`text`, if it is the name of a peer (or a label of a cluster); RuleError otherwise."""
+    """Return a peer name or cluster label unchanged, or raise RuleError if it is invalid."""
     if not 1 <= len(text) <= limits.name_chars_max or not _NAME_CHARACTERS.issuperset(text):
-        longest = limits.name_chars_max
+        max_chars = limits.name_chars_max
         raise RuleError(
-            "NAME-1", f"{_quote_safely(text)} is not 1 to {longest} characters of a-z 0-9 -"
+            "NAME-1",
+            f"name {_quote_safely(text)} must have 1 to {max_chars} characters from a-z, 0-9 and -",
         )
     if text[0] == "-" or text[-1] == "-":
         raise RuleError(
-            "NAME-2", f"{_quote_safely(text)} does not start and end with a letter or digit"
+            "NAME-2", f"name {_quote_safely(text)} must start and end with a letter or digit"
         )
     if text in _WINDOWS_DEVICE_NAMES:
-        raise RuleError("NAME-3", f"{_quote_safely(text)} is a device name on Windows")
+        raise RuleError(
+            "NAME-3", f"name {_quote_safely(text)} is reserved as a device name on Windows"
+        )
     if text in _RESERVED_NAMES:
-        raise RuleError("NAME-4", f"{_quote_safely(text)} is a word the network needs itself")
+        raise RuleError("NAME-4", f"name {_quote_safely(text)} is reserved by the protocol")
     return text
 
 
 def are_confusable(first: str, second: str) -> bool:
-    """Whether a person may take one name for the other, as c0re for core; equal ones are one."""
+    """Return whether two different names look alike, such as `c0re` and `core`."""
     return first != second and _normalize_confusables(first) == _normalize_confusables(second)
 
 
@@ -56,11 +59,11 @@ def _normalize_confusables(name: str) -> str:
 
 
 def check_cluster(text: str) -> str:
-    """`text`, if it is the address of a cluster such as `lab.eu.acme`; RuleError otherwise."""
+    """Return a cluster name such as `lab.eu.acme` unchanged, or raise RuleError if invalid."""
     if len(text) > limits.cluster_chars_max:
-        longest = limits.cluster_chars_max
+        max_chars = limits.cluster_chars_max
         raise RuleError(
-            "NAME-5", f"cluster {_quote_safely(text)} is longer than {longest} characters"
+            "NAME-5", f"cluster {_quote_safely(text)} is longer than {max_chars} characters"
         )
     for label in text.split("."):
         check_name(label)
@@ -68,12 +71,12 @@ def check_cluster(text: str) -> str:
 
 
 def describe_scope(scope: str) -> str:
-    """A scope as a person reads it: `*` is "the whole network"."""
+    """Format a scope for display, showing `*` as "the whole network"."""
     return "the whole network" if scope == "*" else scope
 
 
 def check_scope(text: str) -> str:
-    """`text`, if it is `*`, a region or cluster, or a full address; RuleError otherwise."""
+    """Return a scope (`*`, region, cluster or address) unchanged, or raise RuleError."""
     if "@" in text:
         return str(Address.parse(text))
     return text if text == "*" else check_cluster(text)
@@ -81,17 +84,19 @@ def check_scope(text: str) -> str:
 
 @record
 class Address:
-    """A peer's full address. `parse` checks; the constructor takes parts already checked."""
+    """A peer's full address, `name@cluster`. Only `parse` validates it, not the constructor."""
 
     name: str
     cluster: str
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """The address spelled `name@cluster`; RuleError otherwise."""
-        name, at, cluster = text.partition("@")
-        if not at:
-            raise RuleError("NAME-6", f"{_quote_safely(text)} is not of the form name@cluster")
+        """Parse `name@cluster`, or raise RuleError if it is invalid."""
+        name, separator, cluster = text.partition("@")
+        if not separator:
+            raise RuleError(
+                "NAME-6", f"address {_quote_safely(text)} is not of the form name@cluster"
+            )
         return cls(check_name(name), check_cluster(cluster))
 
     def __str__(self) -> str:
@@ -99,15 +104,15 @@ class Address:
 
 
 def to_short_name(address: str, cluster: str) -> str:
-    """A full address as it is said inside a cluster: that of another one stays as it is."""
+    """Strip `@cluster` from an address in that cluster; return other addresses unchanged."""
     return address.removesuffix(f"@{cluster}")
 
 
 def to_full_address(name: str, cluster: str) -> str:
-    """The full address of what is said so inside a cluster."""
+    """Append `@cluster` to a short name; return a full address unchanged."""
     return name if "@" in name else f"{name}@{cluster}"
 
 
 def _quote_safely(text: str) -> str:
-    """Somebody else's text, safe to print: short, and escapes spelled out."""
+    """Quote untrusted text for an error message, shortened and with non-ASCII escaped."""
     return ascii(text if len(text) <= 40 else text[:40] + "…")

@@ -1,12 +1,10 @@
-"""Opinions of subjective logic: how far one may believe a claim that others made.
+"""Subjective-logic opinions, which express how strongly the evidence supports a claim.
 
-An opinion is evidence: how much supports the claim, how much speaks against it. Belief, disbelief
-and uncertainty follow from it, and add up to 1 (A. Jøsang, Subjective Logic, Springer 2016: §3.3
-for the mapping of evidence to an opinion with a prior weight W = 2, §12.3 for cumulative fusion,
-which adds up evidence, §14.3 for the discounting of an opinion by the trust in its source).
+An opinion holds the evidence for and against a claim. Belief, disbelief and uncertainty follow from
+it and add up to 1. Source: A. Jøsang, Subjective Logic (Springer 2016), §3.3 for mapping evidence
+to an opinion with prior weight W = 2, §12.3 for cumulative fusion, and §14.3 for trust discounting.
 
-Rules: whatever the order and however often the same evidence is named, the sum is the same, bit by
-bit. Not here: who said what (`soma_protocol.knowledge`), and how far a source is trusted.
+Sums are exact, so the result does not depend on the order of the evidence.
 """
 
 from __future__ import annotations
@@ -22,39 +20,39 @@ BASE_RATE = 0.5
 
 @record
 class Opinion:
-    """Amounts of evidence, at least 0: what supports a claim and what disputes it."""
+    """The non-negative amounts of evidence that support and dispute a claim."""
 
     support: float = 0.0
     dispute: float = 0.0
 
     @property
     def belief(self) -> float:
-        """From 0 to 1."""
+        """The share of the evidence that supports the claim, from 0 to 1."""
         return self.support / self._total_evidence
 
     @property
     def disbelief(self) -> float:
-        """From 0 to 1."""
+        """The share of the evidence that disputes the claim, from 0 to 1."""
         return self.dispute / self._total_evidence
 
     @property
     def uncertainty(self) -> float:
-        """From 1, where nothing is known, to 0."""
+        """The lack of evidence about the claim: 1 without any, approaching 0 with more."""
         return PRIOR_WEIGHT / self._total_evidence
 
     @property
     def certainty(self) -> float:
-        """The projected probability of the claim: belief, and half of what is uncertain."""
+        """The projected probability of the claim: the belief plus half of the uncertainty."""
         return self.belief + BASE_RATE * self.uncertainty
 
     @property
     def weight(self) -> float:
-        """What claims are ranked by: the support, as far as the claim is certain.
+        """The ranking score of the claim: its support multiplied by its certainty.
 
-        By certainty alone, two who say a thing that nobody cares to dispute would outweigh twenty
-        whom they dispute. A claim that has at least twice the support of another stands above it
-        even if everybody who supports that one disputes the claim: with support 2x and dispute x it
-        is 2x(2x + 1) / (3x + 2), with support x alone x(x + 1) / (x + 2), which is always less.
+        By certainty alone, two undisputed peers would outrank twenty that they dispute. With this
+        score, a claim with at least twice the support of another ranks higher even if all the
+        other's supporters dispute it: support 2x and dispute x give 2x(2x + 1) / (3x + 2), which
+        always exceeds x(x + 1) / (x + 2) for support x alone.
         """
         return self.support * self.certainty
 
@@ -64,17 +62,23 @@ class Opinion:
 
 
 def discount_stance(stance: float, trust: float) -> Opinion:
-    """What one source's word is worth.
+    """Convert one peer's stance on a claim into evidence, discounted by the trust in that peer.
 
-    `stance`: how probable the source calls the claim, 0 to 1. `trust`: how far the source is
-    believed, 0 to 1. The source made one observation, so its own opinion has belief stance / 3 and
-    uncertainty 2/3; discounted by the trust in it, and as evidence again, that is below.
+    The stance counts as one observation, with belief stance / 3 and uncertainty 2/3. Discounting
+    that opinion and converting it back to evidence gives the formula used here.
+
+    Args:
+        stance: The probability that the peer gives the claim, from 0 to 1.
+        trust: The trust in the peer, from 0 to 1.
     """
-    worth = 2 * trust / (3 - trust)
-    return Opinion(worth * stance, worth * (1 - stance))
+    evidence = 2 * trust / (3 - trust)
+    return Opinion(evidence * stance, evidence * (1 - stance))
 
 
 def fuse_opinions(opinions: Iterable[Opinion]) -> Opinion:
-    """Cumulative fusion of independent opinions; of none nothing is known."""
-    several = list(opinions)
-    return Opinion(fsum(one.support for one in several), fsum(one.dispute for one in several))
+    """Combine independent opinions by adding up their evidence (cumulative fusion)."""
+    all_opinions = list(opinions)
+    return Opinion(
+        fsum(opinion.support for opinion in all_opinions),
+        fsum(opinion.dispute for opinion in all_opinions),
+    )

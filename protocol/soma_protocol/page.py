@@ -1,12 +1,11 @@
-"""Pages: the only container on the wire, a signed batch of items from one author to one audience.
+"""Pages: signed batches of items from one author to one audience, the only wire container.
 
 A page is `{"items": [...], "signatures": [{"key", "sig"}], "signed": header}`. The header lists the
-hash of every item, so the signature covers the items while a proof can do without them. Pages of
-one (author, key, epoch, audience) form a stream: numbered from 1, each naming the digest of the
-one before.
+hash of every item, so the signature covers the items but a proof can omit them. The pages of one
+(author, key, epoch, audience) form a stream, numbered from 1 and linked by digests.
 
-Rules: `open_page` is the only way bytes become a `Page`; its checks stand in the order in which
-they are made. Not here: whether the author belongs to the network or the page fits its stream.
+`verify_page` is the only way to turn bytes into a `Page`. The caller checks that the author is a
+member and that the page fits its stream.
 """
 
 from __future__ import annotations
@@ -38,7 +37,16 @@ ALL = "all"
 
 @record(kw_only=True)
 class PageHeader:
-    """The signed part of a page. `prev` is null exactly at seq 1; `floor` ≤ `seq`."""
+    """The signed part of a page.
+
+    Attributes:
+        audience: The recipient's full address, or `all` for the feed.
+        seq: The position in the stream, from 1.
+        prev: The digest of the previous page. It is null only if `seq` is 1.
+        floor: The lowest sequence number that the author still keeps available, at most `seq`.
+        at: The signing time in milliseconds since the Unix epoch.
+        items: The hashes of the items.
+    """
 
     type: Literal["soma/page/1"] = TYPE
     network: NetworkId
@@ -54,7 +62,7 @@ class PageHeader:
 
 
 class Stream(NamedTuple):
-    """Whose pages, in which numbering. `author` and `audience` are full addresses or `all`."""
+    """The identity of one numbered sequence of pages. `audience` is a full address or `all`."""
 
     author: str
     key: str
@@ -64,7 +72,7 @@ class Stream(NamedTuple):
 
 @record
 class Page:
-    """A page whose signature and items hold. `items` has a Rule where an item alone is wrong."""
+    """A verified page. Each of `items` is an item, a RuleError if invalid, or None if erased."""
 
     header: PageHeader
     digest: str
@@ -73,87 +81,105 @@ class Page:
 
     @property
     def stream(self) -> Stream:
-        """The stream it belongs to."""
+        """The stream that this page belongs to."""
         return get_stream(self.header)
 
 
 class SignedPage(NamedTuple):
-    """A page as its author made it: the digest that the next page names, and the bytes."""
+    """A newly signed page: its bytes, and the digest that the next page lists as `prev`."""
 
     digest: str
     data: bytes
 
 
 def get_stream(header: PageHeader) -> Stream:
-    """The stream that a header belongs to."""
+    """Return the stream that a page header belongs to."""
     return Stream(header.author, header.key, header.epoch, header.audience)
 
 
 def build_page(
     header: PageHeader, items: Sequence[bytes], signer: Signer, hashes: Sequence[str] | None = None
 ) -> SignedPage:
-    """Sign a page of `items` (canonical bytes); their hashes are put into the header here.
+    """Build and sign a page of items.
 
-    `hashes` are these, where somebody has them already.
+    Args:
+        header: The header. Its list of item hashes is filled in here.
+        items: The canonical bytes of the items.
+        signer: The key that the header names.
+        hashes: The hashes of the items, if they are already known.
 
-    ValueError where readers would refuse it: too large, or a header that cannot be.
+    Raises:
+        ValueError: The page is too large, or its header is invalid.
     """
     hashes = [item_hash(item) for item in items] if hashes is None else hashes
-    misplaced = (header.prev is None) != (header.seq == 1) or header.floor > header.seq
-    if misplaced or header.key != signer.key or len(set(hashes)) != len(hashes):
-        raise ValueError("nobody would take this page: check prev, floor, key and items")
-    value = wire.dump(header) | {"items": hashes}
-    body = canonical.encode(value)
+    has_invalid_position = (header.prev is None) != (header.seq == 1) or header.floor > header.seq
+    if has_invalid_position or header.key != signer.key or len(set(hashes)) != len(hashes):
+        raise ValueError("invalid page header; check prev, floor, key and duplicate items")
+    fields = wire.dump(header) | {"items": hashes}
+    body = canonical.encode(fields)
     message = pre_auth_encode(TYPE, body)
     signature = {"key": signer.key, "sig": canonical.encode_base64(signer.sign(message))}
-    # Items are canonical already, and the members stand in sorted order: joining is encoding.
+    # The items are already canonical and the keys are sorted, so concatenation gives canonical
+    # JSON.
     data = b'{"items":[%b],"signatures":[%b],"signed":%b}' % (
         b",".join(items),
         canonical.encode_unchecked(signature),
         body,
     )
     if len(data) > limits.page_bytes_max or len(items) > limits.page_items_max:
-        raise ValueError(f"page of {len(data)} bytes and {len(items)} items exceeds its limits")
+        raise ValueError(f"a page of {len(data)} bytes and {len(items)} items exceeds the limits")
     return SignedPage(canonical.sha256_hex(message), data)
 
 
 @memoized
 def verify_page(data: bytes, network: str, erased_hashes: frozenset[str] = frozenset()) -> Page:
-    """The page in `data`, verified by itself; RuleError (ENV-*, PAGE-*) names the rule broken.
+    """Parse a page and verify its signature and item hashes.
 
-    `known` are hashes of items that their author erased later: in a feed, a null may stand there.
+    Args:
+        data: The encoded page.
+        network: The expected network id.
+        erased_hashes: The hashes of items that their author has erased. In a feed page, these may
+            be null.
+
+    Raises:
+        RuleError: The page breaks an ENV or PAGE rule.
     """
     envelope = parse_envelope(data, (TYPE,), limits.page_bytes_max, rest=("items",))
     header = verify_header(envelope, network)
-    carried = envelope.rest.get("items")
-    if not isinstance(carried, list) or len(carried) != len(header.items):
-        raise RuleError("PAGE-5", "the items are not as many as the header lists")
+    values = envelope.rest.get("items")
+    if not isinstance(values, list) or len(values) != len(header.items):
+        raise RuleError(
+            "PAGE-5", "the number of items differs from the number of hashes in the header"
+        )
     if len(set(header.items)) != len(header.items):
-        raise RuleError("PAGE-6", "the header lists one item twice")
+        raise RuleError("PAGE-6", "the page header lists an item twice")
     items = tuple(
         _verify_item(
             value, digest, header.author, header.audience == ALL and digest in erased_hashes
         )
-        for value, digest in zip(carried, header.items, strict=True)
+        for value, digest in zip(values, header.items, strict=True)
     )
     return Page(header, envelope.digest, envelope, items)
 
 
 def verify_page_header(data: bytes, network: str) -> PageHeader:
-    """The header of a page, whatever its items are: what its author signed.
+    """Verify a page's signature and return its header, without checking the items.
 
-    RuleError (ENV-*, PAGE-1 to PAGE-4). For the author, who asks what its key has numbered.
+    An author uses this to find out which sequence numbers its key has used.
+
+    Raises:
+        RuleError: ENV-*, or PAGE-1 to PAGE-4.
     """
     return verify_header(parse_envelope(data, (TYPE,), limits.page_bytes_max, ("items",)), network)
 
 
 def verify_page_allowing_erasures(data: bytes, network: str) -> Page:
-    """`open_page`, where any item of a feed's page may be null: for its author."""
+    """Verify one of the local peer's own pages, in which any feed item may have been erased."""
     return verify_page(data, network, frozenset(verify_page_header(data, network).items))
 
 
 def list_erased_hashes(page: Page) -> tuple[str, ...]:
-    """The hashes of what the items of a feed's page take back."""
+    """Return the item hashes that the erasures in a feed page ask peers to delete."""
     if page.header.audience != ALL:
         return ()
     bodies = (item.body for item in page.items if isinstance(item, Item))
@@ -161,9 +187,12 @@ def list_erased_hashes(page: Page) -> tuple[str, ...]:
 
 
 def erase_items(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
-    """A verified page with null for these items if it is of the feed of `author`, else as it is.
+    """Replace erased items with null in a verified feed page, keeping its signature valid.
 
-    Its header and its signature stay.
+    Args:
+        data: The encoded page. It is returned unchanged unless it is from the feed of `author`.
+        author: The full address of the peer that erased the items.
+        hashes: The hashes of the erased items.
     """
     page = canonical.decode(data)
     signed = page["signed"]
@@ -177,14 +206,18 @@ def erase_items(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
 
 
 def verify_header(envelope: Envelope, network: str) -> PageHeader:
-    """The header of an envelope, its signature verified under the key that it names itself."""
+    """Validate the page header in an envelope, and verify that the key it names signed it."""
     header = wire.validate(PageHeader, envelope.body, "PAGE-1")
     if header.network != network:
-        raise RuleError("PAGE-2", f"page of another network ({header.network[:8]}…)")
+        raise RuleError("PAGE-2", f"the page belongs to another network ({header.network[:8]}…)")
     if (header.prev is None) != (header.seq == 1) or header.floor > header.seq:
-        raise RuleError("PAGE-3", "prev is null exactly at seq 1, and floor is at most seq")
+        raise RuleError(
+            "PAGE-3", "prev must be null exactly when seq is 1, and floor must not exceed seq"
+        )
     if len(envelope.signatures) != 1 or not envelope.is_signed_by(header.key):
-        raise RuleError("PAGE-4", f"not signed by the key that it names ({header.key[:8]}…)")
+        raise RuleError(
+            "PAGE-4", f"the page is not signed by the key in its header ({header.key[:8]}…)"
+        )
     return header
 
 
@@ -192,10 +225,10 @@ def _verify_item(value: Any, digest: str, author: str, erased: bool) -> Item | R
     if value is None and erased:
         return None
     if value is None:
-        raise RuleError("PAGE-7", "an item was struck out of the page")
+        raise RuleError("PAGE-7", "an item is missing from the page but was not erased")
     data = canonical.encode_unchecked(value)
     if item_hash(data) != digest:
-        raise RuleError("PAGE-8", "an item differs from the hash that the header lists")
+        raise RuleError("PAGE-8", "an item does not match its hash in the page header")
     try:
         return parse_item(value, data, digest, author)
     except RuleError as error:
@@ -204,9 +237,9 @@ def _verify_item(value: Any, digest: str, author: str, erased: bool) -> Item | R
 
 @record
 class EquivocationProof:
-    """Two different headers signed at one position of one stream: a key was used twice.
+    """Proof that one key signed two different pages at the same position of a stream.
 
-    Each is a page without its items: `{"signatures", "signed"}`, canonical bytes.
+    `first` and `second` are the canonical bytes of those pages without their items.
     """
 
     stream: Stream
@@ -216,22 +249,33 @@ class EquivocationProof:
 
 
 def strip_items(envelope: Envelope) -> bytes:
-    """The page without its items: enough to prove what was signed."""
+    """Encode a page without its items, which is enough to prove what its author signed."""
     signatures = [{"key": key, "sig": sig} for key, sig in envelope.signatures]
     return canonical.encode_unchecked({"signatures": signatures, "signed": envelope.signed})
 
 
 def prove_equivocation(first: bytes, second: bytes, network: str) -> EquivocationProof:
-    """The proof that two bare pages are; RuleError PAGE-9 where they prove nothing.
+    """Verify that two pages are different but were signed for the same stream position.
 
-    Whoever holds both can convince anybody: nothing but the two signatures is believed.
+    The proof relies only on the two signatures, so any peer can check it.
+
+    Args:
+        first: A page without its items.
+        second: Another page without its items.
+        network: The network id.
+
+    Raises:
+        RuleError: A page is invalid, or the pages do not conflict (PAGE-9).
     """
-    opened = [parse_envelope(data, (TYPE,), limits.page_bytes_max) for data in (first, second)]
-    one, two = (verify_header(envelope, network) for envelope in opened)
-    if (get_stream(one), one.seq) != (get_stream(two), two.seq):
-        raise RuleError("PAGE-9", "the two pages stand at different positions")
-    if opened[0].digest == opened[1].digest:
-        raise RuleError("PAGE-9", "the two pages are the same")
-    if opened[0].digest > opened[1].digest:
-        first, second = second, first  # one proof, whoever found it in whatever order
-    return EquivocationProof(get_stream(one), one.seq, first, second)
+    envelopes = [parse_envelope(data, (TYPE,), limits.page_bytes_max) for data in (first, second)]
+    first_header, second_header = (verify_header(envelope, network) for envelope in envelopes)
+    if (get_stream(first_header), first_header.seq) != (
+        get_stream(second_header),
+        second_header.seq,
+    ):
+        raise RuleError("PAGE-9", "the two pages are at different stream positions")
+    if envelopes[0].digest == envelopes[1].digest:
+        raise RuleError("PAGE-9", "the two pages are identical")
+    if envelopes[0].digest > envelopes[1].digest:
+        first, second = second, first  # Sort them, so that every peer builds the same proof.
+    return EquivocationProof(get_stream(first_header), first_header.seq, first, second)

@@ -1,15 +1,13 @@
-"""What a peer signs about itself: its card, its heartbeat, and a receipt for each author.
+"""The documents that a peer signs about itself: its card, heartbeat and receipts.
 
-    Card        a request to join: it proves a key, never a person; a steward admits
-    Heartbeat   what a peer says of itself after each tick
-    Receipt     what it has received and processed of one author; the only thing that ends a duty
+    Card        a request to join, which proves possession of a key; a steward admits it
+    Heartbeat   the peer's status after each tick
+    Receipt     the pages received from one author; only a receipt ends redelivery
 
-Rules of a document with the prefix P (CARD, HB, RCPT): P-1 it has the form of its type; P-2 it
-stands where it belongs (network, author …); P-3 it is signed once, by the key that it names itself.
-Whether that key belongs to anybody is for the reader to ask the roster. Heartbeats and receipts are
-replaced in place and may be seen old, so they are numbered.
-
-Not here: what silence means (`failure_detector`), who writes receipts when, where all of it stands.
+Each type has three rules under its prefix (CARD, HB, RCPT): 1, it matches its schema; 2, its
+network, author and similar fields match its location; 3, it is signed once, by the key that it
+names. The caller checks that key against the roster. Heartbeats and receipts are overwritten in
+place and may be read stale, so they are numbered.
 """
 
 from __future__ import annotations
@@ -51,43 +49,56 @@ from soma_protocol.wire import (
 
 
 class PeerDocument(Protocol):
-    """Any frozen dataclass with the two members that every document has."""
+    """The fields that cards, heartbeats and receipts have in common."""
 
     @property
     def type(self) -> str:
-        """What is signed, for instance `soma/card/1`."""
+        """The wire type of the document, such as `soma/card/1`."""
 
     @property
     def key(self) -> str:
-        """The key that signs it."""
+        """The public key that signs the document."""
 
 
 T = TypeVar("T", bound=PeerDocument)
 
 
 def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
-    """The bytes of a document signed by its author; ValueError where nobody would read it."""
+    """Sign and encode a card, heartbeat or receipt; raise ValueError if it is too large."""
     data = sign_envelope(document.type, wire.dump(document), [signer])
     if len(data) > limits.document_bytes_max:
-        raise ValueError(f"document of {len(data)} bytes; {limits.document_bytes_max} are allowed")
+        raise ValueError(
+            f"the document has {len(data)} bytes; the limit is {limits.document_bytes_max}"
+        )
     return data
 
 
 def verify_peer_document(
     data: bytes, type_: str, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
 ) -> T:
-    """The document of `type_` in `data`, as `form`, whose members `expected` have these values.
+    """Parse a card, heartbeat or receipt and verify that the key it names signed it.
 
-    Raises RuleError: ENV-* for the envelope, `rules`-1 to `rules`-3 as above.
+    Args:
+        data: The encoded document.
+        type_: The expected wire type.
+        document_class: The record class to parse it into.
+        rule_prefix: The prefix of the rule ids in errors, such as `HB`.
+        expected: The values that specific fields must have.
+
+    Raises:
+        RuleError: ENV-*, or rule 1, 2 or 3 of the prefix.
     """
     envelope = parse_envelope(data, (type_,), limits.document_bytes_max)
     document = wire.validate(document_class, envelope.body, f"{rule_prefix}-1")
-    for member, value in expected.items():
-        if (found := getattr(document, member)) != value:
-            raise RuleError(f"{rule_prefix}-2", f"its {member} is {found}, not {value}")
+    for name, value in expected.items():
+        if (actual := getattr(document, name)) != value:
+            raise RuleError(
+                f"{rule_prefix}-2", f"the document's {name} is {actual}, expected {value}"
+            )
     if len(envelope.signatures) != 1 or not envelope.is_signed_by(document.key):
         raise RuleError(
-            f"{rule_prefix}-3", f"not signed by the key that it names ({document.key[:8]}…)"
+            f"{rule_prefix}-3",
+            f"the document is not signed by the key that it names ({document.key[:8]}…)",
         )
     return document
 
@@ -98,7 +109,7 @@ SUCCESSION: Final = "soma/succession/1"
 
 @record(kw_only=True)
 class KeySuccession:
-    """The key that this card's key takes over from, and what that one signed to say so."""
+    """A peer's previous key, and that key's signature that authorizes the rotation to a new one."""
 
     key: Key
     sig: Signature
@@ -106,10 +117,12 @@ class KeySuccession:
 
 @record(kw_only=True)
 class Card:
-    """Who wants to be called `name` in `cluster`, with which key; `capabilities` are free words.
+    """A peer's signed request to join a cluster under a name, or to rotate its key.
 
-    A member who wants another key asks for it in the same way; the old key can vouch for the new.
-    `encryption`: the X25519 key for what is encrypted for this peer.
+    Attributes:
+        capabilities: Free-form tags that describe the peer.
+        succeeds: In a key rotation, the old key's authorization of the new one.
+        encryption: The X25519 public key for encrypting messages to the peer.
     """
 
     type: Literal["soma/card/1"] = CARD
@@ -124,50 +137,63 @@ class Card:
 
 
 def sign_succession(card: Card, old_signer: Signer) -> Card:
-    """The card with the word of an old key that the card's key takes over from it."""
+    """Return the card with the old key's signature that authorizes the card's new key."""
     sig = canonical.encode_base64(old_signer.sign(_succession_message(card, old_signer.key)))
     return replace(card, succeeds=KeySuccession(key=old_signer.key, sig=sig))
 
 
 def find_predecessor_key(card: Card) -> str | None:
-    """The key that vouches for this card's key (CARD-4), or None where none does."""
-    said = card.succeeds
-    if said is None:
+    """Return the old key that validly authorized this card's key, or None (CARD-4)."""
+    succession = card.succeeds
+    if succession is None:
         return None
     try:
-        old = canonical.decode_base64(said.key, limits.key_bytes)
-        sig = canonical.decode_base64(said.sig, limits.signature_bytes)
+        old_key = canonical.decode_base64(succession.key, limits.key_bytes)
+        sig = canonical.decode_base64(succession.sig, limits.signature_bytes)
     except RuleError:
         return None
-    return said.key if verify_signature(old, _succession_message(card, said.key), sig) else None
+    return (
+        succession.key
+        if verify_signature(old_key, _succession_message(card, succession.key), sig)
+        else None
+    )
 
 
 def _succession_message(card: Card, old_key: str) -> bytes:
-    said = {
+    fields = {
         "network": card.network,
         "name": card.name,
         "cluster": card.cluster,
         "key": old_key,
         "next": card.key,
     }
-    return pre_auth_encode(SUCCESSION, canonical.encode(said))
+    return pre_auth_encode(SUCCESSION, canonical.encode(fields))
 
 
 @memoized
 def verify_card(data: bytes, network: str, name: str, cluster: str) -> Card:
-    """The card of `name` in `cluster`, verified under its own key; RuleError CARD-1 to CARD-3."""
+    """Parse a join card and verify its self-signature.
+
+    Args:
+        data: The encoded card.
+        network: The expected network id.
+        name: The expected peer name.
+        cluster: The expected cluster.
+
+    Raises:
+        RuleError: CARD-1 to CARD-3.
+    """
     return verify_peer_document(
         data, CARD, Card, "CARD", {"network": network, "name": name, "cluster": cluster}
     )
 
 
 HEARTBEAT: Final = "soma/heartbeat/1"
-# Known words: warm, busy, idle, paused, left. A newer version may say others, so it is no enum.
 
 
 @record(kw_only=True)
 class FeedHead:
-    """The newest published page, so that a reader lists the feed only when there is news."""
+    """A heartbeat's reference to the newest feed page, so others list the feed only on change."""
 
     epoch: Epoch
     seq: Seq
@@ -177,10 +203,13 @@ class FeedHead:
 
 @record(kw_only=True)
 class Capacity:
-    """What a peer does for others: the attempts that it holds (`TASK:ATTEMPT`), and free slots.
+    """A heartbeat's statement of which tasks a peer can accept and which leases it holds.
 
-    `methods`: those that can begin there now, beside the plain ones. Of tasks with labels it takes
-    those with one of `labels`, and any where it names none.
+    Attributes:
+        free: The number of free worker slots.
+        methods: The methods that it can start now, besides the built-in ones.
+        labels: The task labels that it accepts. If empty, it accepts all.
+        holds: The attempts whose leases it renews, as `TASK:ATTEMPT`.
     """
 
     free: Count
@@ -191,12 +220,20 @@ class Capacity:
 
 @record(kw_only=True)
 class Heartbeat:
-    """What a peer says of itself. `seq` orders those of one epoch; `tick` counts ticks.
+    """A peer's signed status, which it rewrites after each tick.
 
-    One that is written only to flag mail has a new `seq` and the old `tick`.
-    `next_beat_ms` is the announced wait until the next tick; `mail` names whom I hold mail for;
-    `heads` are stewards' signed heads, copied as they were signed. `seen`: a page of another's feed
-    without its items, as it was signed, for others to compare with theirs.
+    Attributes:
+        seq: The order of the heartbeats within one epoch.
+        tick: The number of ticks run. A heartbeat written only to announce mail keeps the old
+            value.
+        next_beat_ms: The announced interval until the next tick.
+        lifecycle: `warm`, `busy`, `idle`, `paused` or `left`. Newer versions may use other words.
+        feed: The newest page of the peer's feed.
+        mail: The peers that have messages waiting in this peer's outbox.
+        heads: Copies of the stewards' signed document heads.
+        seen: The signed header of another peer's feed page, which others compare with their copy to
+            detect equivocation.
+        work: The peer's capacity for tasks.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -221,7 +258,16 @@ class Heartbeat:
 
 @memoized
 def verify_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
-    """The heartbeat of `author`, verified by itself; RuleError HB-1 to HB-3."""
+    """Parse a heartbeat and verify its self-signature.
+
+    Args:
+        data: The encoded heartbeat.
+        network: The expected network id.
+        author: The expected author's full address.
+
+    Raises:
+        RuleError: HB-1 to HB-3.
+    """
     return verify_peer_document(
         data, HEARTBEAT, Heartbeat, "HB", {"network": network, "author": author}
     )
@@ -233,7 +279,7 @@ SeqRange = tuple[Seq, Seq]
 
 @record(kw_only=True)
 class RefusedPage:
-    """A page that was signed by its author and still breaks `rule`: it counts as received."""
+    """A receipt's entry for a validly signed page that broke `rule`. It counts as received."""
 
     seq: Seq
     rule: Line
@@ -241,9 +287,15 @@ class RefusedPage:
 
 @record(kw_only=True)
 class StreamReceipt:
-    """The state of one stream at its reader.
+    """A recipient's acknowledgement of the pages of one stream.
 
-    `received` is the highest seq without a hole below it; `have` lists the runs above.
+    Attributes:
+        received: The highest sequence number up to which all pages have arrived.
+        head: The digest of that page.
+        processed: The highest sequence number up to which all pages have been processed.
+        have: The inclusive ranges of pages received beyond a gap.
+        refused: The pages that were rejected for breaking a rule.
+        damaged: The pages that arrived corrupted and must be resent.
     """
 
     key: Key
@@ -257,15 +309,21 @@ class StreamReceipt:
     damaged: Annotated[tuple[Seq, ...], AtMost(limits.damaged_max)] = ()
 
     def covers(self, seq: int) -> bool:
-        """Whether the page at `seq` has been received, so that nobody need offer it again."""
+        """Return whether this receipt acknowledges page `seq`, so that it need not be resent."""
         return seq <= self.received or any(low <= seq <= high for low, high in self.have)
 
 
 @record(kw_only=True)
 class Receipt:
-    """`n` numbers the document within `reader_epoch`; `earlier_epochs` of the reader are over.
+    """A recipient's signed acknowledgement of the pages that it received from one author.
 
-    A sender keeps the furthest that it has seen of each epoch of the reader.
+    The author keeps the most advanced receipt that it has seen for each epoch of the recipient.
+
+    Attributes:
+        reader: The recipient's full address.
+        reader_epoch: The recipient's current epoch.
+        earlier_epochs: The recipient's ended epochs.
+        n: The sequence number of this receipt within `reader_epoch`.
     """
 
     type: Literal["soma/receipt/1"] = RECEIPT
@@ -282,7 +340,17 @@ class Receipt:
 
 @memoized
 def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Receipt:
-    """A receipt verified by itself and found where it belongs; RuleError RCPT-1 to 3, RCPT-14."""
+    """Parse a receipt and verify its self-signature and counters.
+
+    Args:
+        data: The encoded receipt.
+        network: The expected network id.
+        recipient: The full address of the peer that is expected to have signed it.
+        author: The full address of the peer whose pages it acknowledges.
+
+    Raises:
+        RuleError: RCPT-1 to RCPT-3, or RCPT-14.
+    """
     expected = {"network": network, "reader": recipient, "author": author}
     receipt = verify_peer_document(data, RECEIPT, Receipt, "RCPT", expected)
     for stream in receipt.streams:
@@ -291,26 +359,28 @@ def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Re
 
 
 def _check_stream_counters(stream: StreamReceipt) -> None:
-    """RCPT-14: runs ascend above `received` with gaps between, nothing is processed unreceived."""
+    """Check that ranges ascend with gaps and that no unreceived page is processed (RCPT-14)."""
     last = stream.received
     for low, high in stream.have:
         if low <= last + 1 or high < low:
-            raise RuleError("RCPT-14", "have is not ascending runs above received")
+            raise RuleError(
+                "RCPT-14", "the receipt's `have` ranges must ascend, with gaps, above `received`"
+            )
         last = high
     if stream.processed > stream.received:
-        raise RuleError("RCPT-14", "more was processed than received")
+        raise RuleError("RCPT-14", "the receipt reports more pages processed than received")
 
 
 def to_ranges(
     numbers: Iterable[int], max_ranges: int = limits.receipt_ranges_max
 ) -> tuple[SeqRange, ...]:
-    """Ascending distinct numbers as closed runs, the lowest `runs_max` of them."""
-    found: list[list[int]] = []
+    """Compress distinct ascending numbers into inclusive ranges, keeping the first `max_ranges`."""
+    ranges: list[list[int]] = []
     for number in numbers:
-        if found and number == found[-1][1] + 1:
-            found[-1][1] = number
+        if ranges and number == ranges[-1][1] + 1:
+            ranges[-1][1] = number
         else:
-            found.append([number, number])
-            if len(found) > max_ranges:
+            ranges.append([number, number])
+            if len(ranges) > max_ranges:
                 break
-    return tuple((low, high) for low, high in found[:max_ranges])
+    return tuple((low, high) for low, high in ranges[:max_ranges])

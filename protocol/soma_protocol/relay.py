@@ -1,11 +1,11 @@
-"""Relays: how a page of one cluster's feed is read in another one.
+"""Rules for gossip between clusters: verifying relays and deciding which claims to forward.
 
-A relay is an item in the feed of its carrier, a member of both clusters, and holds the page as its
-author signed it. So nobody can change what an author said, and whatever is true of items holds for
-relays: they are repaired, expire, and are erased by who wrote them.
+A *bridge* is a member of two clusters. It forwards a page by wrapping it, with the author's
+signature intact, in a relay item. A bridge therefore cannot alter the content, and relays are
+repaired, expire and can be erased like any other item.
 
-Rules: a page counts only from a member whom a steward gave the role `link/<cluster>`, for the
-cluster that it says it comes from. What an inner item means does not depend on who carried it.
+A forwarded page is accepted only from a member with the role `link/<cluster>` for the cluster that
+it comes from. The meaning of a forwarded item does not depend on the bridge.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from soma_protocol.peer_documents import Card, Receipt
 
 OPINION_KINDS: Final = (Dispute.kind, Endorsement.kind, Retraction.kind)
-LOCAL_TOPIC: Final = "local"  # what is on this topic never leaves its cluster
+LOCAL_TOPIC: Final = "local"  # Items with this topic are never forwarded to another cluster.
 
 
 def cluster_of(address: str) -> str:
-    """The cluster of a full address."""
+    """Return the cluster part of a full address."""
     return address.partition("@")[2]
 
 
 def linked_clusters(roles: Collection[str]) -> tuple[str, ...]:
-    """The clusters from which a member with these roles may carry."""
+    """Return the clusters from which a member with these roles may forward items."""
     return tuple(
         role.removeprefix(LINK_ROLE_PREFIX) for role in roles if role.startswith(LINK_ROLE_PREFIX)
     )
@@ -44,15 +44,18 @@ def linked_clusters(roles: Collection[str]) -> tuple[str, ...]:
 def build_relay(
     page: Mapping[str, Any], items: Mapping[str, bytes], path: tuple[str, ...]
 ) -> Relay:
-    """The relay of a page, of which only `signatures` and `signed` count.
+    """Wrap a signed page in a relay body, for forwarding to another cluster.
 
-    `items` are those that go along, by the hashes that the page lists.
+    Args:
+        page: The decoded page. Only its `signatures` and `signed` fields are used.
+        items: The encoded items to include, by hash. All others become null.
+        path: The bridges that forwarded the page earlier.
     """
     signed = page["signed"]
-    carried = [items.get(digest) for digest in signed["items"]]
+    included = [items.get(digest) for digest in signed["items"]]
     return Relay(
         page={
-            "items": [None if data is None else canonical.decode(data) for data in carried],
+            "items": [None if data is None else canonical.decode(data) for data in included],
             "signatures": page["signatures"],
             "signed": signed,
         },
@@ -61,34 +64,41 @@ def build_relay(
 
 
 def verify_feed_relay(relay: Relay, roles: Collection[str]) -> tuple[Page, str]:
-    """The page inside, verified, and from which cluster it was carried.
+    """Verify a forwarded feed page, and return it with the cluster that it was forwarded from.
 
-    `roles` are those of the member who did.
+    Args:
+        relay: The relay body.
+        roles: The roster roles of the bridge that published the relay.
 
-    RuleError (LINK-1, or a rule that the page itself breaks) where it does not count.
+    Raises:
+        RuleError: The bridge is not authorized (LINK-1), or the page is invalid.
     """
     data = canonical.encode(relay.page)
     page = verify_page(data, *_read_network_and_hashes(relay.page))
     if page.header.audience != ALL:
-        raise RuleError("LINK-2", "only what was published is carried as knowledge")
+        raise RuleError(
+            "LINK-2", "a feed relay must contain a published page, not a direct message"
+        )
     origin = cluster_of(relay.path[-1] if relay.path else page.header.author)
     if origin not in linked_clusters(roles):
-        raise RuleError("LINK-1", f"no steward let its author carry from {origin}")
+        raise RuleError("LINK-1", f"the bridge is not authorized to forward items from {origin}")
     return page, origin
 
 
 def _read_network_and_hashes(page: dict[str, Any]) -> tuple[str, frozenset[str]]:
-    """The network that a page names, and the hashes of its items, of which any may be missing."""
+    """Read the network id and item hashes from an unverified page."""
     signed = page.get("signed")
     if not isinstance(signed, dict):
-        raise RuleError("LINK-2", "there is no signed page in it")
+        raise RuleError("LINK-2", "the relay contains no signed page")
     listed = signed.get("items")
-    hashes = [one for one in listed if isinstance(one, str)] if isinstance(listed, list) else []
+    hashes = (
+        [digest for digest in listed if isinstance(digest, str)] if isinstance(listed, list) else []
+    )
     return str(signed.get("network")), frozenset(hashes)
 
 
 def list_knowledge_items(page: Page) -> list[Item]:
-    """What of a carried page is knowledge that this version understands."""
+    """Return the valid knowledge items of a forwarded page, such as insights and answers."""
     return [
         item
         for item in page.items
@@ -98,9 +108,14 @@ def list_knowledge_items(page: Page) -> list[Item]:
 
 @record
 class RelayedMail:
-    """A message on its way between clusters, or the receipt for one, verified by itself.
+    """A verified direct message, or its receipt, in transit between clusters.
 
-    `author` signed it with `key`, for `to` alone; both are full addresses. `card` is the author's.
+    Attributes:
+        document: The page or receipt.
+        author: The full address of the peer that signed it.
+        to: The full address of its only recipient.
+        key: The key that signed it.
+        card: The author's card.
     """
 
     document: Page | Receipt
@@ -111,10 +126,18 @@ class RelayedMail:
 
 
 def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str]) -> RelayedMail:
-    """What is in a relay that came as a message of `by`, who signed with `key` and has these roles.
+    """Verify a relay that carries a direct message or a receipt between clusters.
 
-    Everybody hands in its own; what is of others only who may carry from there. RuleError
-    (LINK-2, LINK-13, or a rule that the document itself breaks) where it does not count.
+    Any member may submit its own document. Only an authorized bridge may forward another peer's.
+
+    Args:
+        relay: The relay body.
+        sender: The full address of the peer that sent the relay.
+        key: The key that the sender signed with.
+        roles: The sender's roster roles.
+
+    Raises:
+        RuleError: LINK-2, LINK-13, or a rule that the enclosed document breaks.
     """
     from soma_protocol.peer_documents import RECEIPT, verify_card, verify_receipt
 
@@ -126,50 +149,58 @@ def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str
             data, *(str(signed.get(name)) for name in ("network", "reader", "author"))
         )
         network = document.network
-        said = (document.reader, document.author, document.key)
+        author = document.reader
+        recipient = document.author
+        author_key = document.key
     else:
         document = verify_page(data, _read_network_and_hashes(relay.page)[0])
         header = document.header
         network = header.network
-        said = (header.author, header.audience, header.key)
-    if said[1] == ALL:
-        raise RuleError("LINK-2", "knowledge is carried to all, or to nobody")
-    name, _, cluster = said[0].partition("@")
-    mail = RelayedMail(
-        *(document, *said), verify_card(canonical.encode(relay.card), network, name, cluster)
-    )
+        author = header.author
+        recipient = header.audience
+        author_key = header.key
+    if recipient == ALL:
+        raise RuleError("LINK-2", "a published page cannot be forwarded as a direct message")
+    name, _, cluster = author.partition("@")
+    card = verify_card(canonical.encode(relay.card), network, name, cluster)
+    mail = RelayedMail(document, author, recipient, author_key, card)
     if mail.card.key != mail.key:
-        raise RuleError("LINK-13", "the card that came along is of another key")
-    is_own = (mail.author, mail.key) == (sender, key) and not relay.path
+        raise RuleError("LINK-13", "the card in the relay is for a different key than the document")
+    is_from_author = (mail.author, mail.key) == (sender, key) and not relay.path
     origin = cluster_of(relay.path[-1] if relay.path else mail.author)
-    if not is_own and origin not in linked_clusters(roles):
-        raise RuleError("LINK-13", f"no steward let {sender} carry messages from {origin}")
+    if not is_from_author and origin not in linked_clusters(roles):
+        raise RuleError("LINK-13", f"{sender} is not authorized to forward messages from {origin}")
     return mail
 
 
 def route_sort_key(link: str, destination: str, local_cluster: str) -> tuple[int, int]:
-    """Orders links from the cluster `here` for what goes to the cluster `to`, the best first.
+    """Return a sort key that ranks a linked cluster as the next hop for a message, best first.
 
-    First what contains it, the most specific first; then what contains this one; then the others.
+    Links that contain the destination come first, then links that contain the local cluster, each
+    with the most specific first, and then all others.
+
+    Args:
+        link: The linked cluster to rank.
+        destination: The recipient's cluster.
+        local_cluster: The cluster that the message is in now.
     """
-    for place, cluster in enumerate((destination, local_cluster)):
+    for priority, cluster in enumerate((destination, local_cluster)):
         if scope_contains(link, cluster):
-            return place, -len(link)
+            return priority, -len(link)
     return 2, 0
 
 
 ForwardingDecision = Literal["now", "later", "held"]
-MIN_OVERALL_REPUTATION = (
-    0.25  # whose reputation is worse is held, whatever it said itself: a ring of liars
-)
-MIN_ENDORSEMENT_WEIGHT = 0.5  # the weight together of those who vouch for what goes at once
+# Below this, an author's claims are held even if they were accurate. This stops colluding liars.
+MIN_OVERALL_REPUTATION = 0.25
+MIN_ENDORSEMENT_WEIGHT = 0.5  # The total endorser weight for immediate forwarding.
 
 
 def forwarding_weight(lower_bound: float) -> float:
-    """What somebody's word is worth where it decides what may leave, 0 to 1.
+    """Return the weight, from 0 to 1, of a peer's opinion in forwarding decisions.
 
-    `lower_bound`: of the reputation, 0 to 1. Who is no better than a coin weighs nothing; see
-    `soma_protocol.opinion.discount_stance` for the discount.
+    `lower_bound` is the lower bound of its reputation, and at 0.5 or below the weight is 0. The
+    discount formula is that of `soma_protocol.opinion.discount_stance`.
     """
     trust = max(0.0, 2 * lower_bound - 1)
     return 2 * trust / (3 - trust)
@@ -182,34 +213,48 @@ def decide_forwarding(
     endorser_weights: Iterable[float],
     disputer_weights: Iterable[float],
 ) -> ForwardingDecision:
-    """Whether a claim may leave its cluster at once, later, or not as things stand.
+    """Decide whether a claim is forwarded to other clusters `now`, `later`, or is `held` back.
 
-    `expectation`: of its author's reputation by what it said itself; `overall`: with its opinions,
-    in which the diligent err, too, but not most of the time. `own`, `pro`, `contra`: the weights
-    of its author's word, and of those of others who vouch for it and who dispute it.
+    Args:
+        expectation: The author's reputation from its own claims.
+        overall: The author's reputation including its endorsements and disputes. The threshold is
+            lower, because honest reviewers also make mistakes.
+        author_weight: The author's forwarding weight.
+        endorser_weights: The forwarding weights of the peers that endorse the claim.
+        disputer_weights: The forwarding weights of the peers that dispute it.
     """
-    vouched = fsum(endorser_weights)
-    against = fsum(disputer_weights)
-    if expectation < 0.5 or overall < MIN_OVERALL_REPUTATION or against > author_weight + vouched:
+    support = fsum(endorser_weights)
+    opposition = fsum(disputer_weights)
+    if (
+        expectation < 0.5
+        or overall < MIN_OVERALL_REPUTATION
+        or opposition > author_weight + support
+    ):
         return "held"
-    return "now" if vouched >= MIN_ENDORSEMENT_WEIGHT and not against else "later"
+    return "now" if support >= MIN_ENDORSEMENT_WEIGHT and not opposition else "later"
 
 
 def review_sort_key(disputer_trusts: Iterable[float], author: Reputation) -> tuple[int, float]:
-    """Orders claims by how much a judgement of them tells, the most telling first.
+    """Return a sort key that puts the claims most worth reviewing first.
 
-    First what most of those dispute who are no worse than a coin, so that lies are found where
-    somebody saw them; then what those said of whom least is known. `disputes`: how far each who
-    disputes it is trusted; `author`: its reputation by what it said itself.
+    Claims with the most trusted disputers come first, because they are the likeliest to be false.
+    Ties go to the authors about whom there is the least evidence.
+
+    Args:
+        disputer_trusts: The trust in each peer that disputes the claim. Values from 0.5 count.
+        author: The author's reputation from its own claims.
     """
     return -sum(trust >= 0.5 for trust in disputer_trusts), author.good + author.bad
 
 
 def daily_forwarding_limit(link_count: int, bridge_count: int) -> int:
-    """How many items a day one member may carry into a cluster, at least 1.
+    """Return how many items one bridge may forward into a cluster per day, at least 1.
 
-    `links`: how many other clusters bring something there; `carriers`: how many members carry from
-    this one. So what a reader has to read does not grow with the number of links.
+    This rate limit keeps a cluster's incoming volume independent of its number of links.
+
+    Args:
+        link_count: The number of clusters that forward into the destination.
+        bridge_count: The number of bridges on this link.
     """
-    from_one = min(limits.link_daily_max, limits.cluster_daily_max // max(link_count, 1))
-    return max(from_one // max(bridge_count, 1), 1)
+    per_link = min(limits.link_daily_max, limits.cluster_daily_max // max(link_count, 1))
+    return max(per_link // max(bridge_count, 1), 1)

@@ -1,10 +1,9 @@
-"""Reputation: how far one may rely on somebody, from what both sides signed.
+"""The Beta reputation system, which scores a peer from good and bad experiences with it.
 
-E = (r + 1) / (r + s + 2), the expectation of a Beta distribution over r good and s bad experiences
-(A. Jøsang, R. Ismail, The Beta Reputation System, Bled 2002), which fade: the good by half in 30
-days, the bad in 120, so that nobody is soon forgiven what it did while it was trusted.
-
-Rules: a function of the set of experiences and their ages. Not here: whose experiences count.
+The reputation is E = (r + 1) / (r + s + 2), the mean of a Beta distribution over r good and s bad
+experiences (A. Jøsang and R. Ismail, The Beta Reputation System, Bled 2002). Good experiences have
+a half-life of 30 days and bad ones of 120, so abuse of trust is not quickly forgiven. The result
+depends only on the set of experiences and their ages.
 """
 
 from __future__ import annotations
@@ -17,9 +16,7 @@ from soma_protocol.records import record
 GOOD_HALF_LIFE_DAYS = 30.0
 BAD_HALF_LIFE_DAYS = 120.0
 LOWER_BOUND_QUANTILE = 0.05
-MIN_SHARED_CREDIT = (
-    0.25  # of an experience: what it is worth at least to have been right with others
-)
+MIN_SHARED_CREDIT = 0.25  # The least credit for a correct stance that others shared.
 _MAX_FRACTION_TERMS = 2_000
 _PRECISION = 1e-12
 _TINY = 1e-300
@@ -27,7 +24,7 @@ _TINY = 1e-300
 
 @record
 class Experience:
-    """Something good or bad that somebody did so many days ago, and how much of it (1: once)."""
+    """One good or bad observation of a peer's behaviour, with its age and weight."""
 
     good: bool
     age_days: float
@@ -35,57 +32,66 @@ class Experience:
 
     @property
     def decayed_weight(self) -> float:
-        """What of it has not faded."""
+        """The weight that remains after exponential decay with age."""
         half_life = GOOD_HALF_LIFE_DAYS if self.good else BAD_HALF_LIFE_DAYS
         return self.weight * exp(-log(2) * max(self.age_days, 0.0) / half_life)
 
 
 @record
 class Reputation:
-    """Good and bad experiences, faded, at least 0."""
+    """A peer's reputation: the decayed totals of its good and bad experiences."""
 
     good: float = 0.0
     bad: float = 0.0
 
     @property
     def expectation(self) -> float:
-        """From 0 to 1; 0.5 where nothing is known."""
+        """The reputation score from 0 to 1, which is 0.5 without any evidence."""
         return (self.good + 1) / (self.good + self.bad + 2)
 
     @property
     def lower_bound(self) -> float:
-        """The 5 % quantile: what it is at least, but for one time in twenty."""
+        """A pessimistic reputation score: the 5 % quantile of the Beta distribution."""
         return beta_quantile(LOWER_BOUND_QUANTILE, self.good + 1, self.bad + 1)
 
 
 def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
-    """The reputation that experiences give; their order does not matter, bit by bit."""
-    several = list(experiences)
+    """Sum the decayed experiences into a reputation. The result is independent of their order."""
+    all_experiences = list(experiences)
     return Reputation(
-        fsum(one.decayed_weight for one in several if one.good),
-        fsum(one.decayed_weight for one in several if not one.good),
+        fsum(experience.decayed_weight for experience in all_experiences if experience.good),
+        fsum(experience.decayed_weight for experience in all_experiences if not experience.good),
     )
 
 
 def score_stances(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:
-    """What my judgement of a claim says of those who had spoken for it (True) or against it.
+    """Credit or penalize the peers that took a stance on a claim, given the local verdict on it.
 
-    To have been right is worth one experience, shared by all who were, and ¼ at least: a ring that
-    vouches for itself gains no more than one friend. To have been wrong costs each a whole one.
+    The peers that agreed with the verdict share one good experience, with at least ¼ each, so a
+    colluding group gains little. Each peer that disagreed gets a whole bad experience.
+
+    Args:
+        stances: For each address, True if it endorsed the claim and False if it disputed it.
+        judgement: The local peer's verdict on the claim.
     """
-    right = sum(stance == judgement.good for stance in stances.values())
+    correct_count = sum(stance == judgement.good for stance in stances.values())
     return {
-        who: Experience(True, judgement.age_days, max(1 / right, MIN_SHARED_CREDIT))
+        address: Experience(True, judgement.age_days, max(1 / correct_count, MIN_SHARED_CREDIT))
         if stance == judgement.good
         else Experience(False, judgement.age_days)
-        for who, stance in stances.items()
+        for address, stance in stances.items()
     }
 
 
 def beta_quantile(probability: float, a: float, b: float) -> float:
-    """The x below which a Beta(a, b) distribution has this probability; a and b at least 1.
+    """Return a quantile of the Beta(a, b) distribution.
 
-    By Newton's steps from the mean; one that would leave what is left of the range halves it.
+    It uses Newton's method from the mean, and bisects when a step would leave the bracket.
+
+    Args:
+        probability: The cumulative probability.
+        a: The first shape parameter, at least 1.
+        b: The second shape parameter, at least 1.
     """
     low = 0.0
     high = 1.0
@@ -95,25 +101,30 @@ def beta_quantile(probability: float, a: float, b: float) -> float:
         error = beta_cdf(x, a, b) - probability
         low, high = (low, x) if error > 0 else (x, high)
         density = exp(scale + (a - 1) * log(x) + (b - 1) * log(1 - x))
-        before = x
+        previous = x
         x = x - error / (density or _TINY)
         if not low < x < high:
             x = (low + high) / 2
-        if abs(x - before) < _PRECISION:
+        if abs(x - previous) < _PRECISION:
             break
     return x
 
 
 def beta_cdf(x: float, a: float, b: float) -> float:
-    """The regularised incomplete beta function I_x(a, b), a and b at least 1.
+    """Return the cumulative distribution function of Beta(a, b), which is I_x(a, b).
 
-    By its continued fraction (NIST DLMF 8.17.22), evaluated with the method of Lentz.
+    It evaluates the continued fraction in NIST DLMF 8.17.22 with Lentz's method.
+
+    Args:
+        x: The point at which to evaluate it.
+        a: The first shape parameter, at least 1.
+        b: The second shape parameter, at least 1.
     """
     if x <= 0 or x >= 1:
         return float(x >= 1)
-    if x > (a + 1) / (a + b + 2):  # there the other side's fraction converges fast
+    if x > (a + 1) / (a + b + 2):  # In this range the mirrored fraction converges faster.
         return 1 - beta_cdf(1 - x, b, a)
-    front = exp(lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)) / a
+    prefactor = exp(lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)) / a
     value = 1.0
     c = 1.0
     d = 0.0
@@ -130,4 +141,4 @@ def beta_cdf(x: float, a: float, b: float) -> float:
         value *= c * d
         if step and abs(c * d - 1) < 1e-12:
             break
-    return front * (value - 1)
+    return prefactor * (value - 1)

@@ -1,12 +1,11 @@
-"""The JSON Schemas (2020-12) of all files in the shared folder, made from the wire types.
+"""Generate the JSON Schemas (2020-12) of all shared-folder files from the wire types.
 
-One schema for each file or part of a file that another implementation writes; each stands alone.
-They say what a writer may write. A reader accepts a little more: members it does not know, items
-whose kind or body it does not understand (SPEC.md: ITEM-4, ITEM-5). They do not say what crosses
-two members (PAGE-3) or needs a key.
+There is one self-contained schema for each file, or part of a file, that another implementation
+writes. The schemas describe valid output. Parsers also accept unknown fields, kinds and bodies
+(ITEM-4, ITEM-5). Rules that involve several fields (PAGE-3) or a key are not expressed.
 
-Only this module and `wire` know pydantic, and neither imports it before it is asked. This module
-does *not* write files: `python -m peer.api.schemas` does.
+Only this module and `wire` use pydantic, and both import it on demand.
+`tests/support/write_schemas.py` writes the files.
 """
 
 from __future__ import annotations
@@ -33,14 +32,14 @@ from soma_protocol.peer_documents import Card, Heartbeat, Receipt
 Schema = dict[str, Any]
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
-_PEER_DOCUMENTS = {  # signed once, by the key that they name; a ballot by that of its voter
+_PEER_DOCUMENTS = {  # Signed by one peer.
     "ballot": voting.Ballot,
     "page": page.PageHeader,
     "card": Card,
     "heartbeat": Heartbeat,
     "receipt": Receipt,
 }
-_STEWARD_DOCUMENTS = {  # signed by stewards, with a signed head beside
+_STEWARD_DOCUMENTS = {  # Signed by stewards, with a signed head.
     "root": Root,
     "charter": Charter,
     "roster": Roster,
@@ -49,30 +48,42 @@ _STEWARD_DOCUMENTS = {  # signed by stewards, with a signed head beside
     "revocation": Revocation,
     "decision": Decision,
 }
+# The published schemas keep these names in `$defs`, because other implementations refer to them.
+_PUBLISHED_NAMES = {
+    "Capacity": "Work",
+    "KeySuccession": "Succeeds",
+    "LinkedCluster": "Linked",
+    "RefusedPage": "Refused",
+    "TaskOffer": "Task",
+    "TaskUpdate": "Step",
+    "VotableKey": "Votable",
+}
 _ITEM = {"$ref": "#/$defs/Item"}
 _HEAD = {"$ref": "#/$defs/SignedHead"}
 _ROOT = {"$ref": "#/$defs/SignedRoot"}
 
 
 def build_schemas() -> dict[str, Schema]:
-    """The schemas by the name of their file: `page`, `item`, `ballot` … `network`."""
-    found = {name: _envelope_schema(form) for name, form in _PEER_DOCUMENTS.items()}
-    found["head"] = _envelope_schema(DocumentHead, signatures_max=limits.signatures_max)
-    found["item"] = _item_schema()
-    for name, form in _STEWARD_DOCUMENTS.items():
-        found[name] = _envelope_schema(form, {"head": _HEAD}, limits.signatures_max)
-        _embed_schema(found[name], "SignedHead", found["head"])
-    found["page"]["properties"]["items"] = _page_items_schema({"anyOf": [_ITEM, {"type": "null"}]})
-    found["page"]["required"].append("items")
-    _embed_schema(found["page"], "Item", found["item"])
-    found["heartbeat"]["$defs"]["Signed"]["properties"]["heads"]["items"] = _HEAD
-    _embed_schema(found["heartbeat"], "SignedHead", found["head"])
-    found["network"] = _marker_schema(found["root"])
-    return {name: _add_schema_header(name, found[name]) for name in sorted(found)}
+    """Return the JSON Schema of every wire document, by name, such as `page` or `ballot`."""
+    schemas = {name: _envelope_schema(record_type) for name, record_type in _PEER_DOCUMENTS.items()}
+    schemas["head"] = _envelope_schema(DocumentHead, signatures_max=limits.signatures_max)
+    schemas["item"] = _item_schema()
+    for name, record_type in _STEWARD_DOCUMENTS.items():
+        schemas[name] = _envelope_schema(record_type, {"head": _HEAD}, limits.signatures_max)
+        _embed_schema(schemas[name], "SignedHead", schemas["head"])
+    schemas["page"]["properties"]["items"] = _page_items_schema(
+        {"anyOf": [_ITEM, {"type": "null"}]}
+    )
+    schemas["page"]["required"].append("items")
+    _embed_schema(schemas["page"], "Item", schemas["item"])
+    schemas["heartbeat"]["$defs"]["Signed"]["properties"]["heads"]["items"] = _HEAD
+    _embed_schema(schemas["heartbeat"], "SignedHead", schemas["head"])
+    schemas["network"] = _marker_schema(schemas["root"])
+    return {name: _add_schema_header(name, schemas[name]) for name in sorted(schemas)}
 
 
 def render_schema(schema: Schema) -> bytes:
-    """A schema as the bytes of its file: members sorted, two spaces, a newline at the end."""
+    """Serialize a schema for its file, with sorted keys, indentation and a final newline."""
     options = orjson.OPT_SORT_KEYS | orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE
     return orjson.dumps(schema, option=options)
 
@@ -84,7 +95,7 @@ def _add_schema_header(name: str, schema: Schema) -> Schema:
 def _envelope_schema(
     record_type: type[Any], rest: Schema | None = None, signatures_max: int = 1
 ) -> Schema:
-    """A signed document: signatures, `signed` and what `rest` names, and nothing else."""
+    """Return the schema of an envelope with `signatures`, `signed` and the fields in `rest`."""
     signed = _record_schema(record_type)
     defs = signed.pop("$defs", {})
     signed["required"] = ["type", *signed["required"]]
@@ -95,8 +106,8 @@ def _envelope_schema(
         "minItems": 1,
         "maxItems": signatures_max,
     }
-    members = {"signatures": signatures, "signed": {"$ref": "#/$defs/Signed"}, **(rest or {})}
-    return _closed_object_schema(members) | {
+    properties = {"signatures": signatures, "signed": {"$ref": "#/$defs/Signed"}, **(rest or {})}
+    return _closed_object_schema(properties) | {
         "$defs": {"Signature": _signature_schema(), "Signed": signed, **defs}
     }
 
@@ -116,30 +127,31 @@ def _base64url_schema(length: int) -> Schema:
 
 
 def _item_schema() -> Schema:
-    """An item: its head, and a body that fits its kind where the kind is known."""
+    """Return the schema of an item, whose body must match its kind if the kind is known."""
     schema = _record_schema(ItemHead)
     schema["properties"]["body"] = {"type": "object"}
     schema["required"].append("body")
     schema.setdefault("$defs", {})
-    # What a request asks for is an item, too; its body is left open, or schemas would go in rings.
-    asked = {member: value for member, value in schema.items() if member != "$defs"}
+    # An approval request contains an item. Its body is unconstrained, to avoid recursion.
+    requested_item = {keyword: value for keyword, value in schema.items() if keyword != "$defs"}
     schema["allOf"] = []
-    for kind, form in BODY_TYPES_BY_KIND.items():
-        body = _record_schema(form)
-        schema["$defs"] |= body.pop("$defs", {}) | {form.__name__: body}
+    for kind, body_type in BODY_TYPES_BY_KIND.items():
+        body = _record_schema(body_type)
+        name = _PUBLISHED_NAMES.get(body_type.__name__, body_type.__name__)
+        schema["$defs"] |= body.pop("$defs", {}) | {name: body}
         schema["allOf"].append(
             {
                 "if": {"properties": {"kind": {"const": kind}}},
-                "then": {"properties": {"body": {"$ref": f"#/$defs/{form.__name__}"}}},
+                "then": {"properties": {"body": {"$ref": f"#/$defs/{name}"}}},
             }
         )
-    schema["$defs"]["Asked"] = asked
+    schema["$defs"]["Asked"] = requested_item
     schema["$defs"][Request.__name__]["properties"]["item"] = {"$ref": "#/$defs/Asked"}
     return schema
 
 
 def _marker_schema(signed_root: Schema) -> Schema:
-    """NETWORK.json, which is not signed as a whole."""
+    """Return the schema of `NETWORK.json`, which is not itself an envelope."""
     schema = _record_schema(NetworkMarker)
     schema["properties"]["root"] = _ROOT
     _embed_schema(schema, "SignedRoot", signed_root)
@@ -147,7 +159,7 @@ def _marker_schema(signed_root: Schema) -> Schema:
 
 
 def _closed_object_schema(properties: Schema) -> Schema:
-    """An object of exactly these members."""
+    """Return the schema of an object that has exactly these properties."""
     return {
         "type": "object",
         "properties": properties,
@@ -161,46 +173,48 @@ def _page_items_schema(items: Schema) -> Schema:
 
 
 def _embed_schema(schema: Schema, name: str, other: Schema) -> None:
-    """Put `other` and all that it refers to among the definitions of `schema`.
-
-    Definitions of one name would hide each other, so what `other` brings is prefixed with `name`.
-    """
+    """Add `other` and its definitions to `schema`, prefixed with `name` to avoid collisions."""
     defs = schema.setdefault("$defs", {})
-    own = other.get("$defs", {})
-    renamed = {f"#/$defs/{old}": f"#/$defs/{name}.{old}" for old in own}
-    body = {member: value for member, value in other.items() if member != "$defs"}
+    other_defs = other.get("$defs", {})
+    renamed = {f"#/$defs/{old}": f"#/$defs/{name}.{old}" for old in other_defs}
+    body = {keyword: value for keyword, value in other.items() if keyword != "$defs"}
     defs[name] = _rewrite_refs(body, renamed)
-    for old, definition in own.items():
+    for old, definition in other_defs.items():
         defs[f"{name}.{old}"] = _rewrite_refs(definition, renamed)
 
 
 def _rewrite_refs(value: Any, renamed: dict[str, str]) -> Any:
     if isinstance(value, list):
-        return [_rewrite_refs(member, renamed) for member in value]
+        return [_rewrite_refs(child, renamed) for child in value]
     if isinstance(value, dict):
         return {
-            name: renamed[member] if name == "$ref" else _rewrite_refs(member, renamed)
-            for name, member in value.items()
+            name: renamed[child] if name == "$ref" else _rewrite_refs(child, renamed)
+            for name, child in value.items()
         }
     return value
 
 
 def _record_schema(record_type: type[Any]) -> Schema:
-    """The schema of a wire type, without the words: those are SPEC.md's."""
-    plain: Schema = _strip_descriptions(wire.json_schema(record_type))
-    return plain
+    """Return a wire type's schema, without descriptions and with its published names."""
+    schema: Schema = _strip_descriptions(wire.json_schema(record_type))
+    if "$defs" not in schema:
+        return schema
+    names = {name: _PUBLISHED_NAMES.get(name, name) for name in schema["$defs"]}
+    schema = _rewrite_refs(schema, {f"#/$defs/{old}": f"#/$defs/{names[old]}" for old in names})
+    schema["$defs"] = {names[name]: definition for name, definition in schema["$defs"].items()}
+    return schema
 
 
 def _strip_descriptions(value: Any) -> Any:
-    """Without titles and descriptions, so that no reworded docstring changes a schema."""
+    """Remove titles and descriptions, so that editing a docstring does not change a schema."""
     if isinstance(value, list):
-        return [_strip_descriptions(member) for member in value]
+        return [_strip_descriptions(child) for child in value]
     if not isinstance(value, dict):
         return value
     return {
-        name: {key: _strip_descriptions(one) for key, one in member.items()}
+        name: {key: _strip_descriptions(subschema) for key, subschema in child.items()}
         if name in ("properties", "$defs")
-        else _strip_descriptions(member)
-        for name, member in value.items()
+        else _strip_descriptions(child)
+        for name, child in value.items()
         if name not in ("title", "description")
     }

@@ -1,27 +1,24 @@
-"""Ed25519 signatures, fingerprints of keys, and the signed envelope of every shared document.
+"""Ed25519 signatures, key fingerprints, and the signed envelope of every shared document.
 
-`verify` is strict where RFC 8032 leaves a choice, so that all peers agree about every signature
-and nobody can offer a key under which anything verifies:
+`verify_signature` is strict where RFC 8032 leaves a choice. All peers therefore agree on every
+signature, and no key exists under which arbitrary messages verify:
 
-    SIG-2   a key has 32 bytes, a signature 64
-    SIG-3   y of the key and of R is below p = 2^255−19 (one encoding for each point)
+    SIG-2   a key has 32 bytes and a signature 64
+    SIG-3   y of the key and of R is below p = 2^255−19, so each point has one encoding
     SIG-4   neither the key nor R is one of the eight points of small order
-    SIG-5   S is below the group order L (no second signature by adding L)
+    SIG-5   S is below the group order L, so adding L gives no second signature
 
-This is the row of libsodium in the published comparisons of edge cases. The only module that
-imports `cryptography` for signatures.
+This matches libsodium in the published comparisons of edge cases. No other module imports
+`cryptography` for signatures.
 
 An envelope is one line of canonical JSON:
 
     {"signatures":[{"key":…,"sig":…}],"signed":{"type":"soma/…/1",…}}
 
-Signed is `pae(type, canonical bytes of "signed")`, DSSE's pre-authentication encoding, so a
-signature cannot move to another type; what `signed` says ties it to network, author and position.
-Some types carry more at the top level (a page its `items`): those members are not signed
-themselves, the signed part holds their hashes. `open_envelope` checks form only, from the cheapest
-check to the dearest: who must have signed depends on the document, so ask `Envelope.signed_by`.
-
-Not here: who may sign what, keeping keys, drawing random numbers (seeds are arguments).
+The signature covers DSSE's pre-authentication encoding of the type and of `signed`, so it cannot be
+reused for another type. Some types have extra top-level fields, such as a page's `items`, whose
+hashes are in the signed part. `parse_envelope` checks only the structure, cheapest checks first.
+The caller checks the signers with `Envelope.is_signed_by`.
 """
 
 from __future__ import annotations
@@ -53,8 +50,8 @@ from soma_protocol.records import record
 _FINGERPRINT_CHARS = 26  # 130 bits
 _FINGERPRINT_GROUPS = (5, 4, 4, 5, 4, 4)
 
-# y of the points of order 1, 2, 4 and 8, little-endian, sign bit of x cleared. With either sign
-# these five are all encodings of small-order points, the two of x = "minus zero" included.
+# The y coordinates of the points of order 1, 2, 4 and 8, little-endian, with the sign bit of x
+# cleared. With either sign they cover all small-order encodings, including x = "minus zero".
 _SMALL_ORDER_POINTS = frozenset(
     bytes.fromhex(y)
     for y in (
@@ -70,14 +67,20 @@ _GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
 
 
 def pre_auth_encode(type: str, body: bytes) -> bytes:
-    """SIG-1: DSSE v1 pre-authentication encoding; lengths are counts of bytes, in decimal."""
+    """Return the bytes that are signed for a document: DSSE v1's PAE of type and body (SIG-1)."""
     name = type.encode()
     return b"DSSEv1 %d %b %d %b" % (len(name), name, len(body), body)
 
 
 @memoized
 def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether `signature` is the strict Ed25519 signature of `message`. Never raises."""
+    """Return whether an Ed25519 signature is valid under the strict rules. It never raises.
+
+    Args:
+        public_key: The raw 32-byte public key.
+        message: The signed bytes.
+        signature: The raw 64-byte signature.
+    """
     if len(public_key) != limits.key_bytes or len(signature) != limits.signature_bytes:
         return False
     if not _is_valid_point(signature[:32]):
@@ -95,81 +98,87 @@ def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> boo
 
 
 def is_valid_public_key(public: bytes) -> bool:
-    """Whether anything could ever verify under this key."""
+    """Return whether raw bytes are an Ed25519 public key that strict verification accepts."""
     return len(public) == 32 and _load_public_key(public) is not None
 
 
 @lru_cache(maxsize=4_096)
 def _load_public_key(public_key: bytes) -> Ed25519PublicKey | None:
-    """The key object, or None for a key no signature verifies under."""
+    """Return the key object, or None if the key is invalid or weak."""
     if not _is_valid_point(public_key):
         return None
     try:
         return Ed25519PublicKey.from_public_bytes(public_key)
-    except ValueError:  # a backend that checks at once whether the point is on the curve
+    except ValueError:  # Some backends check here whether the point is on the curve.
         return None
 
 
 def _is_valid_point(encoding: bytes) -> bool:
-    """Canonical and not of small order; whether it is on the curve is left to the backend."""
+    """Return whether a point is canonical and not of small order; the backend checks the curve."""
     y = encoding[:31] + bytes((encoding[31] & 0x7F,))
     return y not in _SMALL_ORDER_POINTS and int.from_bytes(y, "little") < _FIELD_ORDER
 
 
 class Signer:
-    """A private key at work: `public` (raw bytes), `key` (the same as base64url), `sign`."""
+    """An Ed25519 private key. `public` is the raw public key and `key` its base64url form."""
 
     __slots__ = ("_private", "key", "public")
 
     def __init__(self, seed: bytes) -> None:
-        """`seed` are the 32 bytes of an RFC 8032 private key; ValueError for another length."""
+        """Create the key from a 32-byte RFC 8032 seed; raise ValueError for another length."""
         self._private = Ed25519PrivateKey.from_private_bytes(seed)
         self.public: bytes = self._private.public_key().public_bytes_raw()
         self.key: str = encode_base64(self.public)
 
     def sign(self, message: bytes) -> bytes:
-        """64 bytes, the same for the same message."""
+        """Return the deterministic 64-byte Ed25519 signature of a message."""
         signature = self._private.sign(message)
         prime_cache(verify_signature, (self.public, message, signature), True)
         return signature
 
     def derive_secret(self, purpose: bytes) -> bytes:
-        """32 secret bytes for another use of this identity, always the same for the same use."""
+        """Deterministically derive a 32-byte secret for the given purpose from this private key."""
         return hkdf_sha256(self._private.private_bytes_raw(), b"", purpose)
 
 
 def hkdf_sha256(secret: bytes, salt: bytes, info: bytes) -> bytes:
-    """32 bytes of HKDF-SHA256 (RFC 5869); `use` is its `info`."""
+    """Derive a 32-byte key with HKDF-SHA256 (RFC 5869).
+
+    Args:
+        secret: The input key material.
+        salt: The salt, which may be empty.
+        info: The context string that separates different uses.
+    """
     return HKDF(algorithm=hashes.SHA256(), length=32, salt=salt or None, info=info).derive(secret)
 
 
 def compute_fingerprint(public: bytes) -> str:
-    """SIG-6: the first 26 characters of base32(sha256(key)): what people compare."""
+    """Return a public key's fingerprint: 26 base32 characters of its SHA-256 hash (SIG-6)."""
     return encode_base32(sha256(public).digest())[:_FINGERPRINT_CHARS]
 
 
 def root_fingerprint(network: str) -> str:
-    """The start of a network's id, by which its root is compared."""
+    """Return the 26-character fingerprint of a network's first root, given the network id."""
     return encode_base32(bytes.fromhex(network))[:_FINGERPRINT_CHARS]
 
 
 def format_fingerprint(text: str) -> str:
-    """A fingerprint in groups to read aloud: `abcde-fghi-jklm-nopqr-stuv-wxyz`."""
+    """Split a fingerprint into groups for reading aloud: `abcde-fghi-jklm-nopqr-stuv-wxyz`."""
     groups = []
-    at = 0
+    offset = 0
     for length in _FINGERPRINT_GROUPS:
-        groups.append(text[at : at + length])
-        at += length
+        groups.append(text[offset : offset + length])
+        offset += length
     return "-".join(groups)
 
 
 def is_same_fingerprint(first: str, second: str) -> bool:
-    """Whether two spellings mean one fingerprint; dashes, spaces and case do not count."""
+    """Return whether two fingerprints are equal, ignoring dashes, spaces and case."""
     return normalize_fingerprint(first) == normalize_fingerprint(second)
 
 
 def normalize_fingerprint(text: str) -> str:
-    """A fingerprint as it is stored, however somebody typed it."""
+    """Remove dashes and spaces from a fingerprint that the user typed, and lower-case it."""
     return "".join(text.replace("-", " ").split()).lower()
 
 
@@ -178,33 +187,42 @@ _ENVELOPE_FIELDS = frozenset(("signatures", "signed"))
 
 @record(kw_only=True)
 class Envelope:
-    """An opened document: well formed, its type known, its signatures *not yet* checked."""
+    """A parsed signed document whose signatures have not been verified yet.
+
+    Attributes:
+        type: The wire type.
+        signed: The decoded signed part.
+        body: The canonical bytes of `signed`.
+        signatures: The (key, signature) pairs in base64url, sorted by key.
+        rest: The other top-level fields.
+        raw_signatures: The same pairs as bytes.
+    """
 
     type: str
     signed: dict[str, Any]
-    body: bytes  # canonical bytes of `signed`
-    signatures: tuple[tuple[str, str], ...]  # (key, signature), both base64url, sorted by key
-    rest: dict[str, Any]  # the other top-level members
-    raw_signatures: tuple[tuple[bytes, bytes], ...]  # the signatures once more, as bytes
+    body: bytes
+    signatures: tuple[tuple[str, str], ...]
+    rest: dict[str, Any]
+    raw_signatures: tuple[tuple[bytes, bytes], ...]
 
     @property
     def digest(self) -> str:
-        """ENV-9: what `prev` and every comparison use: sha256 of the bytes that were signed."""
+        """The hex SHA-256 hash of the signed bytes, which identifies the document (ENV-9)."""
         return sha256_hex(pre_auth_encode(self.type, self.body))
 
     def all_signatures_valid(self) -> bool:
-        """ENV-8: whether every signature that this document carries is valid."""
+        """Return whether every signature on the document is valid (ENV-8)."""
         message = pre_auth_encode(self.type, self.body)
         return all(
             verify_signature(key, message, signature) for key, signature in self.raw_signatures
         )
 
     def is_signed_by(self, key: str) -> bool:
-        """ENV-8: whether this document carries a valid signature of `key` (base64url)."""
-        for (known, _), (public, signature) in zip(
+        """Return whether the document has a valid signature by this base64url key (ENV-8)."""
+        for (signer_key, _), (public, signature) in zip(
             self.signatures, self.raw_signatures, strict=True
         ):
-            if known == key:
+            if signer_key == key:
                 return verify_signature(public, pre_auth_encode(self.type, self.body), signature)
         return False
 
@@ -212,70 +230,101 @@ class Envelope:
 def parse_envelope(
     data: bytes, types: tuple[str, ...], bytes_max: int, rest: tuple[str, ...] = ()
 ) -> Envelope:
-    """The document in `data`, if it is one of `types`; RuleError ENV-… or CANON-… otherwise.
+    """Parse a signed document and check its structure, without verifying its signatures.
 
-    `rest` names the top-level members permitted beside `signatures` and `signed`. Whether they
-    are present is for the caller to check.
+    Args:
+        data: The encoded document.
+        types: The accepted wire types.
+        bytes_max: The size limit.
+        rest: The top-level fields that are allowed besides `signatures` and `signed`. The caller
+            checks whether they are present.
+
+    Raises:
+        RuleError: The document breaks an ENV or CANON rule.
     """
     if len(data) > bytes_max:
-        raise RuleError("ENV-1", f"{len(data)} bytes, at most {bytes_max} are allowed")
+        raise RuleError("ENV-1", f"the document has {len(data)} bytes; the limit is {bytes_max}")
     return parse_decoded_envelope(decode(data), types, rest)
 
 
 def parse_decoded_envelope(
     value: Any, types: tuple[str, ...], rest: tuple[str, ...] = ()
 ) -> Envelope:
-    """The same of what `decode` returned, or of a part of it."""
-    if type(value) is not dict or not _ENVELOPE_FIELDS <= value.keys():
-        raise RuleError("ENV-2", "not an object with the members signatures and signed")
+    """Check the structure of a signed document that has already been decoded from JSON.
+
+    Args:
+        value: The result of `canonical.decode`, or a part of it.
+        types: The accepted wire types.
+        rest: The top-level fields that are allowed besides `signatures` and `signed`.
+
+    Raises:
+        RuleError: The document breaks an ENV rule.
+    """
+    if type(value) is not dict or not value.keys() >= _ENVELOPE_FIELDS:
+        raise RuleError(
+            "ENV-2", "the document is not an object with `signatures` and `signed` fields"
+        )
     signed = value["signed"]
-    others = {name: member for name, member in value.items() if name not in _ENVELOPE_FIELDS}
-    if foreign := others.keys() - set(rest):
-        raise RuleError("ENV-3", f"unexpected member {min(foreign)[:40]!a} beside signed")
+    extra_fields = {name: field for name, field in value.items() if name not in _ENVELOPE_FIELDS}
+    if unexpected := extra_fields.keys() - set(rest):
+        raise RuleError("ENV-3", f"unexpected top-level field {min(unexpected)[:40]!a}")
     pairs, raw = _parse_signatures(value["signatures"])
-    kind = _read_document_type(signed, types)
+    document_type = _read_document_type(signed, types)
     body = encode_unchecked(signed)
     return Envelope(
-        type=kind, signed=signed, body=body, signatures=pairs, rest=others, raw_signatures=raw
+        type=document_type,
+        signed=signed,
+        body=body,
+        signatures=pairs,
+        rest=extra_fields,
+        raw_signatures=raw,
     )
 
 
 def _parse_signatures(
     signatures: Any,
 ) -> tuple[tuple[tuple[str, str], ...], tuple[tuple[bytes, bytes], ...]]:
-    """(key, signature) of each, as the text that it is, and as bytes."""
+    """Validate the signature list, and return its (key, signature) pairs as text and as bytes."""
     if type(signatures) is not list or not 1 <= len(signatures) <= limits.signatures_max:
-        raise RuleError("ENV-4", f"signatures is not a list of 1 to {limits.signatures_max}")
+        raise RuleError(
+            "ENV-4", f"`signatures` must be a list of 1 to {limits.signatures_max} entries"
+        )
     pairs: list[tuple[str, str]] = []
     raw: list[tuple[bytes, bytes]] = []
     for entry in signatures:
         if type(entry) is not dict or entry.keys() != {"key", "sig"}:
-            raise RuleError("ENV-5", "a signature is not an object of exactly key and sig")
+            raise RuleError(
+                "ENV-5", "each signature must be an object with exactly `key` and `sig`"
+            )
         key = entry["key"]
         signature = entry["sig"]
         if type(key) is not str or type(signature) is not str:
-            raise RuleError("ENV-5", "key and sig of a signature are not both text")
-        both = (
+            raise RuleError("ENV-5", "a signature's `key` and `sig` must be strings")
+        raw_pair = (
             decode_base64(key, limits.key_bytes),
             decode_base64(signature, limits.signature_bytes),
         )
         if pairs and key <= pairs[-1][0]:
-            raise RuleError("ENV-6", "signatures are not sorted by key, or one key signs twice")
+            raise RuleError("ENV-6", "the signatures are not sorted by key, or a key signs twice")
         pairs.append((key, signature))
-        raw.append(both)
+        raw.append(raw_pair)
     return tuple(pairs), tuple(raw)
 
 
 def _read_document_type(signed: Any, types: tuple[str, ...]) -> str:
     if type(signed) is not dict:
-        raise RuleError("ENV-2", "signed is not an object")
-    kind = signed.get("type")
-    if type(kind) is not str:
-        raise RuleError("ENV-7", "signed has no type")
-    if kind not in types:
-        known = ", ".join(types)
-        raise RuleError("ENV-7", f"type {kind[: limits.type_chars_max]!a}, expected {known}")
-    return kind
+        raise RuleError("ENV-2", "the `signed` field is not an object")
+    document_type = signed.get("type")
+    if type(document_type) is not str:
+        raise RuleError("ENV-7", "the `signed` field has no type")
+    if document_type not in types:
+        expected = ", ".join(types)
+        raise RuleError(
+            "ENV-7",
+            f"unexpected document type {document_type[: limits.type_chars_max]!a}, expected "
+            f"{expected}",
+        )
+    return document_type
 
 
 def sign_envelope(
@@ -284,13 +333,20 @@ def sign_envelope(
     signers: Sequence[Signer],
     rest: dict[str, Any] | None = None,
 ) -> bytes:
-    """The document saying `body_value`, signed by `signers` in whatever order they are given.
+    """Sign a value and return the encoded envelope.
 
-    `type` becomes the member "type" of what is signed. ValueError for our own mistakes: no signer
-    or one twice, another type already in `body_value`, a `rest` that hides the envelope's members.
+    Args:
+        type: The wire type, which is added to the signed part.
+        body_value: The fields to sign.
+        signers: The signing keys, in any order.
+        rest: Additional unsigned top-level fields.
+
+    Raises:
+        ValueError: There is no signer or a duplicate one, `body_value` has another type, or `rest`
+            contains an envelope field.
     """
     if body_value.get("type", type) != type:
-        raise ValueError(f"the body says it is {body_value['type']!r}, not {type!r}")
+        raise ValueError(f"the body has type {body_value['type']!r}, expected {type!r}")
     if rest and not _ENVELOPE_FIELDS.isdisjoint(rest):
         raise ValueError("rest must not contain signatures or signed")
     by_key = {signer.key: signer for signer in signers}
@@ -304,5 +360,5 @@ def sign_envelope(
     ]
     if rest:
         return encode({**rest, "signatures": signatures, "signed": signed})
-    # The body is canonical already, and the members stand in sorted order: joining is encoding.
+    # The body is already canonical and the keys are sorted, so concatenation gives canonical JSON.
     return b'{"signatures":%b,"signed":%b}' % (encode_unchecked(signatures), body)

@@ -1,8 +1,8 @@
-"""Tasks: what may become of one, and what a text asks for. Pure, so that anybody can play it.
+"""The task state machine, the built-in methods, and the retry backoff.
 
-A task is something to be done for one peer: by a plain method, or by an agent. `NEXT` has every
-change of state there is; whoever keeps tasks asks `after` and commits what it says. What is not in
-the table does not happen: a result that comes too late finds its task in another state.
+A task is run for one peer, by a built-in method or by an agent. `TRANSITIONS` lists every allowed
+state change. Callers ask `next_state` and commit the result, so an event that arrives too late
+finds the task in another state and is ignored.
 """
 
 from __future__ import annotations
@@ -27,37 +27,37 @@ Event = Literal[
     "given again",
 ]
 Level = Literal["light", "normal", "hard"]
-# How far an agent reaches: nothing but its answer, the files of its folder, or whatever my own may.
+# An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
 AccessLevel = Literal["answer", "folder", "own"]
-# An agent has begun, works, has ended its turn, waits for a limit or a halt to end, is gone, has
-# been silent for long, or has forgotten most of what it was told.
+# An agent session has started, is working, has ended its turn, waits for a rate limit or halt to
+# end, has exited, has been inactive for long, or has had its context compacted.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
 
-# What it waits for: tasks before it, a time, or a steward's yes.
+# A `waiting` task waits for its dependencies, a start time or a steward's approval.
 TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
-    ("waiting", "claimed"): "running",  # by a person, who need not wait
-    ("open", "let go"): "waiting",  # what it waits for is done once more
-    ("running", "let go"): "waiting",  # halted, or its engine rests: no failed try
-    ("running", "failed"): "waiting",  # for the next try
+    ("waiting", "claimed"): "running",  # The user may claim a task early.
+    ("open", "let go"): "waiting",  # A dependency is being run again.
+    ("running", "let go"): "waiting",  # Halted or rate-limited; not a failed attempt.
+    ("running", "failed"): "waiting",  # It waits for the retry backoff.
     ("running", "given up"): "failed",
     ("running", "done"): "done",
-    ("running", "handed in"): "review",  # a person looks at it first
-    ("running", "refused"): "open",  # by its check: the same agent goes on
+    ("running", "handed in"): "review",  # The user reviews the result.
+    ("running", "refused"): "open",  # The check failed, and the same agent continues.
     ("review", "accepted"): "done",
     ("review", "returned"): "open",
     ("waiting", "cancelled"): "cancelled",
     ("open", "cancelled"): "cancelled",
     ("running", "cancelled"): "cancelled",
     ("review", "cancelled"): "cancelled",
-    ("scheduled", "cancelled"): "cancelled",  # no more of what comes again and again
-    ("failed", "cancelled"): "cancelled",  # a person has seen it
-    ("waiting", "given up"): "failed",  # what it waits for will never be
-    ("open", "given up"): "failed",  # it cannot be sent to anybody
+    ("scheduled", "cancelled"): "cancelled",  # This ends a recurring task.
+    ("failed", "cancelled"): "cancelled",  # The user dismisses the failure.
+    ("waiting", "given up"): "failed",  # A dependency can never finish.
+    ("open", "given up"): "failed",  # It cannot be assigned to any peer.
     ("failed", "retried"): "open",
     ("cancelled", "retried"): "open",
-    # Of somebody else, who wants more of it, or tries again with me.
+    # The owner of a remote task assigns it to this peer again.
     ("done", "given again"): "open",
     ("failed", "given again"): "open",
     ("cancelled", "given again"): "open",
@@ -65,22 +65,19 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
-# Plain methods run by themselves; an owner's programs are plain, too, and have names of their own.
+# These methods need no agent. Users can define further methods as commands.
 BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate", "report")
-TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")  # which need none
+TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")
 AGENT = "agent"
 SHELL = "shell"
 THINK = "think"
-LOCAL_ONLY_METHODS: Final = (
-    "aggregate",
-    "report",
-    THINK,
-)  # they tell what a home knows, so never to others
+# These methods reveal the home's private data, so they never run for other peers.
+LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
 MAX_ATTEMPTS = 3
-RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # before the second, third and later tries
-MAX_SUBTASK_DEPTH = 3  # tasks that tasks add
+RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
+MAX_SUBTASK_DEPTH = 3
 
-is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch  # of a method
+is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
 _SLEEP = re.compile(
     r"sleep (?:for )?(\d{1,6}) ?(s|seconds?|m|minutes?|h|hours?)?\.?", re.IGNORECASE
 )
@@ -88,34 +85,34 @@ _SECONDS_PER_UNIT: Final = {"s": 1, "m": 60, "h": 3_600}
 
 
 def next_state(state: State, event: Event) -> State | None:
-    """What a task becomes, or None: in this state that does not happen."""
+    """Return a task's state after an event, or None if the event is not allowed in `state`."""
     return TRANSITIONS.get((state, event))
 
 
 def infer_method(text: str) -> str:
-    """The method that a text names as a whole: `sleep 5 seconds`, `echo hello`, `noop`.
+    """Return the built-in method that a task text spells out, or else `agent`.
 
-    Nothing is guessed: anything else is for an agent.
+    Only exact forms match, such as `sleep 5 seconds`, `echo hello` and `noop`.
     """
     if _SLEEP.fullmatch(text.strip()):
         return "sleep"
-    word, _, rest = text.strip().partition(" ")
-    if word in ("echo", "noop") and bool(rest) == (word == "echo"):
-        return word
+    command, _, argument = text.strip().partition(" ")
+    if command in ("echo", "noop") and bool(argument) == (command == "echo"):
+        return command
     return AGENT
 
 
 def parse_sleep_seconds(text: str) -> int | None:
-    """How long `sleep 5 seconds`, or `5`, is to take; None where it does not say."""
-    found = _SLEEP.fullmatch(text.strip()) or _SLEEP.fullmatch(f"sleep {text.strip()}")
-    return int(found[1]) * _SECONDS_PER_UNIT[(found[2] or "s")[0].lower()] if found else None
+    """Parse a sleep task's text, such as `sleep 2 minutes` or `5`, into seconds or None."""
+    match = _SLEEP.fullmatch(text.strip()) or _SLEEP.fullmatch(f"sleep {text.strip()}")
+    return int(match[1]) * _SECONDS_PER_UNIT[(match[2] or "s")[0].lower()] if match else None
 
 
 def retry_backoff_ms(failed_attempts: int) -> int:
-    """How long to wait after so many failed tries, at least 1."""
+    """Return the delay before the next attempt, after at least one failed attempt."""
     return RETRY_BACKOFF_MS[min(failed_attempts, len(RETRY_BACKOFF_MS)) - 1]
 
 
 def escalate_level(level: Level, failed_attempts: int) -> Level:
-    """How able an agent must be after so many failed tries: each asks for the next level."""
+    """Raise a task's difficulty level by one step per failed attempt, up to `hard`."""
     return LEVELS[min(LEVELS.index(level) + failed_attempts, len(LEVELS) - 1)]

@@ -1,28 +1,24 @@
-"""Votes on "how": ballots, their tally, and certificates of what was agreed on.
+"""Voting within a cluster: ballots, tallies, and certificates of decisions.
 
-A slot is one decision: the `version`-th on `key` by the members of one roster. In it a member
-may say YES to one choice, and NO to any others. A ballot is a signed document of its own; it names
-no time and not its voter, whom its signature names, so that all YES for one choice are the same
-bytes, and a certificate carries them once, with a signature for each voter.
+A *slot* is one decision: the `version`-th vote on `key` by the members of one roster. In a slot, a
+member may vote yes on one choice and no on any others. A ballot is a signed document without a time
+or voter field. All yes ballots for a choice therefore have the same bytes, and a certificate stores
+them once with one signature per voter.
 
-How void ballots, certificates and the order in which things arrive go together:
+Invariants:
 
-- The tally is a function of the *set* of ballots, so those who hold the same ballots count the
-  same. Who said in one slot what cannot both stand is void there: none of its ballots counts, its
-  two ballots prove it, and ballots never turn sound again. So a tally may go back.
-- From when a key is known to be compromised its ballots count for nothing: not in a tally, nor in
-  a certificate that is made then. Such keys only grow more, so a tally only loses by it. Who is
-  void for what such a key said stays void.
-- A certificate is a function of itself and its roster, so everybody judges one alike, whatever else
-  it holds, and it stays true: also where some who signed turn out to be void, or their keys to be
-  compromised. Nobody can prove that a certificate is older than that, and were it refused, those
-  who took it over before and those who come later would differ. Whoever makes one leaves out those
-  whom it knows to be void. What is certified does not go back.
-- Two quorums of ⌈2n/3⌉ of n share at least a third of n. So while fewer than a third sign twice
-  there is at most one certificate in a slot. Two prove who signed twice, and make the slot void.
+- A tally depends only on the set of ballots. A member that casts conflicting ballots is permanently
+  disqualified in that slot, and the two ballots prove it. A tally can therefore decrease.
+- Once a key is known to be compromised, its ballots count in no tally and no new certificate. A
+  member that was disqualified through that key stays disqualified.
+- A certificate's validity depends only on itself and its roster. It stays valid if a signer is
+  later disqualified or compromised, because otherwise peers that accepted it earlier would disagree
+  with peers that see it later. Its creator omits the voters known to be disqualified.
+- Two quorums of ⌈2n/3⌉ overlap in at least n/3 members. While fewer than a third vote twice, a slot
+  has at most one certificate. Two certificates prove the double votes and invalidate the slot.
 
-Stewards stand above both (`decided`). Values in, values out: which roster decides, and which keys
-may be voted on, is for the charter to say.
+A steward's denial overrides a certificate (see `resolve_decisions`). The charter defines the
+votable keys and the roster that votes on each.
 """
 
 from __future__ import annotations
@@ -40,13 +36,20 @@ from soma_protocol.signing import Signer, parse_envelope, pre_auth_encode, verif
 from soma_protocol.wire import Hash, Line, NetworkId, Seq, Word
 
 TYPE: Final = "soma/ballot/1"
-STEWARD_ROLE: Final = "steward"  # the role of a member that is a steward's mailbox
+STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
 _SIGNATURE_BYTES = limits.signature_bytes
 
 
 @record(kw_only=True)
 class Ballot:
-    """What a voter signs. `members` is the digest of roster `roster`; `proposal` an item's hash."""
+    """The document that a voter signs: a yes or no on one proposal.
+
+    Attributes:
+        roster: The version of the roster whose members vote.
+        members: The digest of that roster.
+        version: The sequence number of this decision on the key.
+        proposal: The hash of the proposal item.
+    """
 
     type: Literal["soma/ballot/1"] = TYPE
     network: NetworkId
@@ -60,7 +63,10 @@ class Ballot:
 
 
 class Slot(NamedTuple):
-    """One decision: who decides, on what, for the how many-th time."""
+    """The identity of one vote: the `version`-th decision on `key` by the members of one roster.
+
+    `roster` is that roster's version, and `members` its digest.
+    """
 
     key: str
     roster: int
@@ -69,14 +75,14 @@ class Slot(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """What can be chosen in a slot: a proposal, and the value that it proposes."""
+    """One option in a vote: the hash of a proposal and the value that it proposes."""
 
     proposal: str
     value: str
 
 
 class SignedBallot(NamedTuple):
-    """A ballot whose signature verifies under the key `voter`; whose that is a roster says."""
+    """A ballot with a verified signature. `voter` is the public key that signed it."""
 
     slot: Slot
     choice: Choice
@@ -86,7 +92,15 @@ class SignedBallot(NamedTuple):
 
 
 def cast_vote(slot: Slot, choice: Choice, yes: bool, network: str, signer: Signer) -> Vote:
-    """A signed ballot, as the body of an item; the same for the same words."""
+    """Sign a ballot and return it as the body of a vote item. The result is deterministic.
+
+    Args:
+        slot: The decision being voted on.
+        choice: The proposal.
+        yes: Whether the vote is in favour.
+        network: The network id.
+        signer: The voter's key.
+    """
     sig = canonical.encode_base64(signer.sign(_ballot_message(slot, choice, yes, network)))
     return _to_vote(SignedBallot(slot, choice, yes, signer.key, sig))
 
@@ -102,7 +116,7 @@ def _to_vote(ballot: SignedBallot) -> Vote:
 
 
 def verify_vote(vote: Vote, network: str) -> SignedBallot:
-    """The ballot in the body of an item; RuleError VOTE-3 where its signature does not verify."""
+    """Verify the signature of a vote item and return its ballot, or raise RuleError (VOTE-3)."""
     slot = get_slot(vote)
     choice = get_choice(vote)
     return _check_ballot_signature(
@@ -111,17 +125,17 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
 
 
 def get_slot(body: Vote | Certificate | Ballot) -> Slot:
-    """The slot that it names."""
+    """Return the decision slot that a vote, certificate or ballot refers to."""
     return Slot(body.key, body.roster, body.members, body.version)
 
 
 def get_choice(body: Vote | Certificate | Ballot) -> Choice:
-    """The choice that it names."""
+    """Return the proposal and value that a vote, certificate or ballot refers to."""
     return Choice(body.proposal, body.value)
 
 
 def encode_ballot(ballot: SignedBallot, network: str) -> bytes:
-    """The ballot as a document that anybody can check."""
+    """Encode a ballot as a standalone signed document that any peer can verify."""
     body = canonical.encode(
         wire.dump(_build_ballot(ballot.slot, ballot.choice, ballot.yes, network))
     )
@@ -130,13 +144,17 @@ def encode_ballot(ballot: SignedBallot, network: str) -> bytes:
 
 
 def verify_ballot(data: bytes, network: str) -> SignedBallot:
-    """The ballot in a document; RuleError ENV-*, VOTE-1 to VOTE-3."""
+    """Parse a standalone ballot document and verify its signature.
+
+    Raises:
+        RuleError: ENV-*, or VOTE-1 to VOTE-3.
+    """
     envelope = parse_envelope(data, (TYPE,), limits.document_bytes_max)
     ballot = wire.validate(Ballot, envelope.body, "VOTE-1")
     if ballot.network != network:
-        raise RuleError("VOTE-2", f"ballot of another network ({ballot.network[:8]}…)")
+        raise RuleError("VOTE-2", f"the ballot belongs to another network ({ballot.network[:8]}…)")
     if len(envelope.signatures) != 1:
-        raise RuleError("VOTE-3", "a ballot is signed once")
+        raise RuleError("VOTE-3", "a ballot must have exactly one signature")
     ((voter, sig),) = envelope.signatures
     return _check_ballot_signature(
         SignedBallot(get_slot(ballot), get_choice(ballot), ballot.yes, voter, sig), network
@@ -159,15 +177,14 @@ def _check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:
     if not verify_signature(
         key, _ballot_message(ballot.slot, ballot.choice, ballot.yes, network), sig
     ):
-        raise RuleError("VOTE-3", f"not signed by the key that it names ({ballot.voter[:8]}…)")
+        raise RuleError(
+            "VOTE-3", f"the ballot is not signed by its voter's key ({ballot.voter[:8]}…)"
+        )
     return ballot
 
 
-# ------------------------------------------------------------------------------ who said both
-
-
 def ballots_conflict(first: SignedBallot, second: SignedBallot) -> bool:
-    """Whether nobody may say both: YES to two choices of a slot, or YES and NO to one."""
+    """Return whether two ballots conflict: yes on two choices of a slot, or yes and no on one."""
     if first.slot != second.slot:
         return False
     if first.choice == second.choice:
@@ -175,26 +192,17 @@ def ballots_conflict(first: SignedBallot, second: SignedBallot) -> bool:
     return first.yes and second.yes
 
 
-def prove_double_vote(
-    first: bytes, second: bytes, network: str
-) -> tuple[SignedBallot, SignedBallot]:
-    """The two ballots of one key that cannot both stand; RuleError VOTE-4 where they can.
-
-    Whoever holds both documents can convince anybody: nothing else is believed.
-    """
-    one = verify_ballot(first, network)
-    other = verify_ballot(second, network)
-    if one.voter != other.voter or not ballots_conflict(one, other):
-        raise RuleError("VOTE-4", "these two ballots can both stand")
-    return one, other
-
-
-# ------------------------------------------------------------------------------------ counting
-
-
 @record
 class Electorate:
-    """Who decides by one version of a roster: names ascending, and the active keys of each."""
+    """The members that may vote under one version of a roster.
+
+    Attributes:
+        roster: The roster's version.
+        digest: The roster's digest.
+        names: The voters' names, sorted.
+        keys: Each voter's active keys, in the same order.
+        name_by_key: The voter's name for each key.
+    """
 
     roster: int
     digest: str
@@ -204,26 +212,33 @@ class Electorate:
 
     @property
     def quorum(self) -> int:
-        """How many YES decide: two thirds of all, rounded up; at least one."""
+        """The number of yes votes that decide: two thirds of the voters, rounded up, at least 1."""
         return max(-(-2 * len(self.names) // 3), 1)
 
     def make_slot(self, key: str, version: int) -> Slot:
-        """A decision of theirs."""
+        """Return the slot for this electorate's `version`-th decision on `key`."""
         return Slot(key, self.roster, self.digest, version)
 
 
 def build_electorate(roster: Roster, digest: str) -> Electorate:
-    """The active members of exactly this roster, without the mailboxes of stewards."""
-    members = [m for m in roster.members if m.active and STEWARD_ROLE not in m.roles]
-    keys = [tuple(k.key for k in m.keys if k.state == "active") for m in members]
+    """Return a roster's voters: its active members, except stewards' mailboxes."""
+    members = [
+        member for member in roster.members if member.active and STEWARD_ROLE not in member.roles
+    ]
+    keys = [
+        tuple(member_key.key for member_key in member.keys if member_key.state == "active")
+        for member in members
+    ]
     names = tuple(member.name for member in members)
-    by_key = {key: name for name, own in zip(names, keys, strict=True) for key in own}
+    by_key = {
+        key: name for name, member_keys in zip(names, keys, strict=True) for key in member_keys
+    }
     return Electorate(roster.version, digest, names, tuple(keys), by_key)
 
 
 @record
 class Tally:
-    """What the electors said in a slot: names by choice; `void`: who said what cannot stand."""
+    """The voters for and against each choice in a slot, and those disqualified for voting twice."""
 
     yes: Mapping[Choice, frozenset[str]]
     no: Mapping[Choice, frozenset[str]]
@@ -236,31 +251,41 @@ def tally_ballots(
     ballots: Iterable[SignedBallot],
     compromised_keys: Collection[str] = (),
 ) -> Tally:
-    """Count the ballots of a slot; those of others, or of other slots, do not count.
+    """Count the electorate's ballots in one slot, ignoring all others.
 
-    Nor do those under `lost` keys, which are compromised; who is void by them is void all the same.
+    Args:
+        electorate: The members that may vote.
+        slot: The decision to count.
+        ballots: Verified ballots.
+        compromised_keys: Keys whose ballots are not counted. They can still disqualify their owner.
     """
-    every = [one for one in ballots if one.slot == slot and one.voter in electorate.name_by_key]
+    eligible = [
+        ballot
+        for ballot in ballots
+        if ballot.slot == slot and ballot.voter in electorate.name_by_key
+    ]
     if slot[1:3] != (electorate.roster, electorate.digest):
-        every = []
-    void = _find_double_voters(electorate, every)
+        eligible = []
+    disqualified = _find_double_voters(electorate, eligible)
     counted: dict[bool, dict[Choice, set[str]]] = {True: {}, False: {}}
-    for one in every:
-        name = electorate.name_by_key[one.voter]
-        if name not in void and one.voter not in compromised_keys:
-            counted[one.yes].setdefault(one.choice, set()).add(name)
-    return Tally(_freeze_counts(counted[True]), _freeze_counts(counted[False]), void)
+    for ballot in eligible:
+        name = electorate.name_by_key[ballot.voter]
+        if name not in disqualified and ballot.voter not in compromised_keys:
+            counted[ballot.yes].setdefault(ballot.choice, set()).add(name)
+    return Tally(_freeze_counts(counted[True]), _freeze_counts(counted[False]), disqualified)
 
 
 def _find_double_voters(electorate: Electorate, ballots: Iterable[SignedBallot]) -> frozenset[str]:
-    """Who said what cannot both stand, of ballots of one slot by electors."""
-    said: dict[bool, dict[str, set[Choice]]] = {True: {}, False: {}}
-    for one in ballots:
-        said[one.yes].setdefault(electorate.name_by_key[one.voter], set()).add(one.choice)
+    """Return the voters with conflicting ballots, given the electorate's ballots in one slot."""
+    choices_by_vote: dict[bool, dict[str, set[Choice]]] = {True: {}, False: {}}
+    for ballot in ballots:
+        choices_by_vote[ballot.yes].setdefault(electorate.name_by_key[ballot.voter], set()).add(
+            ballot.choice
+        )
     return frozenset(
         name
-        for name, choices in said[True].items()
-        if len(choices) > 1 or choices & said[False].get(name, set())
+        for name, choices in choices_by_vote[True].items()
+        if len(choices) > 1 or choices & choices_by_vote[False].get(name, set())
     )
 
 
@@ -271,19 +296,32 @@ def _freeze_counts(counted: Mapping[Choice, set[str]]) -> dict[Choice, frozenset
 def find_double_votes(
     electorate: Electorate, slot: Slot, ballots: Iterable[SignedBallot]
 ) -> dict[str, list[SignedBallot]]:
-    """For each elector who is void in a slot two ballots that show it; the same for one set."""
-    mine: dict[str, list[SignedBallot]] = {}
-    for one in sorted(set(ballots)):
-        if one.slot == slot and (name := electorate.name_by_key.get(one.voter)) is not None:
-            mine.setdefault(name, []).append(one)
+    """Return two conflicting ballots as proof for each member that voted twice in a slot.
+
+    The result depends only on the set of ballots.
+
+    Args:
+        electorate: The members that may vote.
+        slot: The decision to examine.
+        ballots: Verified ballots.
+    """
+    by_voter: dict[str, list[SignedBallot]] = {}
+    for ballot in sorted(set(ballots)):
+        if ballot.slot == slot and (name := electorate.name_by_key.get(ballot.voter)) is not None:
+            by_voter.setdefault(name, []).append(ballot)
     pairs = {
-        name: next(([a, b] for a in own for b in own if a < b and ballots_conflict(a, b)), None)
-        for name, own in mine.items()
+        name: next(
+            (
+                [first, second]
+                for first in cast
+                for second in cast
+                if first < second and ballots_conflict(first, second)
+            ),
+            None,
+        )
+        for name, cast in by_voter.items()
     }
     return {name: pair for name, pair in sorted(pairs.items()) if pair is not None}
-
-
-# -------------------------------------------------------------------------------- certificates
 
 
 def build_certificate(
@@ -292,32 +330,38 @@ def build_certificate(
     ballots: Collection[SignedBallot],
     compromised_keys: Collection[str] = (),
 ) -> Certificate | None:
-    """The certificate that these ballots make in a slot, or None where none has enough YES.
+    """Build the certificate for the choice that reached the quorum, or return None if none did.
 
-    Of the YES that count (`tally`), those of the first electors by name.
+    It contains exactly a quorum of the counted yes votes, taken in name order.
+
+    Args:
+        electorate: The members that may vote.
+        slot: The decision to certify.
+        ballots: Verified ballots.
+        compromised_keys: Keys whose ballots are not counted.
     """
-    counted = tally_ballots(electorate, slot, ballots, compromised_keys)
-    choice = next((c for c, who in counted.yes.items() if len(who) >= electorate.quorum), None)
+    tally = tally_ballots(electorate, slot, ballots, compromised_keys)
+    choice = next(
+        (option for option, voters in tally.yes.items() if len(voters) >= electorate.quorum), None
+    )
     if choice is None:
         return None
     sigs: dict[str, str] = {}
-    for one in sorted(ballots):
-        name = electorate.name_by_key.get(one.voter, "")
-        wanted = (one.slot, one.choice, one.yes) == (
-            slot,
-            choice,
-            True,
-        ) and one.voter not in compromised_keys
-        if wanted and name in counted.yes[choice]:
-            sigs.setdefault(name, one.sig)
-    chosen = sorted(sigs)[: electorate.quorum]
-    bits = _pack_bits([name in chosen for name in electorate.names])
-    raw = b"".join(canonical.decode_base64(sigs[name], _SIGNATURE_BYTES) for name in chosen)
+    for ballot in sorted(ballots):
+        name = electorate.name_by_key.get(ballot.voter, "")
+        is_in_favour = ballot.slot == slot and ballot.choice == choice and ballot.yes
+        if is_in_favour and ballot.voter not in compromised_keys and name in tally.yes[choice]:
+            sigs.setdefault(name, ballot.sig)
+    signers = sorted(sigs)[: electorate.quorum]
+    bits = _pack_bits([name in signers for name in electorate.names])
+    signature_bytes = b"".join(
+        canonical.decode_base64(sigs[name], _SIGNATURE_BYTES) for name in signers
+    )
     return Certificate(
         **slot._asdict(),
         **choice._asdict(),
         voters=canonical.encode_base64(bits),
-        sigs=canonical.encode_base64(raw),
+        sigs=canonical.encode_base64(signature_bytes),
     )
 
 
@@ -330,56 +374,79 @@ def _pack_bits(flags: list[bool]) -> bytes:
 def verify_certificate(
     certificate: Certificate, network: str, electorate: Electorate
 ) -> tuple[SignedBallot, ...]:
-    """The ballots in a certificate that holds; RuleError VOTE-5 to VOTE-8 where it does not."""
+    """Verify that a certificate has a quorum of valid signatures, and return its ballots.
+
+    Args:
+        certificate: The certificate.
+        network: The network id.
+        electorate: The voters of the roster that the certificate must refer to.
+
+    Raises:
+        RuleError: VOTE-5 to VOTE-8.
+    """
     slot = get_slot(certificate)
     choice = get_choice(certificate)
     if (slot.roster, slot.members) != (electorate.roster, electorate.digest):
-        raise RuleError("VOTE-5", f"certificate by another roster than {electorate.roster}")
-    chosen = _unpack_voter_indexes(certificate.voters, len(electorate.names))
-    raw = canonical.decode_base64(certificate.sigs, len(chosen) * _SIGNATURE_BYTES)
-    if len(chosen) < electorate.quorum:
-        raise RuleError("VOTE-7", f"{len(chosen)} ballots, {electorate.quorum} are needed")
+        raise RuleError(
+            "VOTE-5",
+            f"the certificate refers to a different roster than version {electorate.roster}",
+        )
+    voter_indexes = _unpack_voter_indexes(certificate.voters, len(electorate.names))
+    signature_bytes = canonical.decode_base64(
+        certificate.sigs, len(voter_indexes) * _SIGNATURE_BYTES
+    )
+    if len(voter_indexes) < electorate.quorum:
+        raise RuleError(
+            "VOTE-7",
+            f"the certificate has {len(voter_indexes)} ballots but needs {electorate.quorum}",
+        )
     message = _ballot_message(slot, choice, True, network)
-    casts = []
-    for number, at in enumerate(chosen):
-        sig = raw[number * _SIGNATURE_BYTES : (number + 1) * _SIGNATURE_BYTES]
-        voter = next((k for k in electorate.keys[at] if _is_signed_by(k, message, sig)), None)
+    ballots = []
+    for position, index in enumerate(voter_indexes):
+        sig = signature_bytes[position * _SIGNATURE_BYTES : (position + 1) * _SIGNATURE_BYTES]
+        voter = next(
+            (key for key in electorate.keys[index] if _is_signed_by(key, message, sig)), None
+        )
         if voter is None:
-            raise RuleError("VOTE-8", f"the ballot of {electorate.names[at]} does not verify")
-        casts.append(SignedBallot(slot, choice, True, voter, canonical.encode_base64(sig)))
-    return tuple(casts)
+            raise RuleError(
+                "VOTE-8", f"the ballot of {electorate.names[index]} has an invalid signature"
+            )
+        ballots.append(SignedBallot(slot, choice, True, voter, canonical.encode_base64(sig)))
+    return tuple(ballots)
 
 
 def _unpack_voter_indexes(voters: str, count: int) -> list[int]:
-    """Which of so many electors the bits name."""
+    """Return the indexes that are set in a bitmap of `count` voters."""
     raw = canonical.decode_base64(voters, -(-count // 8))
     bits = "".join(f"{byte:08b}" for byte in raw)
     if "1" in bits[count:]:
-        raise RuleError("VOTE-6", "its bits name more voters than there are")
-    return [at for at, bit in enumerate(bits) if bit == "1"]
+        raise RuleError("VOTE-6", "the certificate marks more voters than the roster has")
+    return [index for index, bit in enumerate(bits) if bit == "1"]
 
 
 def _is_signed_by(key: str, message: bytes, sig: bytes) -> bool:
     return verify_signature(canonical.decode_base64(key, limits.key_bytes), message, sig)
 
 
-# ---------------------------------------------------------------------------- what holds of it
-
-
 def resolve_decisions(
     certified: Iterable[tuple[Slot, Choice]], denied: Collection[str]
 ) -> dict[Slot, Choice | None]:
-    """What was decided in each slot that has a certificate; None: it is void.
+    """Return the winning choice of each certified slot, or None if the slot is invalid.
 
-    Void is a slot with certificates of two choices, or whose choice a steward denied; `denied` are
-    hashes of proposals.
+    A slot is invalid if two choices were certified or a steward denied its choice.
+
+    Args:
+        certified: The slot and choice of each valid certificate.
+        denied: The hashes of the proposals that a steward denied.
     """
-    found: dict[Slot, set[Choice]] = {}
+    choices_by_slot: dict[Slot, set[Choice]] = {}
     for slot, choice in certified:
-        found.setdefault(slot, set()).add(choice)
+        choices_by_slot.setdefault(slot, set()).add(choice)
     return {
-        slot: None if len(choices) > 1 or any(c.proposal in denied for c in choices) else choice
-        for slot, choices in sorted(found.items())
+        slot: None
+        if len(choices) > 1 or any(option.proposal in denied for option in choices)
+        else choice
+        for slot, choices in sorted(choices_by_slot.items())
         for choice in sorted(choices)[:1]
     }
 
@@ -387,26 +454,39 @@ def resolve_decisions(
 def find_effective_decision(
     slots: Mapping[Slot, Choice | None], key: str, roster: int
 ) -> tuple[Slot, Choice] | None:
-    """What holds for a key: the newest decision that is not void, first of those by `roster`.
+    """Return the newest valid decision on a key, or None if there is none.
 
-    `roster` is the version that the charter names now; before its members decide, what those of
-    an earlier one decided holds.
+    Args:
+        slots: The result of `resolve_decisions`.
+        key: The votable key.
+        roster: The roster version that the charter names now. Its decisions take precedence, and
+            until it has one, those of other rosters apply.
     """
-    sound = [(s, choice) for s, choice in slots.items() if s.key == key and choice is not None]
-    rank = ((s.roster == roster, s.roster, s.version, s, choice) for s, choice in sound)
-    best = max(rank, default=None)
+    valid = [
+        (slot, choice) for slot, choice in slots.items() if slot.key == key and choice is not None
+    ]
+    ranked = (
+        (slot.roster == roster, slot.roster, slot.version, slot, choice) for slot, choice in valid
+    )
+    best = max(ranked, default=None)
     return None if best is None else (best[3], best[4])
 
 
 def next_version(
     electorate: Electorate, key: str, slots: Collection[Slot], closed: Collection[int]
 ) -> int:
-    """The version that is to be decided next: after the last one that has a certificate.
+    """Return the version number of the next vote on a key.
 
-    `closed` are versions in which a steward denied a proposal; they are passed over.
+    Args:
+        electorate: The members that will vote.
+        key: The votable key.
+        slots: The slots that have a certificate.
+        closed: The versions to skip because a steward denied a proposal in them.
     """
-    mine = [s.version for s in slots if s[:3] == (key, electorate.roster, electorate.digest)]
-    version = max(mine, default=0) + 1
+    versions = [
+        slot.version for slot in slots if slot[:3] == (key, electorate.roster, electorate.digest)
+    ]
+    version = max(versions, default=0) + 1
     while version in closed:
         version += 1
     return version

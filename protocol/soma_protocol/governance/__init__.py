@@ -1,1 +1,1 @@
-"""What stewards sign: the forms of their documents, who may sign them, and what is in force."""
+"""Steward documents: their formats, who may sign them, and which of them are in effect."""

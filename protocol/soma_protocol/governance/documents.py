@@ -1,17 +1,18 @@
-"""What stewards sign: the forms of their documents. Only the root says whose signature counts.
+"""Wire types of the documents that stewards sign. All authority derives from the root.
 
-    Root         who the stewards are, and what they sign together: the beginning of all trust
-    Delegation   stewards of a region or a cluster, with no more rights than those who made them
-    Revocation   a key counts for nothing any more, whatever a roster or a delegation says
-    Charter      what the network is for, and what agents may do
-    Roster       who belongs to a cluster, and with which keys
-    Order        halt, pause, resume
-    Decision     yes or no to exactly one thing, named by its hash
-    Head         a steward's own statement of the newest document of a kind
+    Root           the stewards, and their roles and signature thresholds
+    Delegation     stewards for a region or cluster, with at most their signers' rights
+    Revocation     invalidates a key, whatever a roster or delegation says
+    Charter        the network's goals and the policy for agents
+    Roster         the members of a cluster and their keys
+    Order          a halt, pause or resume
+    Decision       the approval or denial of one request, identified by its hash
+    DocumentHead   a signed reference to the newest document of a type
 
-Root, delegation, charter and roster have versions: each replaces the one before. The others have no
-number and no predecessor; they only become more, so that no order of arrival changes what holds.
-Not here: who may sign what (`trust`), opening and verifying (`authority`).
+Roots, delegations, charters and rosters are versioned: `version` counts from 1 and `prev` is the
+digest of the previous version. The other documents only accumulate, so the order in which they
+arrive does not matter. `at` is the signing time, and all times are milliseconds since the Unix
+epoch. See `trust` for authorization and `verify` for verification.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ ROOT: Final = "soma/root/1"
 
 @record(kw_only=True)
 class Steward:
-    """A human with a key; a name is for people, only the key counts."""
+    """A person who signs governance documents. Only the key is authoritative, not the name."""
 
     name: PeerName
     key: Key
@@ -54,9 +55,13 @@ class Steward:
 
 @record(kw_only=True)
 class Role:
-    """`threshold` of these keys sign documents of this role within `scope` (`*`: the network).
+    """The keys that may sign one category of steward document.
 
-    A role that the table of `soma_protocol.governance.trust` does not know gives no right.
+    Attributes:
+        role: The name of the role. A name that `trust.SIGNING_RULES` does not use grants nothing.
+        scope: The region or cluster in which the role applies, or `*` for the whole network.
+        keys: The public keys that hold the role.
+        threshold: The number of those keys that must sign.
     """
 
     role: Word
@@ -67,14 +72,17 @@ class Role:
 
 @record(kw_only=True)
 class Root:
-    """Which stewards' keys may sign which kind of document.
+    """The root of trust, which lists the stewards and the documents that each may sign.
 
-    The shape is The Update Framework's: roles with keys, a scope and a threshold; version N + 1 is
-    signed by the root role of version N and by its own. The network's id is the digest of version
-    1, so it cannot be given another root. `network` is empty in version 1, which would have to name
-    itself; `prev` is the digest of the version before. From `until`, ms since 1970,
-    on peers warn that the stewards have to sign the next one. `disowned` are the digests of what a
-    thief signed with a key of a former root: no steward's program signs them again.
+    It follows The Update Framework: version N + 1 must be signed by the root role of both version N
+    and itself. The network id is the digest of version 1, so that root cannot be swapped.
+
+    Attributes:
+        network: The network id. It is empty in version 1, which cannot contain its own digest.
+        prev: The digest of the previous version.
+        until: The expiry time, after which peers warn that the stewards must sign a new root.
+        disowned: The digests of documents that were signed with a stolen key of an earlier root.
+            The signing tools never reissue them.
     """
 
     type: Literal["soma/root/1"] = ROOT
@@ -88,21 +96,21 @@ class Root:
     disowned: Annotated[tuple[Hash, ...], AtMost(limits.disowned_max)] | None = None
 
     def find_inconsistency(self) -> str | None:
-        """What keeps anybody from ever signing under it, or None."""
-        named = {steward.key for steward in self.stewards}
+        """Return why this root is unusable, such as an unreachable threshold, or None if valid."""
+        steward_keys = {steward.key for steward in self.stewards}
         for role in self.roles:
             if len(set(role.keys)) != len(role.keys):
-                return f"its role {role.role} names a key twice"
+                return f"role {role.role} lists a key twice"
             if role.threshold > len(role.keys):
-                return f"its role {role.role} asks for more signatures than it has keys"
-            if not named.issuperset(role.keys):
-                return f"its role {role.role} names the key of no steward"
+                return f"role {role.role} requires more signatures than it has keys"
+            if not steward_keys.issuperset(role.keys):
+                return f"role {role.role} lists a key that belongs to no steward"
         if not any(role.role == "root" and role.scope == "*" for role in self.roles):
             return "no role may sign the next root"
         return None
 
     def get_steward_name(self, key: str) -> str | None:
-        """The name of the steward who holds `key`, or None."""
+        """Return the name of the steward with this public key, or None."""
         return next((steward.name for steward in self.stewards if steward.key == key), None)
 
 
@@ -111,11 +119,17 @@ DELEGATION: Final = "soma/delegation/1"
 
 @record(kw_only=True)
 class Delegation:
-    """`stewards` may do within `scope` what `roles` say; `threshold` of them sign together.
+    """A steward document that grants roles to other stewards within a scope.
 
-    A new version replaces the one before; one without roles takes all of it back. What it gives
-    ends with the rights of its signers, and with `until`, ms since 1970. `members_max` bounds the
-    active members of each roster that they sign.
+    A new version replaces the previous one, and a version without roles withdraws the delegation.
+    The grant also ends when its signers lose their own rights.
+
+    Attributes:
+        stewards: The stewards that receive the roles.
+        roles: The delegated roles.
+        threshold: The number of those stewards that must sign together.
+        members_max: The maximum number of active members in each roster that they sign.
+        until: The expiry time, if any.
     """
 
     type: Literal["soma/delegation/1"] = DELEGATION
@@ -131,13 +145,13 @@ class Delegation:
     until: Millis | None = None
 
     def find_inconsistency(self) -> str | None:
-        """What makes it say nothing that could hold, or None."""
+        """Return why this delegation is invalid, such as a duplicate key, or None if valid."""
         keys = {steward.key for steward in self.stewards}
         if len(keys) != len(self.stewards):
-            return "it names a key twice"
+            return "the delegation lists a key twice"
         if self.roles and self.threshold > len(keys):
-            return f"{self.threshold} signatures of {len(keys)} stewards cannot be had"
-        return "it delegates the root" if "root" in self.roles else None
+            return f"the threshold of {self.threshold} exceeds the {len(keys)} listed stewards"
+        return "the root role cannot be delegated" if "root" in self.roles else None
 
 
 REVOCATION: Final = "soma/revocation/1"
@@ -145,9 +159,9 @@ REVOCATION: Final = "soma/revocation/1"
 
 @record(kw_only=True)
 class Revocation:
-    """`key`, a member's or a delegated steward's, is void for everybody within `scope`.
+    """A steward document that permanently invalidates a member's or delegate's key in a scope.
 
-    Nothing lifts it. Keys that the root names are taken back by the next root instead.
+    A key that the root lists is removed by signing a new root instead. `because` is the reason.
     """
 
     type: Literal["soma/revocation/1"] = REVOCATION
@@ -164,9 +178,13 @@ Pattern = Annotated[str, Matches(r"\*|[a-z0-9][a-z0-9._/-]*", limits.word_chars_
 
 @record(kw_only=True)
 class Goal:
-    """Something the stewards want; `id` is a short word that agents can refer to.
+    """A goal in a charter.
 
-    `because` says why it is retired, if anybody said so.
+    Attributes:
+        id: A short identifier that agents can refer to.
+        text: The description.
+        state: `active`, or another word such as `retired` if the goal no longer applies.
+        because: The reason for retiring the goal, if one was given.
     """
 
     id: Word
@@ -177,9 +195,13 @@ class Goal:
 
 @record(kw_only=True)
 class Rule:
-    """What becomes of an effect (`*`: any) that writes an item of this kind (`*`: any).
+    """A charter's policy rule, which assigns a verdict to matching actions.
 
-    `verdict`: free, notice, approve, forbidden; a word that is not known forbids.
+    Attributes:
+        effect: The effect that it matches, such as `send`, or `*` for any.
+        kind: The item kind that it matches, or `*` for any.
+        verdict: `free` (allowed), `notice` (allowed and reported), `approve` (needs a steward's
+            approval) or `forbidden`. An unknown verdict forbids.
     """
 
     effect: Pattern
@@ -189,9 +211,12 @@ class Rule:
 
 @record(kw_only=True)
 class Budget:
-    """A peer does at most `amount` of `what` in any `ms`.
+    """A charter's limit on how much of a resource a peer may use in a sliding time window.
 
-    `what` is an effect, or what an engine uses up: `tokens`, or `money` in millionths of a unit.
+    Attributes:
+        what: The resource: an effect name, `tokens`, or `money` in millionths of a currency unit.
+        amount: The maximum per window.
+        ms: The length of the window.
     """
 
     what: Word
@@ -201,7 +226,7 @@ class Budget:
 
 @record(kw_only=True)
 class VotableKey:
-    """Peers of `cluster` may agree on the value of `key`: who votes is in roster `roster`."""
+    """A setting that a charter lets a cluster decide by vote among roster version `roster`."""
 
     key: Word
     cluster: ClusterName
@@ -210,11 +235,12 @@ class VotableKey:
 
 @record(kw_only=True)
 class Charter:
-    """Goals (what), values (why) and policy (within which bounds) of everybody within `scope`.
+    """A steward document with the goals, values and policy for all peers in a scope.
 
-    Of several that speak for a peer all hold: goals and values add up, and the strictest policy
-    counts (`soma_protocol.governance.effective`), so a region narrows what the network allows and never
-    widens it. Of `policy` the first rule that fits an effect holds; what none fits is free.
+    All charters that cover a peer apply. Their goals and values add up and the strictest policy
+    wins (see `soma_protocol.governance.effective`), so a region can restrict the network's policy
+    but never relax it. Within `policy` the first matching rule applies, and an effect that matches
+    no rule is allowed.
     """
 
     type: Literal["soma/charter/1"] = CHARTER
@@ -230,27 +256,25 @@ class Charter:
     votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
 
     def find_inconsistency(self) -> str | None:
-        """What makes it ambiguous, or None: a goal and a votable key stand once."""
+        """Return an error message if a goal or votable key is listed twice, or else None."""
         goals = [goal.id for goal in self.goals]
-        keys = [(one.cluster, one.key) for one in self.votable]
+        keys = [(votable.cluster, votable.key) for votable in self.votable]
         if len(goals) != len(set(goals)):
-            return "it names a goal twice"
-        return "it names a votable key twice" if len(keys) != len(set(keys)) else None
+            return "the charter lists a goal twice"
+        return "the charter lists a votable key twice" if len(keys) != len(set(keys)) else None
 
 
 ROSTER: Final = "soma/roster/1"
-STEWARD_ROLE: Final = "steward"  # the role of a member that is a steward's mailbox
-LINK_ROLE_PREFIX: Final = (
-    "link/"  # before the name of a cluster from which a member may carry knowledge
-)
-SQUAD_ROLE_PREFIX: Final = "squad/"  # before the name of a squad, in the roles of its members
-INVITED_ROLE: Final = "invited"  # of one whose first key came in a code
+STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
+LINK_ROLE_PREFIX: Final = "link/"  # `link/CLUSTER` lets a member forward items from that cluster.
+SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad.
+INVITED_ROLE: Final = "invited"  # Marks a member whose first key came in an invitation code.
 KeyState = Literal["active", "retired", "compromised"]
 
 
 @record(kw_only=True)
 class MemberKey:
-    """One signing key of a member; `encryption`: its X25519 key, if that is known."""
+    """A member's signing key, its state, and the matching X25519 `encryption` key if known."""
 
     key: Key
     state: KeyState = "active"
@@ -259,7 +283,7 @@ class MemberKey:
 
 @record(kw_only=True)
 class Member:
-    """One peer of the cluster. `reused` counts how often the name was given to a new holder."""
+    """One peer in a roster. `reused` counts how often its name was reassigned to a new holder."""
 
     name: PeerName
     keys: Annotated[tuple[MemberKey, ...], AtMost(limits.member_keys_max)]
@@ -267,25 +291,28 @@ class Member:
     reused: Count = 0
 
     def get_key_state(self, key: str) -> KeyState | None:
-        """What the roster says of `key`, or None where it does not know it."""
-        for known in self.keys:  # the loop is asked of every heartbeat, so it is a plain one
-            if known.key == key:
-                return known.state
+        """Return whether a key is active, retired or compromised, or None if it is unlisted."""
+        for member_key in self.keys:  # A plain loop is fastest, and this runs for every heartbeat.
+            if member_key.key == key:
+                return member_key.state
         return None
 
     def is_invitation_key(self, key: str) -> bool:
-        """Whether `key` came in a code; such a one is compromised without anybody's fault."""
+        """Return whether `key` is the temporary key from this member's invitation code.
+
+        Such a key is marked as compromised routinely, without any security incident.
+        """
         return INVITED_ROLE in self.roles and not self.reused and self.keys[0].key == key
 
     @property
     def active(self) -> bool:
-        """Whether the member has a key to act with."""
-        return any(known.state == "active" for known in self.keys)
+        """Whether the member has at least one active key."""
+        return any(member_key.state == "active" for member_key in self.keys)
 
 
 @record(kw_only=True)
 class LinkedCluster:
-    """Another cluster, and the fingerprint of its root: its own stewards say who belongs to it."""
+    """A remote cluster and the fingerprint of its root, whose stewards define its members."""
 
     cluster: ClusterName
     root: Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
@@ -293,11 +320,16 @@ class LinkedCluster:
 
 @record(kw_only=True)
 class Roster:
-    """The members of `cluster`, ascending by name; `linked` has the roots of others, if any.
+    """A steward document that lists the members of a cluster and their keys.
 
-    A name keeps its old keys: retired ones still verify mail that was under way, compromised ones
-    verify nothing that is not yet in a journal. A name without an active key is not a member.
-    `share`: where the cluster's shared folder is, once it was moved.
+    Members keep their old keys. A retired key still verifies messages that were in transit, and a
+    compromised key verifies nothing that is not already stored. A name without an active key is not
+    a member.
+
+    Attributes:
+        members: The members, sorted by name.
+        share: The location of the cluster's shared folder, if it was moved.
+        linked: The roots of linked clusters, if any.
     """
 
     type: Literal["soma/roster/1"] = ROSTER
@@ -311,24 +343,24 @@ class Roster:
     linked: Annotated[tuple[LinkedCluster, ...], AtMost(limits.members_max)] | None = None
 
     def find_inconsistency(self) -> str | None:
-        """What makes the list ambiguous, or None: names ascend, no key stands twice."""
+        """Return an error message if members are unsorted or a key is repeated, or else None."""
         names = [member.name for member in self.members]
-        keys = [known.key for member in self.members for known in member.keys]
+        keys = [member_key.key for member in self.members for member_key in member.keys]
         if names != sorted(set(names)):
-            return "its members are not strictly ascending by name"
-        return None if len(keys) == len(set(keys)) else "it lists a key twice"
+            return "the roster's members are not sorted by name, or a name is repeated"
+        return None if len(keys) == len(set(keys)) else "the roster lists a key twice"
 
     def get_linked_root(self, cluster: str) -> str | None:
-        """The fingerprint of the root of a linked cluster; None where no steward said it."""
-        return next((one.root for one in self.linked or () if one.cluster == cluster), None)
+        """Return the root fingerprint of a linked cluster, or None if this roster lists none."""
+        return next((link.root for link in self.linked or () if link.cluster == cluster), None)
 
     def get_member(self, name: str) -> Member | None:
-        """The member called `name`, or None."""
-        from bisect import bisect_left  # most processes ask for none
+        """Return the member with this short name, or None."""
+        from bisect import bisect_left  # Deferred: most commands never look up a member.
 
-        at = bisect_left(self.members, name, key=lambda member: member.name)
-        found = self.members[at] if at < len(self.members) else None
-        return found if found is not None and found.name == name else None
+        index = bisect_left(self.members, name, key=lambda member: member.name)
+        candidate = self.members[index] if index < len(self.members) else None
+        return candidate if candidate is not None and candidate.name == name else None
 
 
 ORDER: Final = "soma/order/1"
@@ -336,13 +368,16 @@ ORDER: Final = "soma/order/1"
 
 @record(kw_only=True)
 class Order:
-    """`lifts` are the digests of the halts and pauses that a resume ends; empty in others.
+    """A steward document that halts, pauses or resumes the peers in a scope.
 
-    A halt stays in force until a resume that names it is in force too, so neither reordering nor
-    replaying old orders changes what holds. A pause is a halt that ends by itself, `ms` after a
-    peer saw it first, in time that it lived.
+    A halt applies until a valid resume lists it, so reordering or replaying orders changes nothing.
 
-    The salt tells two orders of one instant apart: a halt must not be born lifted.
+    Attributes:
+        salt: Distinguishes orders signed at the same instant, so that a new halt is never already
+            lifted.
+        lifts: The digests of the halts and pauses that a resume ends. Other orders leave it empty.
+        because: The reason.
+        ms: The length of a pause, measured in each home's age from when it first saw the order.
     """
 
     type: Literal["soma/order/1"] = ORDER
@@ -356,22 +391,24 @@ class Order:
     ms: Count | None = None
 
     def find_inconsistency(self) -> str | None:
-        """What makes it contradict itself, or None."""
+        """Return an error message if the fields do not fit the order's type, or else None."""
         if (self.ms is None) == (self.order == "pause"):
-            return "exactly a pause says how long it lasts"
-        return "only a resume lifts something" if self.lifts and self.order != "resume" else None
+            return "a pause must have a duration, and other orders must not"
+        return (
+            "only a resume order can lift halts" if self.lifts and self.order != "resume" else None
+        )
 
 
 def is_in_scope(address: str, scope: str) -> bool:
-    """Whether a full address lies in a scope; `eu.acme` contains `core@lab.eu.acme`."""
+    """Return whether a full address is in a scope, as `core@lab.eu.acme` is in `eu.acme`."""
     cluster = address.partition("@")[2]
     return scope in ("*", address, cluster) or ("@" not in scope and cluster.endswith("." + scope))
 
 
 def find_active_halts(orders: Mapping[str, Order]) -> dict[str, Order]:
-    """The halts and pauses among `orders` (by digest) that no resume of at least their scope lifts.
+    """Return the halts and pauses, by digest, that no resume order has lifted.
 
-    Not here: whether a pause is over.
+    A resume lifts a halt only if its scope contains the halt's. Expiry of pauses is not considered.
     """
     lifted = {
         digest
@@ -380,23 +417,27 @@ def find_active_halts(orders: Mapping[str, Order]) -> dict[str, Order]:
         for digest in order.lifts
         if digest in orders and scope_contains(order.scope, orders[digest].scope)
     }
-    return {d: o for d, o in orders.items() if o.order != "resume" and d not in lifted}
+    return {
+        digest: order
+        for digest, order in orders.items()
+        if order.order != "resume" and digest not in lifted
+    }
 
 
 def scope_contains(outer: str, inner: str) -> bool:
-    """Whether everybody within the scope `inner` is within `outer`."""
+    """Return whether every address in the scope `inner` is also in the scope `outer`."""
     if "@" in outer:
         return outer == inner
     return outer in ("*", inner) or is_in_scope(inner if "@" in inner else f"any@{inner}", outer)
 
 
 def describe_halts(halts: Iterable[Order]) -> list[str]:
-    """Halts as lines for a person."""
+    """Return one line per halt with its scope and reason, for display."""
     return [describe_halt(halt.scope, halt.because) for halt in halts]
 
 
 def describe_halt(scope: str, reason: str = "") -> str:
-    """Who is halted, and why."""
+    """Format a halt's scope and reason for display."""
     return describe_scope(scope) + (f" ({reason})" if reason else "")
 
 
@@ -405,12 +446,15 @@ DECISION: Final = "soma/decision/1"
 
 @record(kw_only=True)
 class Decision:
-    """Yes or no to exactly one thing; a no to a proposal is a veto, also when it was agreed on.
+    """A steward's approval or denial of one request or proposal.
 
-    `of` is the hash of what is asked; `scope` the full address of who asks, or its cluster. Of a
-    yes and a no to one thing the no holds.
+    A denial overrides an approval, and vetoes a proposal even after a successful vote.
 
-    From `until`, ms since 1970, on a yes permits nothing any more.
+    Attributes:
+        scope: The requester's full address, or its cluster.
+        of: The hash of the request or proposal.
+        until: The time at which an approval expires.
+        because: The reason.
     """
 
     type: Literal["soma/decision/1"] = DECISION
@@ -424,8 +468,12 @@ class Decision:
     because: Line = ""
 
     def find_inconsistency(self) -> str | None:
-        """What makes it contradict itself, or None."""
-        return "only a yes ends" if self.until is not None and self.decision == "deny" else None
+        """Return an error message if a denial has an expiry time, or else None."""
+        return (
+            "only an approval can have an expiry time"
+            if self.until is not None and self.decision == "deny"
+            else None
+        )
 
 
 HEAD: Final = "soma/head/1"
@@ -442,10 +490,15 @@ DocumentType = Literal[
 
 @record(kw_only=True)
 class DocumentHead:
-    """`number` is the version of the document that `hash` is the digest of; 0 for orders.
+    """A steward-signed reference to a document, which peers copy into their heartbeats.
 
-    Heartbeats carry heads as they were signed. One beyond what a reader can find proves that
-    somebody hides a document: only a steward can have signed it.
+    Only stewards can sign one, so a head for a document that cannot be found proves that the
+    document is being withheld.
+
+    Attributes:
+        of: The type of the document.
+        number: Its version, or 0 if it is unversioned.
+        hash: Its digest.
     """
 
     type: Literal["soma/head/1"] = HEAD

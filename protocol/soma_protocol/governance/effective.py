@@ -1,15 +1,18 @@
-"""What is in force of all that verified once, and what it allows an agent to do.
+"""Determine which verified steward documents are in effect, and evaluate charter policy.
 
-One pure answer, so that all who hold the same agree. In this order: the chain of roots; what it
-grants; delegations and revocations, as far as whoever signed them has the right; of every other
-kind the newest document that its signers may sign *now*. Where none is left that they may, what
-held before stays: a key that is withdrawn takes nothing out of force that nobody has replaced, and
-the numbers that it used up do not count any more.
+The result is a pure function of the stored documents and the time, so peers with the same documents
+agree. It is computed in this order:
 
-The charters in force make one `Policy`: rules, goals, budgets, votes. Within one charter the first
-rule that fits decides; of several charters the strictest verdict counts, every budget holds, and
-where two name a votable key, the one of the wider scope says which roster votes. Values in, values
-out: no clock.
+1. The chain of roots, and the grants of the newest one.
+2. Delegations and revocations, as far as their signers are authorized.
+3. For every other type and scope, the newest document whose signers are authorized now.
+
+If no authorized document is left, the previous one stays in effect: withdrawing a key does not
+cancel a document that has not been replaced. The version numbers that the key used become free.
+
+The effective charters form one `Policy`. Within a charter, the first matching rule decides. Across
+charters, the strictest verdict wins and all budgets apply. If two charters declare the same votable
+key, the one with the broader scope selects the roster.
 """
 
 from __future__ import annotations
@@ -52,13 +55,19 @@ from soma_protocol.records import record, replace
 
 T = TypeVar("T")
 
-# These change what others are worth, so they are read first, in this order.
+# These types determine the validity of the others, so they are read first, in this order.
 TRUST_DOCUMENT_TYPES: Final = (ROOT, DELEGATION, REVOCATION)
 
 
 @record
 class StoredDocument:
-    """A document that verified once, and whose signatures it carries; `read` gives its body."""
+    """The metadata of a previously verified steward document, with a lazily loaded body.
+
+    Attributes:
+        number: Its version, or 0 if it is unversioned.
+        keys: The public keys that signed it.
+        load_body: Returns the parsed body.
+    """
 
     type: str
     scope: str
@@ -70,11 +79,17 @@ class StoredDocument:
 
 @record
 class EffectiveDocuments:
-    """`roots`: digests from version 1 on. `newest`: (type, scope) → digest of what is in force.
+    """The steward documents and halts that currently apply.
 
-    `unsure`: where that is not by those who may sign it now. `halts`: halts and pauses that nothing
-    lifts, by digest. `until`: from then on, ms since 1970,
-    it may be another one; None: it stays until a document comes.
+    Attributes:
+        trust: The current signing authority.
+        roots: The digests of the root chain, from version 1.
+        newest: The digest of the effective document for each (type, scope).
+        unauthorized: The (type, scope) pairs whose effective document has signers that are no
+            longer authorized.
+        halts: The halts and pauses that have not been lifted, by digest.
+        recompute_at_ms: The time at which an expiry may change this result, or None if only a new
+            document can.
     """
 
     trust: Trust
@@ -88,65 +103,93 @@ class EffectiveDocuments:
 def compute_effective_documents(
     network: str, stored: Sequence[StoredDocument], now_ms: int
 ) -> EffectiveDocuments | None:
-    """What is in force now; None where the first root, whose digest `network` is, is not held.
+    """Determine which steward documents are in effect, or return None without the first root.
 
-    `now_ms` is the later of two: the own clock, and when the home last knew the time.
+    Args:
+        network: The network id, which is the digest of the first root.
+        stored: All documents that have been verified.
+        now_ms: The later of the wall clock and the last time that the home recorded.
     """
     by_type: dict[str, list[StoredDocument]] = {}
-    for one in stored:
-        by_type.setdefault(one.type, []).append(one)
+    for document in stored:
+        by_type.setdefault(document.type, []).append(document)
     roots = _build_root_chain(network, by_type.pop(ROOT, []))
     if not roots:
         return None
     delegations = by_type.pop(DELEGATION, [])
-    signed = [
-        SignedDelegation(_load_body_as(one, Delegation), one.keys, one.digest)
-        for one in delegations
+    signed_delegations = [
+        SignedDelegation(_load_body_as(document, Delegation), document.keys, document.digest)
+        for document in delegations
     ]
-    bare = [build_root_trust(network, _load_body_as(one, Root), one.digest) for one in roots]
-    void, more = _classify_revocations(by_type.pop(REVOCATION, []), bare, signed)
-    last = bare[-1].root
-    trust = extend_trust(bare[-1], signed, void, now_ms, more)
+    root_trusts = [
+        build_root_trust(network, _load_body_as(document, Root), document.digest)
+        for document in roots
+    ]
+    root_revocations, delegate_revocations = _classify_revocations(
+        by_type.pop(REVOCATION, []), root_trusts, signed_delegations
+    )
+    current_root = root_trusts[-1].root
+    trust = extend_trust(
+        root_trusts[-1], signed_delegations, root_revocations, now_ms, delegate_revocations
+    )
     orders = by_type.pop(ORDER, [])
     by_type.pop(DECISION, None)
-    newest, unsure = _select_newest([*delegations, *chain.from_iterable(by_type.values())], trust)
+    newest, unauthorized = _select_newest(
+        [*delegations, *chain.from_iterable(by_type.values())], trust
+    )
     newest[ROOT, "*"] = roots[-1].digest
-    ends = [one.delegation.until for one in signed] + [last.until]
-    until = min(
-        (end + EXPIRY_GRACE_MS for end in ends if end and end + EXPIRY_GRACE_MS >= now_ms),
+    expiry_times = [document.delegation.until for document in signed_delegations] + [
+        current_root.until
+    ]
+    next_expiry_ms = min(
+        (
+            expiry_ms + EXPIRY_GRACE_MS
+            for expiry_ms in expiry_times
+            if expiry_ms and expiry_ms + EXPIRY_GRACE_MS >= now_ms
+        ),
         default=None,
     )
     return EffectiveDocuments(
         intern_trust(trust),
-        tuple(one.digest for one in roots),
+        tuple(document.digest for document in roots),
         newest,
-        unsure,
+        unauthorized,
         _collect_active_halts(orders, trust),
-        None if until is None else until + 1,
+        None if next_expiry_ms is None else next_expiry_ms + 1,
     )
 
 
 def _classify_revocations(
     revocations: list[StoredDocument], root_trusts: list[Trust], delegations: list[SignedDelegation]
 ) -> tuple[list[Revocation], list[Revocation]]:
-    """Revocations by keys that a root of the chain names, and by delegated stewards.
+    """Split the valid revocations into those by root stewards and those by delegates.
 
-    They count for good, whoever lost the right since. Of the latter those do not whose signers a
-    key of a root has revoked, also if they were read first.
+    A revocation stays valid if its signers later lose their role. A delegate's revocation is
+    dropped if a root steward revoked that delegate, regardless of arrival order.
     """
-    void = [one for one in revocations if any(_may_revoke(one, trust) for trust in root_trusts)]
-    firm = frozenset(
-        (body.key, body.scope) for body in (_load_body_as(one, Revocation) for one in void)
+    by_root = [
+        document
+        for document in revocations
+        if any(_may_revoke(document, trust) for trust in root_trusts)
+    ]
+    revoked_by_root = frozenset(
+        (body.key, body.scope)
+        for body in (_load_body_as(document, Revocation) for document in by_root)
     )
-    once = [
-        replace(build_historical_trust(trust, delegations), revoked=firm) for trust in root_trusts
+    historical_trusts = [
+        replace(build_historical_trust(trust, delegations), revoked=revoked_by_root)
+        for trust in root_trusts
     ]
-    more = [
-        one for one in revocations if one not in void and any(_may_revoke(one, t) for t in once)
+    by_delegates = [
+        document
+        for document in revocations
+        if document not in by_root
+        and any(_may_revoke(document, trust) for trust in historical_trusts)
     ]
-    return [_load_body_as(one, Revocation) for one in void], [
-        _load_body_as(one, Revocation) for one in more
-    ]
+    return (
+        [_load_body_as(document, Revocation) for document in by_root],
+        [_load_body_as(document, Revocation) for document in by_delegates],
+    )
 
 
 def _may_revoke(document: StoredDocument, trust: Trust) -> bool:
@@ -154,42 +197,49 @@ def _may_revoke(document: StoredDocument, trust: Trust) -> bool:
 
 
 def _build_root_chain(network: str, roots: Iterable[StoredDocument]) -> list[StoredDocument]:
-    """From version 1 on; each was opened as the next one of its `prev`.
+    """Order the roots from version 1 by following their `prev` digests.
 
-    Of two that follow one root a home holds the one that it saw first, which stays: who stole the
-    keys of a root that is over must not lead away those who know better.
+    A home stores only the first successor that it saw for each root, so a thief with the keys of a
+    superseded root cannot redirect peers that know the real successor.
     """
-    left = {one.digest: one for one in roots}
-    first = left.pop(network, None)
-    found = [] if first is None else [first]
-    while found:
-        after = [one for one in left.values() if _load_body_as(one, Root).prev == found[-1].digest]
-        if not after:
+    remaining = {root.digest: root for root in roots}
+    first = remaining.pop(network, None)
+    ordered = [] if first is None else [first]
+    while ordered:
+        successors = [
+            root
+            for root in remaining.values()
+            if _load_body_as(root, Root).prev == ordered[-1].digest
+        ]
+        if not successors:
             break
-        found.append(min(after, key=lambda one: one.digest))
-        del left[found[-1].digest]
-    return found
+        ordered.append(min(successors, key=lambda root: root.digest))
+        del remaining[ordered[-1].digest]
+    return ordered
 
 
 def _select_newest(
     documents: list[StoredDocument], trust: Trust
 ) -> tuple[dict[tuple[str, str], str], frozenset[tuple[str, str]]]:
-    """For each scope: the highest number, then the lowest digest, of those that hold."""
-    found: dict[tuple[str, str], str] = {}
-    unsure: set[tuple[str, str]] = set()
-    by_place: dict[tuple[str, str], list[StoredDocument]] = {}
-    for one in sorted(documents, key=lambda one: (-one.number, one.digest)):
-        by_place.setdefault((one.type, one.scope), []).append(one)
-    for place, ranked in by_place.items():
-        best = next((one for one in ranked if is_authorized(one, trust)), None)
+    """For each type and scope, pick the authorized document with the highest version.
+
+    The lowest digest breaks a tie. Also return the pairs that have no authorized document.
+    """
+    newest: dict[tuple[str, str], str] = {}
+    unauthorized: set[tuple[str, str]] = set()
+    by_type_and_scope: dict[tuple[str, str], list[StoredDocument]] = {}
+    for document in sorted(documents, key=lambda document: (-document.number, document.digest)):
+        by_type_and_scope.setdefault((document.type, document.scope), []).append(document)
+    for type_and_scope, ranked in by_type_and_scope.items():
+        best = next((document for document in ranked if is_authorized(document, trust)), None)
         if best is None:
-            unsure.add(place)
-        found[place] = (best or ranked[0]).digest
-    return found, frozenset(unsure)
+            unauthorized.add(type_and_scope)
+        newest[type_and_scope] = (best or ranked[0]).digest
+    return newest, frozenset(unauthorized)
 
 
 def is_authorized(document: StoredDocument, trust: Trust) -> bool:
-    """Whether those who signed it may sign it together now."""
+    """Return whether a stored document's signers are currently authorized to sign it."""
     return (
         find_authorization_error(document.load_body(), document.scope, document.keys, trust) is None
     )
@@ -198,46 +248,56 @@ def is_authorized(document: StoredDocument, trust: Trust) -> bool:
 def find_voting_dependencies(
     stored: Sequence[StoredDocument], effective: EffectiveDocuments
 ) -> frozenset[str]:
-    """By which of these votes are judged, though newer versions may have taken their place.
+    """Return the digests of the charters and rosters that are needed to verify past votes.
 
-    Of each key that a charter in force declares votable the rosters that it, or an earlier version
-    of it, names, and those versions: what was agreed on by them holds for newcomers, too.
+    For each key that an effective charter declares votable, these are the charter versions that
+    declare it and the rosters that they name. They matter even if superseded, because new peers
+    must be able to verify earlier decisions.
     """
-    by_digest = {one.digest: one for one in stored if one.type == CHARTER}
+    charters = {document.digest: document for document in stored if document.type == CHARTER}
     rosters: dict[tuple[str, int], list[StoredDocument]] = {}
-    for one in stored:
-        if one.type == ROSTER:
-            rosters.setdefault((one.scope, one.number), []).append(one)
-    found: set[str] = set()
+    for document in stored:
+        if document.type == ROSTER:
+            rosters.setdefault((document.scope, document.number), []).append(document)
+    needed: set[str] = set()
     for (type_, scope), digest in effective.newest.items():
-        last = _load_body_as(by_digest[digest], Charter) if type_ == CHARTER else None
-        keys = {(votable.key, votable.cluster) for votable in (last.votable if last else ())}
-        for one in by_digest.values() if keys else ():
-            if one.scope != scope or one.number > by_digest[digest].number:
+        charter = _load_body_as(charters[digest], Charter) if type_ == CHARTER else None
+        keys = {(votable.key, votable.cluster) for votable in (charter.votable if charter else ())}
+        for document in charters.values() if keys else ():
+            if document.scope != scope or document.number > charters[digest].number:
                 continue
-            named = [v for v in _load_body_as(one, Charter).votable if (v.key, v.cluster) in keys]
-            found.update([one.digest] if named else [])
-            every = [rosters.get((v.cluster, v.roster), []) for v in named]
-            found.update(_select_roster(some, effective.trust).digest for some in every if some)
-    return frozenset(found)
+            declared = [
+                votable
+                for votable in _load_body_as(document, Charter).votable
+                if (votable.key, votable.cluster) in keys
+            ]
+            needed.update([document.digest] if declared else [])
+            roster_groups = [
+                rosters.get((votable.cluster, votable.roster), []) for votable in declared
+            ]
+            needed.update(
+                _select_roster(group, effective.trust).digest for group in roster_groups if group
+            )
+    return frozenset(needed)
 
 
 def _select_roster(rosters: list[StoredDocument], trust: Trust) -> StoredDocument:
-    """Of those of one number one by whoever may sign it now; of those the lowest digest."""
-    return min(rosters, key=lambda one: (not is_authorized(one, trust), one.digest))
+    """Among rosters of one version, prefer an authorized one, then the lowest digest."""
+    return min(rosters, key=lambda roster: (not is_authorized(roster, trust), roster.digest))
 
 
 def _collect_active_halts(orders: list[StoredDocument], trust: Trust) -> dict[str, Order]:
-    """Whoever stops somebody has stopped it until it is let go by those who may do that now."""
-    known: dict[str, Order] = {}
-    for one in orders:
-        body = _load_body_as(one, Order)
-        # A higher threshold since then takes nothing back; a right that all of them lost does.
+    """Return the halts that have not been lifted by a steward who may still resume."""
+    valid_orders: dict[str, Order] = {}
+    for document in orders:
+        body = _load_body_as(document, Order)
+        # A resume survives a later increase of the threshold, but not the loss of the role by all
+        # its signers.
         if body.order != "resume" or any(
-            trust.may_sign("resume", one.scope, key) for key in one.keys
+            trust.may_sign("resume", document.scope, key) for key in document.keys
         ):
-            known[one.digest] = body
-    return find_active_halts(known)
+            valid_orders[document.digest] = body
+    return find_active_halts(valid_orders)
 
 
 def _load_body_as(document: StoredDocument, body_type: type[T]) -> T:
@@ -253,7 +313,13 @@ STRICTNESS: Final[tuple[Verdict, ...]] = ("free", "notice", "approve", "forbidde
 
 @record
 class RuleMatch:
-    """A verdict, the rule that says it and the scope of its charter; None where all is free."""
+    """The result of a policy evaluation.
+
+    Attributes:
+        verdict: The verdict. `free` means allowed.
+        rule: The rule that matched, or None if none did.
+        scope: The scope of that rule's charter.
+    """
 
     verdict: Verdict
     rule: Rule | None = None
@@ -262,65 +328,76 @@ class RuleMatch:
 
 @record
 class Policy:
-    """What holds for one peer; `charters` are those in force whose scope it is in, widest first."""
+    """The combined policy of all effective charters that cover one peer, broadest scope first."""
 
     charters: tuple[Charter, ...] = ()
 
     @property
     def has_network_charter(self) -> bool:
-        """Whether the charter of the whole network is among them: without it nothing is allowed."""
+        """Whether the network-wide charter is present. Without it, nothing is allowed."""
         return any(charter.scope == "*" for charter in self.charters)
 
     @property
     def goals(self) -> tuple[Goal, ...]:
-        """The goals that are active, those of the widest charter first; each id once."""
-        found: dict[str, Goal] = {}
+        """The active goals without duplicate ids, from the broadest charter first."""
+        by_id: dict[str, Goal] = {}
         for charter in self.charters:
             for goal in charter.goals:
                 if goal.state == "active":
-                    found.setdefault(goal.id, goal)
-        return tuple(found.values())
+                    by_id.setdefault(goal.id, goal)
+        return tuple(by_id.values())
 
     def check_goals(self, serves: Sequence[str]) -> GoalWarning | None:
-        """See `flag_of`."""
+        """Return a warning if the goal ids in `serves` are missing or inactive, or else None."""
         return check_served_goals(self.goals, serves)
 
     @property
     def values(self) -> tuple[str, ...]:
-        """The values, those of the widest charter first."""
-        return tuple(dict.fromkeys(value for one in self.charters for value in one.values))
+        """The charters' stated values without duplicates, from the broadest charter first."""
+        return tuple(dict.fromkeys(value for charter in self.charters for value in charter.values))
 
     def evaluate(self, effect: str, kind: str) -> RuleMatch:
-        """What becomes of an effect that writes an item of this kind (empty: it writes none)."""
-        found = [_evaluate_charter(charter, effect, kind) for charter in self.charters]
-        return max(found, key=lambda one: STRICTNESS.index(one.verdict), default=RuleMatch("free"))
+        """Return the strictest verdict of any charter on an effect and item kind.
+
+        `kind` is empty for an effect that writes no item.
+        """
+        matches = [_evaluate_charter(charter, effect, kind) for charter in self.charters]
+        return max(
+            matches, key=lambda match: STRICTNESS.index(match.verdict), default=RuleMatch("free")
+        )
 
     def get_budgets(self, resource: str) -> tuple[Budget, ...]:
-        """Every bound on `what`; all of them hold."""
-        return tuple(b for charter in self.charters for b in charter.budgets if b.what == resource)
+        """Return all budgets that limit a resource, such as `send` or `tokens`."""
+        return tuple(
+            budget
+            for charter in self.charters
+            for budget in charter.budgets
+            if budget.what == resource
+        )
 
     def get_votable_key(self, key: str, cluster: str) -> VotableKey | None:
-        """Whether the peers of a cluster may agree on `key`; the widest charter that says so."""
-        return next((v for v in self.list_votable_keys(cluster) if v.key == key), None)
+        """Return the declaration that lets a cluster vote on `key`, or None if it may not."""
+        return next(
+            (votable for votable in self.list_votable_keys(cluster) if votable.key == key), None
+        )
 
     def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
-        """What the peers of a cluster may agree on; each key once."""
-        found: dict[str, VotableKey] = {}
+        """Return the keys that a cluster may vote on, as declared by the broadest charter."""
+        by_key: dict[str, VotableKey] = {}
         for charter in self.charters:
             for votable in charter.votable:
                 if votable.cluster == cluster:
-                    found.setdefault(votable.key, votable)
-        return tuple(found.values())
+                    by_key.setdefault(votable.key, votable)
+        return tuple(by_key.values())
 
 
 RUN_EFFECT: Final = "run"
 
 
 def effect_for_audience(audience: str, author: str) -> str:
-    """What an item of `author` does: `publish` to all, `send` to a peer, `run` at the author's."""
-    from soma_protocol.page import (
-        ALL,  # with keys, which whoever only weighs documents need not load
-    )
+    """Return an item's policy effect: `publish` to all, `run` to its author, or else `send`."""
+    # Deferred: `page` loads the cryptography library, which evaluating documents does not need.
+    from soma_protocol.page import ALL
 
     if audience == author:
         return RUN_EFFECT
@@ -328,14 +405,16 @@ def effect_for_audience(audience: str, author: str) -> str:
 
 
 def check_served_goals(goals: Sequence[Goal], serves: Sequence[str]) -> GoalWarning | None:
-    """What is odd about something that says it serves these goals; nothing where there are none.
+    """Check the goal ids that an item claims to serve against the active goals.
 
-    `no-goal`: none of them is in force; `unknown-goal`: some are, and some are not.
+    Returns:
+        `no-goal` if it serves no active goal, `unknown-goal` if only some of its goals are active,
+        or None if all are active or there are no goals.
     """
-    known = {goal.id for goal in goals}
-    if not known or (serves and known.issuperset(serves)):
+    active_ids = {goal.id for goal in goals}
+    if not active_ids or (serves and active_ids.issuperset(serves)):
         return None
-    return "no-goal" if known.isdisjoint(serves) else "unknown-goal"
+    return "no-goal" if active_ids.isdisjoint(serves) else "unknown-goal"
 
 
 def _evaluate_charter(charter: Charter, effect: str, kind: str) -> RuleMatch:
@@ -350,7 +429,7 @@ def _parse_verdict(text: str) -> Verdict:
 
 
 def build_policy(charters: Sequence[Charter]) -> Policy:
-    """The policy of whoever all of these speak for; `*` first, then regions, clusters, peers."""
+    """Combine the charters that cover one peer, ordered from the whole network to that peer."""
     return Policy(tuple(sorted(charters, key=lambda charter: _scope_sort_key(charter.scope))))
 
 

@@ -1,10 +1,9 @@
-"""Who belongs to another cluster, as its own stewards signed it.
+"""Verify the membership of a remote cluster through a chain of signed rosters.
 
-A chain leads there, as certificates do: for each cluster on the way the documents by which its
-list of members holds, the first root first. Which root that is says the list of the reader's own
-cluster, else the list before it. So nobody who carries messages can make up a member.
-
-Values in, values out. Not here: how a chain gets from one cluster to the next (`peer.gossip`).
+The chain works like a certificate chain. For each cluster on the route it holds the documents that
+prove that cluster's roster, starting with its first root. The expected root comes from the local
+roster, or else from the previous roster in the chain, so a bridge cannot invent a member.
+`peer.gossip` passes chains between clusters.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from soma_protocol.wire import AtMost, ClusterName
 
 @record(kw_only=True)
 class ClusterProof:
-    """The documents by which the members' list of `cluster` holds."""
+    """The signed documents that prove one cluster's roster, starting with its first root."""
 
     cluster: ClusterName
     documents: Annotated[tuple[dict[str, Any], ...], AtMost(limits.members_max)]
@@ -45,7 +44,7 @@ class ClusterProof:
 
 @record(kw_only=True)
 class RosterChain:
-    """The clusters on the way to the last one, the nearest first."""
+    """The roster proofs of all clusters on the route to a remote cluster, nearest first."""
 
     clusters: Annotated[tuple[ClusterProof, ...], AtMost(limits.path_max)]
 
@@ -53,121 +52,161 @@ class RosterChain:
 def build_roster_chain(
     cluster: str, documents: Iterable[bytes], rest: bytes | None = None
 ) -> bytes:
-    """The chain that begins with a cluster; `rest` leads on from there."""
+    """Encode a roster chain that starts with the given cluster.
+
+    Args:
+        cluster: The name of the first cluster.
+        documents: The signed documents that prove its roster.
+        rest: An encoded chain that continues from that cluster, if any.
+    """
     first = ClusterProof(cluster=cluster, documents=tuple(map(canonical.decode, documents)))
-    after = canonical.decode(rest)["clusters"] if rest else []
-    return canonical.encode({"clusters": [wire.dump(first), *after]})
+    following = canonical.decode(rest)["clusters"] if rest else []
+    return canonical.encode({"clusters": [wire.dump(first), *following]})
 
 
 def verify_roster_chain(
     data: bytes, cluster: str, local_roster: Roster, now_ms: int
 ) -> tuple[Roster, Trust]:
-    """The members of `cluster`, and by what their keys are weighed.
+    """Verify a roster chain, and return the remote cluster's roster and signing authority.
 
-    `own` are those of the reader's cluster. RuleError LINK-18 where the chain does not lead there.
+    Args:
+        data: The encoded chain.
+        cluster: The cluster at which the chain must end.
+        local_roster: The roster of the local cluster, which anchors the chain.
+        now_ms: The current time.
+
+    Raises:
+        RuleError: The chain is invalid or does not end at `cluster` (LINK-18).
     """
     canonical.decode(data)
     roster = local_roster
     trust: Trust | None = None
-    for one in wire.validate(RosterChain, data, "LINK-18").clusters:
-        root = local_roster.get_linked_root(one.cluster) or roster.get_linked_root(one.cluster)
-        if root is None:
-            raise RuleError("LINK-18", f"no steward named the root of {one.cluster}")
-        first = verify_first_root(canonical.encode(one.documents[0]) if one.documents else b"")
-        if root_fingerprint(first.digest) != root:
-            raise RuleError("LINK-18", f"{one.cluster} has another root than a steward named")
-        document, trust = _find_effective_roster(one, now_ms)
+    for proof in wire.validate(RosterChain, data, "LINK-18").clusters:
+        expected_root = local_roster.get_linked_root(proof.cluster) or roster.get_linked_root(
+            proof.cluster
+        )
+        if expected_root is None:
+            raise RuleError(
+                "LINK-18", f"no signed roster lists the root of cluster {proof.cluster}"
+            )
+        first_root = verify_first_root(
+            canonical.encode(proof.documents[0]) if proof.documents else b""
+        )
+        if root_fingerprint(first_root.digest) != expected_root:
+            raise RuleError(
+                "LINK-18",
+                f"the root of cluster {proof.cluster} differs from the one that a steward listed",
+            )
+        document, trust = _find_effective_roster(proof, now_ms)
         assert isinstance(document.body, Roster)
         roster = document.body
     if trust is None or roster.cluster != cluster:
-        raise RuleError("LINK-18", f"it does not lead to {cluster}")
+        raise RuleError("LINK-18", f"the roster chain does not end at cluster {cluster}")
     return roster, trust
 
 
 def can_replace_chain(
     data: bytes, stored: bytes, local_roster: Roster, now_ms: int, latest_roster_ms: int
 ) -> bool:
-    """Whether a chain that opens now is no step back from one that did, and may have expired.
+    """Return whether a new roster chain may replace the stored one without being a rollback.
 
-    `known_ms` is the latest date of a roster that the reader ever kept of that cluster, and no
-    later than its own clock said then: a steward can write any date.
+    Args:
+        data: The new chain, which has just been verified.
+        stored: The previous chain, which may have expired.
+        local_roster: The roster of the local cluster.
+        now_ms: The current time.
+        latest_roster_ms: The latest date of any roster stored for that cluster, capped at the local
+            time of storing because a steward can write any date.
     """
-    new, old = (wire.validate(RosterChain, one, "LINK-18").clusters[-1] for one in (data, stored))
-    (roster, trust) = _find_effective_roster(new)
-    (before, trusted) = _find_effective_roster(old)
-    if trust.network != trusted.network:
+    new, old = (
+        wire.validate(RosterChain, chain_data, "LINK-18").clusters[-1]
+        for chain_data in (data, stored)
+    )
+    roster, trust = _find_effective_roster(new)
+    old_roster, old_trust = _find_effective_roster(old)
+    if trust.network != old_trust.network:
         return local_roster.get_linked_root(new.cluster) is not None
-    # By both: to leave out a document takes back nothing that it gave, ended or revoked.
-    both = _compute_effective(*_verify_documents((*new.documents, *old.documents)), now_ms).trust
-    is_newer = trust.root.version >= trusted.root.version and roster.number >= before.number
-    if not is_authorized(
-        _to_stored_document(before), both
-    ):  # the versions that a former steward used are free again
-        is_newer |= (trust.root.version, roster.body.at) > (trusted.root.version, latest_roster_ms)
-    left_out = (trusted.revoked & both.revoked) - trust.revoked
-    takes_back = any(scope_overlaps(scope, new.cluster) for _, scope in left_out)
-    return is_newer and is_authorized(_to_stored_document(roster), both) and not takes_back
+    # Evaluate both chains together, so that omitting a document cannot undo its effect.
+    combined_trust = _compute_effective(
+        *_verify_documents((*new.documents, *old.documents)), now_ms
+    ).trust
+    is_newer = trust.root.version >= old_trust.root.version and roster.number >= old_roster.number
+    if not is_authorized(_to_stored_document(old_roster), combined_trust):
+        # The version numbers that a former steward used may be used again.
+        is_newer |= (trust.root.version, roster.body.at) > (
+            old_trust.root.version,
+            latest_roster_ms,
+        )
+    omitted = (old_trust.revoked & combined_trust.revoked) - trust.revoked
+    omits_revocation = any(scope_overlaps(scope, new.cluster) for _, scope in omitted)
+    return (
+        is_newer
+        and is_authorized(_to_stored_document(roster), combined_trust)
+        and not omits_revocation
+    )
 
 
 def scope_overlaps(scope: str, cluster: str) -> bool:
-    """Whether a scope covers a cluster, or somebody in it."""
+    """Return whether a scope contains the cluster or is contained in it."""
     return scope_contains(scope, cluster) or scope_contains(cluster, scope)
 
 
 def _verify_documents(
     documents: Iterable[dict[str, Any]],
 ) -> tuple[str, dict[str, StewardDocument]]:
-    """The digest of the first root, and all that verifies from there."""
-    files = [canonical.encode(one) for one in documents]
-    first = verify_first_root(files[0])
-    known = {first.digest: first}
-    while True:  # what one says may make others valid
-        ruling = _compute_effective(first.digest, known)
-        before = len(known)
+    """Return the first root's digest and all documents that verify under it, by digest."""
+    files = [canonical.encode(document) for document in documents]
+    first_root = verify_first_root(files[0])
+    verified = {first_root.digest: first_root}
+    while True:  # Repeat, because one document can authorize others.
+        effective = _compute_effective(first_root.digest, verified)
+        previous_count = len(verified)
         delegations = [
-            SignedDelegation(one.body, one.keys, one.digest)
-            for one in known.values()
-            if isinstance(one.body, Delegation)
+            SignedDelegation(document.body, document.keys, document.digest)
+            for document in verified.values()
+            if isinstance(document.body, Delegation)
         ]
-        once = build_historical_trust(
-            ruling.trust, delegations
-        )  # a revocation outlasts its signer's office
+        # A revocation stays valid after its signer has lost the role.
+        historical_trust = build_historical_trust(effective.trust, delegations)
         for data in files:
             with suppress(RuleError):
                 try:
-                    document = verify_document(data, ruling.trust)
+                    document = verify_document(data, effective.trust)
                 except RuleError:
-                    if (document := verify_document(data, once)).type != REVOCATION:
+                    if (document := verify_document(data, historical_trust)).type != REVOCATION:
                         continue
-                known.setdefault(document.digest, document)
-        if len(known) == before:
-            return first.digest, known
+                verified.setdefault(document.digest, document)
+        if len(verified) == previous_count:
+            return first_root.digest, verified
 
 
 def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
-    """The newest list, while it holds: no older one takes its place when a term ends."""
-    network, known = _verify_documents(proof.documents)
-    timeless = _compute_effective(network, known)
-    ruling = _compute_effective(network, known, now_ms)
-    place = (ROSTER, proof.cluster)
-    newest = known.get(timeless.newest.get(place, ""))
+    """Return the newest roster if it is authorized; never fall back to an older one."""
+    network, verified = _verify_documents(proof.documents)
+    ignoring_expiry = _compute_effective(network, verified)
+    effective = _compute_effective(network, verified, now_ms)
+    type_and_scope = (ROSTER, proof.cluster)
+    newest = verified.get(ignoring_expiry.newest.get(type_and_scope, ""))
     if (
         newest is None
-        or place in timeless.unauthorized
-        or not is_authorized(_to_stored_document(newest), ruling.trust)
+        or type_and_scope in ignoring_expiry.unauthorized
+        or not is_authorized(_to_stored_document(newest), effective.trust)
     ):
-        raise RuleError("LINK-18", f"no steward of {proof.cluster} signed its members")
-    return newest, ruling.trust
+        raise RuleError(
+            "LINK-18",
+            f"the roster of cluster {proof.cluster} is not signed by an authorized steward",
+        )
+    return newest, effective.trust
 
 
 def _compute_effective(
     network: str, documents: Mapping[str, StewardDocument], now_ms: int = 0
 ) -> EffectiveDocuments:
-    found = compute_effective_documents(
-        network, [_to_stored_document(one) for one in documents.values()], now_ms
+    effective = compute_effective_documents(
+        network, [_to_stored_document(document) for document in documents.values()], now_ms
     )
-    assert found is not None
-    return found
+    assert effective is not None
+    return effective
 
 
 def _to_stored_document(document: StewardDocument) -> StoredDocument:

@@ -1,8 +1,8 @@
-"""Requests: what exactly a steward says yes or no to, as one hash.
+"""Approval requests, and the hash that identifies exactly what a steward approves or denies.
 
-The hash binds who asks, in which network, for what effect, to which audience, and every byte of the
-item: a yes can move to no other peer, audience, text or network. Whoever signs computes it from the
-item that it was shown; what a request claims beside that does not count.
+The hash covers the requester, network, effect, audience and every byte of the item, so an approval
+cannot be reused for anything else. The steward computes it from the item that is displayed, and
+ignores any other claim in the request.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TYPE: Final = "soma/request/1"
 
 @record
 class ParsedRequest:
-    """What a request asks, as its reader worked it out: `hash` is what a decision names."""
+    """A validated approval request. `hash` is the value that a steward's decision refers to."""
 
     author: str
     effect: str
@@ -31,30 +31,49 @@ class ParsedRequest:
 
 
 def compute_request_hash(network: str, author: str, audience: str, digest: str) -> str:
-    """What a decision on the item with this hash must name, lower-case hex."""
-    value = {
+    """Return the hex hash that a steward's decision must contain to apply to an item.
+
+    Args:
+        network: The network id.
+        author: The requester's full address.
+        audience: The recipient's full address, `all`, or the requester itself for running a task.
+        digest: The hash of the item.
+    """
+    fields = {
         "network": network,
         "author": author,
         "effect": effect_for_audience(audience, author),
         "audience": audience,
         "item": digest,
     }
-    return canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(value)))
+    return canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(fields)))
 
 
 def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
-    """What a request of `author` (as its page says) asks; RuleError where it asks nothing valid."""
+    """Validate an approval request and compute its hash.
+
+    Args:
+        body: The request.
+        network: The network id.
+        author: The requester's full address, taken from the verified page.
+
+    Raises:
+        RuleError: The enclosed item is invalid, unsupported or does not fit the audience.
+    """
     data = canonical.encode_unchecked(body.item)
     item = parse_item(body.item, data, item_hash(data), author)
     if item.body is None:
-        raise RuleError("ASK-8", "it asks for an item that nobody here understands")
+        raise RuleError("ASK-8", "the approval request contains an unsupported item")
     effect = effect_for_audience(body.audience, author)
     if isinstance(item.body, TaskOffer) != (effect == RUN_EFFECT):
-        raise RuleError("ASK-8", "what is to run must be a task, and a task goes nowhere")
+        raise RuleError(
+            "ASK-8",
+            "an approval request must be addressed to its author if and only if it is for a task",
+        )
     digest = compute_request_hash(network, author, body.audience, item.hash)
     return ParsedRequest(author, effect, body.audience, item, digest)
 
 
 def get_policy_kind(item: Item) -> str:
-    """What charters rule on: the kind of an item, or the method by which it is to run."""
+    """Return the kind that charter rules match on: a task's method, or else the item's kind."""
     return item.body.method if isinstance(item.body, TaskOffer) else item.head.kind

@@ -1,13 +1,12 @@
-"""Trust: who may sign what, as the root, delegations and revocations in force say it together.
+"""Authorization of steward documents: which keys may sign what, in which scope.
 
-`RIGHTS` is *the* table: what is signed → the role whose keys sign it, and whether one of them is
-enough or the role's threshold must be reached. A grant gives a role to keys within a scope. The
-root gives some; a delegation passes on what its own signers have, never more. A peer's key is in no
-grant, so nothing that a peer signs is ever a steward's word. `FORMS` has the form of each document
-(`documents`), and `fault_under` says why those who signed one may not sign it.
+`SIGNING_RULES` maps each action to the role that signs it, and says whether the role's threshold is
+needed or one key is enough. A `Grant` gives a role to keys within a scope. The root issues grants,
+and a delegation passes on at most what its own signers hold. No grant contains a peer's key, so a
+peer can never sign as a steward.
 
-Values in, values out: no clock. Nothing here opens or verifies anything (`authority` does), so that
-whoever only weighs what verified before loads no keys.
+This module is pure and does not verify signatures (see `verify`), so evaluating documents that were
+already verified does not load the cryptography library.
 """
 
 from __future__ import annotations
@@ -40,15 +39,14 @@ from soma_protocol.records import record, replace
 
 @record
 class SigningRule:
-    """`together`: as many keys of the role as its threshold says; else any one of them."""
+    """The role that signs an action, and whether its threshold is needed or one key is enough."""
 
     role: str
     needs_threshold: bool
 
 
 SIGNING_RULES: Final = {
-    # what is signed        role          together
-    "root": SigningRule("root", True),  # and by the root before it
+    "root": SigningRule("root", True),  # The previous root's role must sign too.
     "charter": SigningRule("charter", True),
     "roster": SigningRule("roster", True),
     "delegation": SigningRule("delegation", True),
@@ -59,19 +57,20 @@ SIGNING_RULES: Final = {
     "approve": SigningRule("approval", True),
     "deny": SigningRule("approval", False),
 }
-STOP_ACTIONS: Final = (
-    "halt",
-    "pause",
-)  # what any one of them can do, and also under a root that ended
-ROLES: Final = tuple(dict.fromkeys(right.role for right in SIGNING_RULES.values()))
-EXPIRY_GRACE_MS: Final = 48 * HOUR_MS  # clocks may be wrong
+STOP_ACTIONS: Final = ("halt", "pause")  # These are allowed even under an expired root.
+ROLES: Final = tuple(dict.fromkeys(rule.role for rule in SIGNING_RULES.values()))
+EXPIRY_GRACE_MS: Final = 48 * HOUR_MS  # Tolerates wrong clocks.
 
 
 @record
 class Grant:
-    """`threshold` of these keys have a role within a scope.
+    """A role that a set of steward keys holds within a scope.
 
-    `depth`: how many delegations it hangs on; 0: the root itself gives it.
+    Attributes:
+        threshold: The number of keys that must sign together.
+        members_max: The maximum number of active members in a roster signed under this grant.
+        until: The expiry time in milliseconds since the Unix epoch, if any.
+        depth: The number of delegations between the root and this grant.
     """
 
     role: str
@@ -85,7 +84,7 @@ class Grant:
 
 @record
 class SignedDelegation:
-    """A delegation that verified once, and the keys whose signatures it carries."""
+    """A previously verified delegation, with the keys that signed it and its digest."""
 
     delegation: Delegation
     keys: frozenset[str]
@@ -94,48 +93,76 @@ class SignedDelegation:
 
 @record
 class Trust:
-    """What a network's stewards may do now. Two of them are equal where they allow the same."""
+    """The current signing authority of a network's stewards.
+
+    Two instances are equal if they allow the same.
+
+    Attributes:
+        network: The network id.
+        root: The current root.
+        digest: The digest of that root.
+        grants: The grants of the root and of valid delegations.
+        revoked: The revoked (key, scope) pairs.
+        expired: Whether the root has expired.
+        delegate_names: The (key, name) pairs of delegated stewards.
+        revocation_trust: The authority for signing revocations, if delegates have revoked keys. It
+            ignores those revocations.
+    """
 
     network: str
     root: Root
     digest: str
     grants: tuple[Grant, ...]
-    revoked: frozenset[tuple[str, str]] = frozenset()  # (key, scope)
+    revoked: frozenset[tuple[str, str]] = frozenset()
     expired: bool = False
-    delegate_names: tuple[tuple[str, str], ...] = ()  # (key, name) of those whom delegations name
-    # By which revocations are weighed, where delegated stewards revoked somebody: without that.
+    delegate_names: tuple[tuple[str, str], ...] = ()
     revocation_trust: Trust | None = None
 
     def find_grant(self, action: str, scope: str, keys: frozenset[str]) -> Grant | None:
-        """The widest grant by which these keys may sign together; None where there is none.
+        """Return the broadest grant that lets these keys sign an action, or None.
 
-        `act` is a word of `RIGHTS`. Keys that are void, or have no such right, do not count.
+        Args:
+            action: A key of `SIGNING_RULES`, such as `roster` or `halt`.
+            scope: The scope of the document.
+            keys: The signing keys. Revoked and unauthorized ones are not counted.
         """
-        found = self.list_grants(action, scope, keys)
-        return max(found, key=lambda grant: grant.members_max, default=None)
+        grants = self.list_grants(action, scope, keys)
+        return max(grants, key=lambda grant: grant.members_max, default=None)
 
     def list_grants(self, action: str, scope: str, keys: frozenset[str]) -> list[Grant]:
-        """Every grant by which these keys may sign together."""
+        """Return all grants under which these keys meet the threshold for an action.
+
+        Args:
+            action: A key of `SIGNING_RULES`.
+            scope: The scope of the document.
+            keys: The signing keys.
+        """
         if action == "revocation" and self.revocation_trust is not None:
             return self.revocation_trust.list_grants(action, scope, keys)
-        right = SIGNING_RULES.get(action)
+        rule = SIGNING_RULES.get(action)
         return [
             grant
             for grant in self.grants
-            if right is not None
-            and grant.role == right.role
+            if rule is not None
+            and grant.role == rule.role
             and scope_contains(grant.scope, scope)
             and len(self._valid_keys(grant, keys, scope))
-            >= (grant.threshold if right.needs_threshold else 1)
+            >= (grant.threshold if rule.needs_threshold else 1)
         ]
 
     def may_sign(self, action: str, scope: str, key: str) -> bool:
-        """Whether a key may be one of those who sign it."""
+        """Return whether one key may contribute a signature, regardless of the threshold.
+
+        Args:
+            action: A key of `SIGNING_RULES`.
+            scope: The scope of the document.
+            key: The public key.
+        """
         if action == "revocation" and self.revocation_trust is not None:
             return self.revocation_trust.may_sign(action, scope, key)
-        right = SIGNING_RULES.get(action)
-        return right is not None and any(
-            grant.role == right.role
+        rule = SIGNING_RULES.get(action)
+        return rule is not None and any(
+            grant.role == rule.role
             and scope_contains(grant.scope, scope)
             and self._valid_keys(grant, frozenset((key,)), scope)
             for grant in self.grants
@@ -144,45 +171,62 @@ class Trust:
     def count_missing_signatures(
         self, action: str, scope: str, keys: frozenset[str]
     ) -> tuple[int, frozenset[str]]:
-        """How many more have to sign, and who can; 0 where these are enough.
+        """Return how many more signatures are needed, and the stewards who could add them.
 
-        Of several grants the one counts that lacks least; (1, nobody) where there is none.
+        The grant that is closest to its threshold is used. Without any grant, the result is 1 and
+        no names.
+
+        Args:
+            action: A key of `SIGNING_RULES`.
+            scope: The scope of the document.
+            keys: The keys that have already signed.
         """
-        right = SIGNING_RULES[action]
-        found = []
+        rule = SIGNING_RULES[action]
+        options = []
         for grant in self.grants:
-            if grant.role == right.role and scope_contains(grant.scope, scope):
+            if grant.role == rule.role and scope_contains(grant.scope, scope):
                 signed = self._valid_keys(grant, keys, scope)
-                asked = grant.threshold if right.needs_threshold else 1
-                others = self._valid_keys(grant, grant.keys, scope) - keys
-                rest = frozenset(self.get_steward_name(key) for key in others)
-                found.append((max(asked - len(signed), 0), rest))
-        return min(found, key=lambda one: (one[0], sorted(one[1])), default=(1, frozenset()))
+                required = grant.threshold if rule.needs_threshold else 1
+                unsigned_keys = self._valid_keys(grant, grant.keys, scope) - keys
+                names = frozenset(self.get_steward_name(key) for key in unsigned_keys)
+                options.append((max(required - len(signed), 0), names))
+        return min(
+            options, key=lambda option: (option[0], sorted(option[1])), default=(1, frozenset())
+        )
 
     def get_steward_name(self, key: str) -> str:
-        """What the steward who holds `key` is called; the start of the key where nobody says it."""
+        """Return the name of the steward with this key, or the key's start if it is unknown."""
         return (
             self.root.get_steward_name(key) or dict(self.delegate_names).get(key) or f"{key[:8]}…"
         )
 
     def is_revoked(self, key: str, scope: str) -> bool:
-        """Whether a revocation takes this key's word for `scope`."""
-        return any(void == key and scope_contains(where, scope) for void, where in self.revoked)
+        """Return whether a key has been revoked for the given scope."""
+        return any(
+            revoked_key == key and scope_contains(revoked_scope, scope)
+            for revoked_key, revoked_scope in self.revoked
+        )
 
     def __hash__(self) -> int:
-        """Of what usually tells two of them apart; a whole root takes long."""
+        """Hash only the fields that usually differ, because hashing a whole root is slow."""
         return hash((self.network, self.digest, len(self.grants), self.revoked, self.expired))
 
     def _valid_keys(self, grant: Grant, keys: frozenset[str], scope: str) -> frozenset[str]:
-        """Those of the grant's keys whose word counts for `scope`, which may be a part of it."""
-        both = grant.keys & keys
+        """Return those of `keys` that are in the grant and not revoked for `scope`."""
+        granted = grant.keys & keys
         if not grant.depth or not self.revoked:
-            return both
-        return frozenset(key for key in both if not self.is_revoked(key, scope))
+            return granted
+        return frozenset(key for key in granted if not self.is_revoked(key, scope))
 
 
 def build_root_trust(network: str, root: Root, digest: str) -> Trust:
-    """What a root alone gives."""
+    """Return the signing authority that a root grants, without delegations or revocations.
+
+    Args:
+        network: The network id.
+        root: The root.
+        digest: The root's digest.
+    """
     grants = [
         Grant(role.role, role.scope, frozenset(role.keys), role.threshold) for role in root.roles
     ]
@@ -196,21 +240,35 @@ def extend_trust(
     now_ms: int,
     delegate_revocations: Iterable[Revocation] = (),
 ) -> Trust:
-    """The same with delegations and revocations that verified once.
+    """Apply verified delegations and revocations to a root's signing authority.
 
-    A delegation counts as long as its signers have what it gives. Of those of one scope the highest
-    version counts (of two the lower digest) whose signers have any right to it. Those that ended
-    more than two days ago give nothing. `void`: revocations by keys that a root names; `more`: by
-    delegated stewards. Of these none takes another's right to revoke, or what holds would hang on
-    which of two stewards who revoke each other was heard first.
+    A delegation counts while its signers hold the rights that it grants. In each scope, the highest
+    authorized version applies, and the lower digest breaks a tie. A delegation grants nothing from
+    two days after its expiry.
+
+    Args:
+        trust: The authority of the root alone.
+        delegations: The delegations.
+        root_revocations: The revocations signed by stewards that a root lists.
+        now_ms: The current time.
+        delegate_revocations: The revocations signed by delegates. They never remove the right to
+            revoke, or the result of two delegates revoking each other would depend on arrival
+            order.
     """
-    known = list(delegations)
-    firm = frozenset((one.key, one.scope) for one in root_revocations)
-    before = _apply_delegations(trust, known, firm, now_ms)
-    rest = frozenset((one.key, one.scope) for one in delegate_revocations)
-    if rest <= firm:
-        return before
-    return replace(_apply_delegations(trust, known, firm | rest, now_ms), revocation_trust=before)
+    all_delegations = list(delegations)
+    revoked_by_root = frozenset(
+        (revocation.key, revocation.scope) for revocation in root_revocations
+    )
+    base_trust = _apply_delegations(trust, all_delegations, revoked_by_root, now_ms)
+    revoked_by_delegates = frozenset(
+        (revocation.key, revocation.scope) for revocation in delegate_revocations
+    )
+    if revoked_by_delegates <= revoked_by_root:
+        return base_trust
+    return replace(
+        _apply_delegations(trust, all_delegations, revoked_by_root | revoked_by_delegates, now_ms),
+        revocation_trust=base_trust,
+    )
 
 
 def _apply_delegations(
@@ -219,64 +277,77 @@ def _apply_delegations(
     revoked: frozenset[tuple[str, str]],
     now_ms: int,
 ) -> Trust:
-    over = trust.root.until is not None and now_ms > trust.root.until + EXPIRY_GRACE_MS
-    known = replace(trust, revoked=revoked, expired=over)
+    expired = trust.root.until is not None and now_ms > trust.root.until + EXPIRY_GRACE_MS
+    extended = replace(trust, revoked=revoked, expired=expired)
     by_scope: dict[str, list[SignedDelegation]] = {}
-    for one in sorted(delegations, key=lambda one: (-one.delegation.version, one.digest)):
-        by_scope.setdefault(one.delegation.scope, []).append(one)
-    # The wide ones first: what a delegation hangs on always speaks for more than itself.
+    for signed in sorted(
+        delegations, key=lambda signed: (-signed.delegation.version, signed.digest)
+    ):
+        by_scope.setdefault(signed.delegation.scope, []).append(signed)
+    # Apply broad scopes first, because a delegation depends only on broader ones.
     for scope in sorted(by_scope, key=_scope_sort_key):
-        for one in by_scope[scope]:
-            depth = _delegation_depth(known, one)
+        for signed in by_scope[scope]:
+            depth = _delegation_depth(extended, signed)
             if depth is not None:
-                called = [(steward.key, steward.name) for steward in one.delegation.stewards]
-                known = replace(
-                    known,
-                    grants=(*known.grants, *_delegated_grants(one, depth, now_ms)),
-                    delegate_names=(*known.delegate_names, *called),
+                names = [(steward.key, steward.name) for steward in signed.delegation.stewards]
+                extended = replace(
+                    extended,
+                    grants=(*extended.grants, *_delegated_grants(signed, depth, now_ms)),
+                    delegate_names=(*extended.delegate_names, *names),
                 )
                 break
-    return known
+    return extended
 
 
 def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]) -> Trust:
-    """What was granted under a root at any time, whatever was taken back or revoked since."""
-    found = list(delegations)
-    given = [grant for one in found for grant in _delegated_grants(one, 1, 0)]
-    called = [(steward.key, steward.name) for one in found for steward in one.delegation.stewards]
+    """Return every grant ever made under a root, ignoring expiry, withdrawal and revocation."""
+    all_delegations = list(delegations)
+    grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
+    names = [
+        (steward.key, steward.name)
+        for signed in all_delegations
+        for steward in signed.delegation.stewards
+    ]
     return replace(
         trust,
-        grants=(*trust.grants, *given),
+        grants=(*trust.grants, *grants),
         revoked=frozenset(),
         expired=False,
-        delegate_names=tuple(called),
+        delegate_names=tuple(names),
         revocation_trust=None,
     )
 
 
 def _scope_sort_key(scope: str) -> tuple[int, str]:
-    """Ascending: whatever contains a scope stands before it."""
+    """Return a key that sorts each scope after the scopes that contain it."""
     labels = 0 if scope == "*" else scope.count(".") + 1
     return (limits.address_chars_max if "@" in scope else labels, scope)
 
 
 def _delegation_depth(trust: Trust, signed: SignedDelegation) -> int | None:
-    """On how many delegations this one hangs, itself counted; None where it has no right."""
+    """Return a delegation's distance from the root, or None if its signers lack the rights."""
     for depth in sorted({grant.depth for grant in trust.grants}):
-        near = replace(trust, grants=tuple(g for g in trust.grants if g.depth <= depth))
-        if may_delegate(near, signed.delegation, signed.keys):
+        shallow_trust = replace(
+            trust, grants=tuple(grant for grant in trust.grants if grant.depth <= depth)
+        )
+        if may_delegate(shallow_trust, signed.delegation, signed.keys):
             return depth + 1
     return None
 
 
 def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:
-    """Whether these keys may sign this delegation: they have every right that it gives.
+    """Return whether the signers of a delegation hold every right that it grants.
 
-    What a delegation of the same scope gives does not count: who was given a scope cannot extend
-    what it was given, and no delegation hangs on one that it would replace.
+    Grants from a delegation of the same scope do not count. Delegates therefore cannot extend their
+    own rights, and a delegation never depends on the one that it replaces.
+
+    Args:
+        trust: The current signing authority.
+        delegation: The delegation to check.
+        keys: The keys that signed it.
     """
     scope = delegation.scope
-    above = replace(
+    parent_trust = replace(
         trust,
         grants=tuple(
             grant
@@ -286,24 +357,24 @@ def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> 
         ),
         revocation_trust=None,
     )
-    return bool(above.list_grants("delegation", scope, keys)) and all(
-        _may_delegate_role(above, role, delegation, keys) for role in delegation.roles
+    return bool(parent_trust.list_grants("delegation", scope, keys)) and all(
+        _may_delegate_role(parent_trust, role, delegation, keys) for role in delegation.roles
     )
 
 
 def _may_delegate_role(
     trust: Trust, role: str, delegation: Delegation, keys: frozenset[str]
 ) -> bool:
-    act = next(
-        (act for act, right in SIGNING_RULES.items() if right == SigningRule(role, True)), None
+    action = next(
+        (action for action, rule in SIGNING_RULES.items() if rule == SigningRule(role, True)), None
     )
-    if act is None:
-        return True  # an unknown word gives nothing
+    if action is None:
+        return True  # An unknown role grants nothing, so it needs no authority.
     until = limits.int_abs_max if delegation.until is None else delegation.until
     return any(
         delegation.members_max <= grant.members_max
         and (grant.until is None or until <= grant.until)
-        for grant in trust.list_grants(act, delegation.scope, keys)
+        for grant in trust.list_grants(action, delegation.scope, keys)
     )
 
 
@@ -329,7 +400,7 @@ def _delegated_grants(signed: SignedDelegation, depth: int, now_ms: int) -> list
 
 @memoized
 def intern_trust(trust: Trust) -> Trust:
-    """Equal ones as one object, where many peers remember together: they compare at once."""
+    """Return one shared object for equal `Trust` values while caching, so comparing is fast."""
     return trust
 
 
@@ -346,27 +417,26 @@ BODY_TYPES: dict[str, type[StewardBody]] = {
 
 
 def get_document_scope(body: StewardBody) -> str:
-    """What a document speaks for: `*`, a region, a cluster or a full address."""
+    """Return a steward document's scope: `*`, a region, a cluster or a full address."""
     if isinstance(body, Roster):
         return body.cluster
     return "*" if isinstance(body, Root) else body.scope
 
 
-# What is signed → the type of the document that says it.
 _DOCUMENT_TYPE_BY_ACTION = (
-    {act: f"soma/{act}/1" for act in SIGNING_RULES}
+    {action: f"soma/{action}/1" for action in SIGNING_RULES}
     | dict.fromkeys(("halt", "pause", "resume"), ORDER)
     | dict.fromkeys(("approve", "deny"), DECISION)
 )
 
 
 def document_type_for_action(action: str) -> str:
-    """The type of the document that says a word of the table."""
+    """Return the wire type of the document for an action, such as `soma/order/1` for `halt`."""
     return _DOCUMENT_TYPE_BY_ACTION[action]
 
 
 def get_document_action(body: StewardBody) -> str:
-    """The word of the table (`soma_protocol.governance.trust.SIGNING_RULES`) for a document."""
+    """Return the `SIGNING_RULES` action that a document performs, such as `roster` or `halt`."""
     if isinstance(body, Order):
         return body.order
     return body.decision if isinstance(body, Decision) else body.type.split("/")[1]
@@ -375,15 +445,29 @@ def get_document_action(body: StewardBody) -> str:
 def find_authorization_error(
     body: StewardBody, scope: str, keys: frozenset[str], trust: Trust
 ) -> RuleError | None:
-    """Why those who signed may not sign this together; AUTH-14 to AUTH-16, None where they may."""
-    act = get_document_action(body)
-    grant = trust.find_grant(act, scope, keys)
+    """Return the error if these keys may not sign a document (AUTH-14 to AUTH-16), or None.
+
+    Args:
+        body: The document.
+        scope: Its scope.
+        keys: The keys that signed it.
+        trust: The current signing authority.
+    """
+    action = get_document_action(body)
+    grant = trust.find_grant(action, scope, keys)
     if grant is None:
-        return RuleError("AUTH-16", f"{len(keys)} signatures are too few for a {act} of {scope}")
+        return RuleError(
+            "AUTH-16",
+            f"too few signatures ({len(keys)}) for a {action} document with scope {scope}",
+        )
     if isinstance(body, Delegation) and not may_delegate(trust, body, keys):
-        return RuleError("AUTH-15", "it gives more than those who signed it have")
+        return RuleError("AUTH-15", "the delegation grants more rights than its signers have")
     if isinstance(body, Roster) and len(body.members) > grant.members_max:
         active = sum(member.active for member in body.members)
         if active > grant.members_max:
-            return RuleError("AUTH-14", f"{active} members, {grant.members_max} are allowed")
+            return RuleError(
+                "AUTH-14",
+                f"the roster has {active} active members; its signers may admit at most "
+                f"{grant.members_max}",
+            )
     return None

@@ -1,16 +1,13 @@
-"""Opening steward documents: the one check of what stewards signed, on bytes, in visible order.
+"""Sign and verify steward documents. All checks are here, in the order in which they run.
 
-A steward document is an envelope with a `head` beside `signed`: the stewards' signed head of this
-very document (`Head`), so that it can be copied into heartbeats. Both carry the
-signatures of the same stewards; `soma_protocol.governance.trust` says whether those are enough. A
-document that too few have signed yet is a part (`open_part`), and parts of one document are put
-together (`joined`).
+A steward document is an envelope with an additional `head`: a separately signed `DocumentHead` that
+peers copy into heartbeats. The same stewards sign both, and `trust` decides whether they are
+enough. A document with too few signatures is *partial*, and partial copies of one document can be
+merged. `effective` decides which of several valid documents applies.
 
-Not here: which of several valid documents is in force (`soma_protocol.governance.effective`).
-
-The marker of a network, `NETWORK.json`, is root version 1 as signed, and the cluster as a hint. It
-is not signed as a whole: the digest of the root is the network's id, and a signed roster must
-confirm the cluster.
+The network marker, `NETWORK.json`, holds the signed first root and the cluster name as a hint. The
+marker itself is unsigned: the root's digest is the network id, and a signed roster must confirm the
+cluster.
 """
 
 from __future__ import annotations
@@ -54,12 +51,18 @@ from soma_protocol.signing import (
 )
 from soma_protocol.wire import ClusterName
 
-_NON_ROOT_TYPES = tuple(type_ for type_ in BODY_TYPES if type_ != ROOT)
-
 
 @record
 class StewardDocument:
-    """A verified steward document; `number` is its version, 0 for an order or a revocation."""
+    """A steward document whose signatures have been verified.
+
+    Attributes:
+        number: Its version, or 0 if it is unversioned.
+        keys: The public keys that signed it.
+        body: Its parsed content.
+        head: Its signed head, as decoded JSON.
+        data: Its complete encoded form.
+    """
 
     type: str
     scope: str
@@ -72,9 +75,18 @@ class StewardDocument:
 
 
 def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
-    """Sign a document and its head with stewards' keys; `network` is empty for a first root."""
-    value = wire.dump(body)
-    digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(value)))
+    """Sign a steward document and its head, and return the encoded document.
+
+    Args:
+        body: The content of the document.
+        network: The network id, or "" for the first root.
+        *signers: The stewards' keys.
+
+    Raises:
+        ValueError: The document is too large.
+    """
+    fields = wire.dump(body)
+    digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(fields)))
     head = DocumentHead(
         network=network or digest,
         of=body.type,
@@ -83,18 +95,24 @@ def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
         hash=digest,
     )
     signed_head = canonical.decode(sign_envelope(HEAD, wire.dump(head), signers))
-    data = sign_envelope(body.type, value, signers, rest={"head": signed_head})
+    data = sign_envelope(body.type, fields, signers, rest={"head": signed_head})
     if len(data) > limits.steward_bytes_max:
-        raise ValueError(f"document of {len(data)} bytes; {limits.steward_bytes_max} are allowed")
+        raise ValueError(
+            f"the document has {len(data)} bytes; the limit is {limits.steward_bytes_max}"
+        )
     return data
 
 
 @memoized
 def verify_first_root(data: bytes, network: str | None = None) -> StewardDocument:
-    """Root version 1: it verifies under its own keys, and its digest is the network's id.
+    """Verify root version 1 against its own keys. Its digest is the network id.
 
-    `network` is the pinned id; None accepts any (first use). RuleError ROOT-1 to ROOT-3, ROOT-6,
-    ROOT-10, AUTH-4 to AUTH-6.
+    Args:
+        data: The encoded root.
+        network: The pinned network id, or None to trust any root on first use.
+
+    Raises:
+        RuleError: ROOT-1 to ROOT-3, ROOT-6, ROOT-10, or AUTH-4 to AUTH-6.
     """
     return _verify_first_root(data, _parse_steward_envelope(data, (ROOT,)), network)
 
@@ -102,25 +120,30 @@ def verify_first_root(data: bytes, network: str | None = None) -> StewardDocumen
 def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> StewardDocument:
     root = wire.validate(Root, envelope.body, "ROOT-1")
     if network is not None and envelope.digest != network:
-        raise RuleError("ROOT-2", f"another root ({envelope.digest[:8]}…) than the pinned one")
+        raise RuleError("ROOT-2", f"the root ({envelope.digest[:8]}…) differs from the pinned one")
     if (root.version, root.network, root.prev) != (1, "", None):
-        raise RuleError("ROOT-3", "the first root has version 1 and names no network and no prev")
+        raise RuleError("ROOT-3", "the first root must have version 1 and no network or prev field")
     _check_consistency(root)
     keys = _signing_keys(envelope)
-    own = build_root_trust(envelope.digest, root, envelope.digest)
+    root_trust = build_root_trust(envelope.digest, root, envelope.digest)
     for key in sorted(keys):
-        if not own.may_sign("root", "*", key):
-            raise RuleError("AUTH-4", f"{key[:8]}… signed it, whom it does not name for that")
-    if own.find_grant("root", "*", keys) is None:
-        raise RuleError("ROOT-10", "too few of the stewards that it names signed it")
+        if not root_trust.may_sign("root", "*", key):
+            raise RuleError(
+                "AUTH-4", f"the root is signed by {key[:8]}…, which does not hold its root role"
+            )
+    if root_trust.find_grant("root", "*", keys) is None:
+        raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
     return _verify_signatures_and_head(data, envelope, root, keys, envelope.digest)
 
 
 @memoized
 def verify_document(data: bytes, trust: Trust) -> StewardDocument:
-    """Any document that holds under `trust`: the first root, the next one, or one of another type.
+    """Verify a steward document of any type, including its signers' authority.
 
-    Raises RuleError as `open_root`, `open_next_root` and `open_steward_document` do.
+    Raises:
+        RuleError: As in `verify_first_root` and `verify_next_root` for a root. For other types
+            ENV-*, AUTH-1 to AUTH-6, AUTH-12, AUTH-14 to AUTH-16, or ROOT-11 if the root has expired
+            and the document is not a halt or pause.
     """
     envelope = _parse_steward_envelope(data, tuple(BODY_TYPES))
     if envelope.type != ROOT:
@@ -132,42 +155,38 @@ def verify_document(data: bytes, trust: Trust) -> StewardDocument:
 
 @memoized
 def verify_next_root(data: bytes, trust: Trust) -> StewardDocument:
-    """The root that follows the one of `trust`: both root roles signed it, each to its threshold.
+    """Verify a root rotation, which must meet the thresholds of both the old and the new root.
 
-    Raises RuleError: ENV-*, ROOT-1, AUTH-2, ROOT-6 to ROOT-10, AUTH-4 to AUTH-6.
+    Raises:
+        RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-10, AUTH-2, or AUTH-4 to AUTH-6.
     """
     return _verify_next_root(data, _parse_steward_envelope(data, (ROOT,)), trust)
 
 
 def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
-    part = _verify_partial(data, envelope, trust)
-    root = part.body
+    document = _verify_partial(data, envelope, trust)
+    root = document.body
     assert isinstance(root, Root)
-    if trust.find_grant("root", "*", part.keys) is None:
-        raise RuleError("ROOT-9", f"too few stewards of root {trust.root.version} signed it")
+    if trust.find_grant("root", "*", document.keys) is None:
+        raise RuleError(
+            "ROOT-9",
+            f"the new root is signed by too few stewards of root version {trust.root.version}",
+        )
     if (
-        build_root_trust(trust.network, root, part.digest).find_grant("root", "*", part.keys)
+        build_root_trust(trust.network, root, document.digest).find_grant(
+            "root", "*", document.keys
+        )
         is None
     ):
-        raise RuleError("ROOT-10", "too few of the stewards that it names signed it")
-    return part
-
-
-@memoized
-def verify_non_root_document(data: bytes, trust: Trust) -> StewardDocument:
-    """A document of another type than a root, which `trust` lets its signers sign together.
-
-    Raises RuleError: ENV-* for the envelope, AUTH-1 to AUTH-6, AUTH-12, AUTH-14 to AUTH-16 here;
-    ROOT-11 where the root has ended, under which stewards can still stop peers.
-    """
-    return _verify_non_root(data, _parse_steward_envelope(data, _NON_ROOT_TYPES), trust)
+        raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
+    return document
 
 
 def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
     document = _verify_partial(data, envelope, trust)
     body = document.body
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
-        raise RuleError("ROOT-11", "the root has ended; its stewards have to sign the next one")
+        raise RuleError("ROOT-11", "the root has expired; its stewards must sign a new one")
     if (error := find_authorization_error(body, document.scope, document.keys, trust)) is not None:
         raise error
     return document
@@ -175,9 +194,10 @@ def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDo
 
 @memoized
 def verify_partial_document(data: bytes, trust: Trust) -> StewardDocument:
-    """A document that some of those who may have signed, perhaps not yet enough of them.
+    """Verify a steward document whose signatures are authorized but may still be too few.
 
-    Raises RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-8 for a root; AUTH-1 to AUTH-6, AUTH-12.
+    Raises:
+        RuleError: ENV-*, AUTH-1 to AUTH-6 or AUTH-12; for a root also ROOT-1 or ROOT-6 to ROOT-8.
     """
     return _verify_partial(data, _parse_steward_envelope(data, tuple(BODY_TYPES)), trust)
 
@@ -190,106 +210,120 @@ def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDoc
     rule = "ROOT-1" if envelope.type == ROOT else "AUTH-1"
     body = wire.validate(BODY_TYPES[envelope.type], envelope.body, rule)
     if body.network != trust.network:
-        raise RuleError("AUTH-2", f"document of another network ({body.network[:8]}…)")
+        raise RuleError("AUTH-2", f"the document belongs to another network ({body.network[:8]}…)")
     _check_version_chain(body, trust)
     _check_consistency(body)
     scope = get_document_scope(body)
     keys = _signing_keys(envelope)
-    act = get_document_action(body)
-    others = [key for key in sorted(keys) if not trust.may_sign(act, scope, key)]
-    if others and isinstance(body, Root):
-        own = build_root_trust(trust.network, body, "")
-        others = [key for key in others if not own.may_sign(act, scope, key)]
-    if others:
-        raise RuleError("AUTH-4", f"{others[0][:8]}… signed it, who has no authority over {scope}")
+    action = get_document_action(body)
+    unauthorized = [key for key in sorted(keys) if not trust.may_sign(action, scope, key)]
+    if unauthorized and isinstance(body, Root):
+        new_trust = build_root_trust(trust.network, body, "")
+        unauthorized = [key for key in unauthorized if not new_trust.may_sign(action, scope, key)]
+    if unauthorized:
+        raise RuleError(
+            "AUTH-4", f"signed by key {unauthorized[0][:8]}…, which has no authority over {scope}"
+        )
     return _verify_signatures_and_head(data, envelope, body, keys, trust.network)
 
 
 def _check_version_chain(body: StewardBody, trust: Trust) -> None:
     if isinstance(body, Root):
         if body.version != trust.root.version + 1:
-            follows = f"root version {body.version} does not follow {trust.root.version}"
-            raise RuleError("ROOT-7", follows)
+            reason = f"root version {body.version} does not follow version {trust.root.version}"
+            raise RuleError("ROOT-7", reason)
         if body.prev != trust.digest:
-            raise RuleError("ROOT-8", "its prev is not the root that is in force")
+            raise RuleError("ROOT-8", "the new root's prev field does not match the current root")
     elif isinstance(body, Charter | Roster | Delegation) and (
         (body.prev is None) != (body.version == 1)
     ):
-        raise RuleError("AUTH-3", "prev is null exactly in version 1")
+        raise RuleError("AUTH-3", "prev must be null in version 1 and set in later versions")
 
 
 def _check_consistency(body: StewardBody) -> None:
     rule = "ROOT-6" if isinstance(body, Root) else "AUTH-12"
-    if not isinstance(body, Revocation) and (fault := body.find_inconsistency()):
-        raise RuleError(rule, fault)
+    if not isinstance(body, Revocation) and (reason := body.find_inconsistency()):
+        raise RuleError(rule, reason)
 
 
 def _verify_signatures_and_head(
     data: bytes, envelope: Envelope, body: StewardBody, keys: frozenset[str], network: str
 ) -> StewardDocument:
-    """Every signature is checked, each once, and the head's, which is of the same keys."""
+    """Verify each signature once, and check that the head matches the document and signers."""
     if not envelope.all_signatures_valid():
-        raise RuleError("AUTH-5", "a steward's signature does not verify")
+        raise RuleError("AUTH-5", "a steward's signature is invalid")
     head = envelope.rest.get("head")
     scope = get_document_scope(body)
     digest = envelope.digest
     if len(canonical.encode_unchecked(head)) > limits.document_bytes_max:
-        raise RuleError("ENV-1", "its head is too large for anybody to copy")
-    opened, signers = _verify_head_signatures(parse_decoded_envelope(head, (HEAD,)))
+        raise RuleError("ENV-1", "the document's signed head is too large")
+    parsed_head, signers = _verify_head_signatures(parse_decoded_envelope(head, (HEAD,)))
     number = getattr(body, "version", 0)
-    said = (opened.network, opened.of, opened.scope, opened.number, opened.hash, signers)
-    if said != (network, envelope.type, scope, number, digest, keys):
-        raise RuleError("AUTH-6", "its signed head is that of another document or steward")
+    claimed = (
+        parsed_head.network,
+        parsed_head.of,
+        parsed_head.scope,
+        parsed_head.number,
+        parsed_head.hash,
+        signers,
+    )
+    if claimed != (network, envelope.type, scope, number, digest, keys):
+        raise RuleError(
+            "AUTH-6", "the signed head belongs to a different document or has different signers"
+        )
     assert isinstance(head, dict)
     return StewardDocument(envelope.type, scope, number, digest, keys, body, head, data)
 
 
 class MissingSignatures(NamedTuple):
-    """How many more signatures a document needs, and whose it can be."""
+    """The number of signatures that a document still needs, and the stewards who can sign."""
 
     more: int
     names: frozenset[str]
 
 
 def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingSignatures:
-    """What a document that was opened as a part lacks; a root needs two thresholds."""
-    act = get_document_action(document.body)
+    """Return the signatures that a partial document lacks. A root must meet two thresholds."""
+    action = get_document_action(document.body)
     scope = document.scope
     keys = document.keys
-    old, names = trust.count_missing_signatures(act, scope, keys)
+    missing, names = trust.count_missing_signatures(action, scope, keys)
     if isinstance(document.body, Root):
-        own = build_root_trust(trust.network, document.body, document.digest)
-        new, others = own.count_missing_signatures(act, scope, keys)
-        both = [some for number, some in ((old, names), (new, others)) if number]
-        return MissingSignatures(max(old, new), frozenset().union(*both))
-    return MissingSignatures(old, names)
+        new_trust = build_root_trust(trust.network, document.body, document.digest)
+        missing_in_new, new_names = new_trust.count_missing_signatures(action, scope, keys)
+        candidates = [
+            group for count, group in ((missing, names), (missing_in_new, new_names)) if count
+        ]
+        return MissingSignatures(max(missing, missing_in_new), frozenset().union(*candidates))
+    return MissingSignatures(missing, names)
 
 
 def merge_partial_documents(parts: Sequence[StewardDocument]) -> bytes:
-    """The bytes of a document with the signatures of all its parts; ValueError if they are of two.
+    """Merge the signatures of verified partial copies of one document, and encode the result.
 
-    The parts were opened: each signature verifies.
+    Raises:
+        ValueError: The copies are of different documents.
     """
     if len({part.digest for part in parts}) != 1:
-        raise ValueError("these are parts of different documents")
+        raise ValueError("cannot merge signatures of different documents")
     values = [canonical.decode(part.data) for part in parts]
-    whole = values[0]
-    whole["signatures"] = _merge_signatures([value["signatures"] for value in values])
-    whole["head"]["signatures"] = _merge_signatures(
+    merged = values[0]
+    merged["signatures"] = _merge_signatures([value["signatures"] for value in values])
+    merged["head"]["signatures"] = _merge_signatures(
         [value["head"]["signatures"] for value in values]
     )
-    return canonical.encode(whole)
+    return canonical.encode(merged)
 
 
 def split_by_signer(document: StewardDocument, trust: Trust) -> list[StewardDocument]:
-    """One part for each signature of a document that was opened under `trust`."""
-    found = []
+    """Split a verified document into partial copies that carry one signature each."""
+    partials = []
     for key in sorted(document.keys):
         value = canonical.decode(document.data)
         for signed in (value, value["head"]):
-            signed["signatures"] = [one for one in signed["signatures"] if one["key"] == key]
-        found.append(verify_partial_document(canonical.encode(value), trust))
-    return found
+            signed["signatures"] = [entry for entry in signed["signatures"] if entry["key"] == key]
+        partials.append(verify_partial_document(canonical.encode(value), trust))
+    return partials
 
 
 def _merge_signatures(signature_lists: Sequence[list[dict[str, str]]]) -> list[dict[str, str]]:
@@ -303,29 +337,35 @@ def _signing_keys(envelope: Envelope) -> frozenset[str]:
 
 @memoized
 def verify_head(data: bytes, trust: Trust) -> DocumentHead:
-    """A signed head, under the authority for the document that it names; HEAD-1, HEAD-2."""
+    """Verify a signed document head and its signers' authority over the referenced document.
+
+    Raises:
+        RuleError: The head is malformed (HEAD-1) or is not properly signed (HEAD-2).
+    """
     head, keys = _verify_head_signatures(parse_envelope(data, (HEAD,), limits.document_bytes_max))
-    acts = [act for act in SIGNING_RULES if document_type_for_action(act) == head.of]
+    actions = [action for action in SIGNING_RULES if document_type_for_action(action) == head.of]
     if head.network != trust.network or not any(
-        trust.find_grant(act, head.scope, keys) for act in acts
+        trust.find_grant(action, head.scope, keys) for action in actions
     ):
-        raise RuleError("HEAD-2", "not signed by stewards with authority over what it names")
+        raise RuleError(
+            "HEAD-2", "the head is not signed by stewards with authority over its document"
+        )
     return head
 
 
 def _verify_head_signatures(envelope: Envelope) -> tuple[DocumentHead, frozenset[str]]:
-    """A head and its signers, each signature verified."""
+    """Parse a head, verify all its signatures, and return it with the signing keys."""
     head = wire.validate(DocumentHead, envelope.body, "HEAD-1")
     keys = _signing_keys(envelope)
     if not envelope.all_signatures_valid():
-        raise RuleError("HEAD-2", "a steward's signature does not verify")
+        raise RuleError("HEAD-2", "a steward's signature on the head is invalid")
     return head, keys
 
 
 def has_unknown_fields(document: StewardDocument) -> bool:
-    """Whether a document has members that this version does not know.
+    """Return whether a document has fields that this version of the software does not know.
 
-    Signing a new version over it would silently drop them.
+    Signing a new version based on it would silently drop them.
     """
     return _has_unknown_fields(canonical.decode(document.data)["signed"], wire.dump(document.body))
 
@@ -339,27 +379,36 @@ def _has_unknown_fields(received: Any, understood: Any) -> bool:
         )
     if isinstance(received, list):
         return any(
-            _has_unknown_fields(one, other) for one, other in zip(received, understood, strict=True)
+            _has_unknown_fields(element, parsed)
+            for element, parsed in zip(received, understood, strict=True)
         )
     return False
 
 
 @record(kw_only=True)
 class NetworkMarker:
-    """What NETWORK.json says; `root` is the whole signed document."""
+    """The content of `NETWORK.json`: the cluster name and the signed first root."""
 
     cluster: ClusterName
     root: dict[str, Any]
 
 
 def build_marker(cluster: str, root: bytes) -> bytes:
-    """The marker of a network with this first root."""
+    """Encode `NETWORK.json` from a cluster name and the signed first root."""
     return canonical.encode({"cluster": cluster, "root": canonical.decode(root)})
 
 
 @memoized
 def verify_marker(data: bytes, network: str | None) -> tuple[str, StewardDocument]:
-    """(cluster, root version 1); RuleError ROOT-4 for its form, ROOT-* and ENV-* for the root."""
+    """Verify `NETWORK.json`, and return its cluster name and first root.
+
+    Args:
+        data: The content of the file.
+        network: The pinned network id, or None to accept any.
+
+    Raises:
+        RuleError: The marker is malformed (ROOT-4), or its root is invalid (ROOT-*, ENV-*).
+    """
     canonical.decode(data)
     marker = wire.validate(NetworkMarker, data, "ROOT-4")
     return marker.cluster, verify_first_root(canonical.encode(marker.root), network)
