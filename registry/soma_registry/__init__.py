@@ -1,6 +1,6 @@
-"""The shared folder, behind the port `Share`. Finds, reads with caps, places; decides nothing.
+"""Access to the shared folder: its interface, its backends and its file layout.
 
-`share` is the port, a written contract. `folder`, `memory` and `faulty` are its adapters; one suite
-(`tests/contract`) holds all of them to it. Imports go `registry → protocol`, never to `peer`.
-This package does *not* verify signatures and does not know what a file means.
+`interface` defines `Share`. `folder`, `nats` and `memory` implement it, and the suite in
+`tests/contract` tests all of them. The other modules locate, read and write the protocol's files
+within size limits. This package does not verify signatures, and it never imports `peer`.
 """

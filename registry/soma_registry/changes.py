@@ -1,7 +1,6 @@
-"""Whether anything lies in a shared folder that a reader has not taken in yet; nothing is verified.
+"""A cheap, read-only check for unprocessed content in the shared folder.
 
-For commands that are typed often: to find out that nothing is new must cost next to nothing. It
-reads and never writes.
+Frequently used commands call it to skip a tick when nothing is new. It verifies nothing.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ MAX_LISTED_NAMES = 20_000
 
 @record
 class ChangeSummary:
-    """The marker, and a digest of everything that is new; b"" where nothing is."""
+    """The content of `NETWORK.json`, and a digest of all new content (empty if there is none)."""
 
     marker: bytes
     change_digest: bytes
@@ -32,48 +31,53 @@ def detect_changes(
     feeds: Mapping[tuple[str, str], int],
     documents: Collection[str],
 ) -> ChangeSummary:
-    """Compare the shared folder with what a reader knows.
+    """Check the shared folder for new messages, feed pages and steward documents.
 
-    That is the members, up to which number it holds the feed of an author and epoch, and the
-    digests of what stewards signed.
+    Args:
+        share: The shared folder.
+        local_name: The local peer's short name.
+        members: The short names of the members whose heartbeats to check.
+        feeds: The highest feed sequence number received, by (author, epoch).
+        documents: The digests of the steward documents that are already known.
     """
     marker = steward_documents.fetch_marker(share)
-    news = _list_names(share, layout.inbox_folder(local_name))
-    known = {one[:length] for one in documents for length in (8, 16)}
+    changes = _list_names(share, layout.inbox_folder(local_name))
+    known_prefixes = {digest[:length] for digest in documents for length in (8, 16)}
     for folder in (layout.CHARTER, layout.ORDERS):
         for name in _list_names(share, folder):
-            if name.endswith(".json") and name.split(".")[-2] not in known:
-                news.append(name)
-    beats = peer_folder.fetch_heartbeats(share, members, [None] * len(members))
-    for data in beats:
+            if name.endswith(".json") and name.split(".")[-2] not in known_prefixes:
+                changes.append(name)
+    heartbeats = peer_folder.fetch_heartbeats(share, members, [None] * len(members))
+    for data in heartbeats:
         if isinstance(data, bytes) and (
-            said := _describe_heartbeat_change(data, local_name, feeds)
+            change := _describe_heartbeat_change(data, local_name, feeds)
         ):
-            news.append(said)
+            changes.append(change)
     return ChangeSummary(
-        marker, content_digest("\n".join(news).encode("utf-8", "surrogatepass")) if news else b""
+        marker,
+        content_digest("\n".join(changes).encode("utf-8", "surrogatepass")) if changes else b"",
     )
 
 
 def _list_names(share: Share, folder: str) -> list[str]:
     try:
         return share.list_names(folder, MAX_LISTED_NAMES)
-    except MissingError:  # the next tick makes it
+    except MissingError:  # The next tick creates the folder.
         return []
 
 
 def _describe_heartbeat_change(
     data: bytes, local_name: str, feeds: Mapping[tuple[str, str], int]
 ) -> str | None:
-    """What a heartbeat tells a reader to fetch."""
+    """Return a token for the mail or feed pages that a heartbeat announces, or None."""
     try:
-        beat = canonical.decode(data)["signed"]
-        author = str(beat["author"])
-        feed = beat["feed"]
-        if local_name in beat["mail"]:
-            return f"{author} keeps mail {beat['seq']}"
+        heartbeat = canonical.decode(data)["signed"]
+        author = str(heartbeat["author"])
+        feed = heartbeat["feed"]
+        if local_name in heartbeat["mail"]:
+            return f"{author} keeps mail {heartbeat['seq']}"
         if feed is not None and feed["seq"] > feeds.get((author, feed["epoch"]), 0):
             return f"{author} {feed['epoch']} {feed['seq']}"
-    except (RuleError, KeyError, TypeError):  # a tick says what is wrong with it
+    except (RuleError, KeyError, TypeError):  # The next tick reports the invalid heartbeat.
         return None
     return None

@@ -1,17 +1,14 @@
-"""The file system below a shared folder: the way down, what is done there, and what went wrong.
+"""Low-level file operations below a shared folder, which never follow links.
 
-A `Walk` follows no link. The functions of `os` take its `Spot` as it is:
-`os.stat(spot.prefix + name, dir_fd=spot.fd)`. It is a descriptor without a prefix where the system
-has `dir_fd`, else a prefix without a descriptor. Then every step is opened relative to the one
-before with O_NOFOLLOW, so nobody can slip a link in between (SHARE-2). Where it has not (Windows)
-every step is looked at first; a link made in between is followed, and the system asks for a
-privilege to make one.
+A `PathResolver` returns a `DirectoryHandle` that `os` functions can use directly:
+`os.stat(handle.prefix + name, dir_fd=handle.fd)`. If the system supports `dir_fd`, each component
+is opened relative to its parent with O_NOFOLLOW, so a link cannot be swapped in (SHARE-2). On
+Windows each component is checked first. A link created after that check is followed, but creating
+links requires a privilege there.
 
-Handles live as long as the walk: one operation, never longer (they go stale when a drive returns).
-The root itself may be reached through links: that was the user's choice. A `Walk` and what is done
-at a `Spot` may raise OSError; `explained` makes it an error of protocol/soma_protocol/errors.py, for every
-operation in the same way (SHARE-15, SHARE-16, SHARE-18), which says what is wrong and what happens
-or is to be done next. Nothing here is tried again.
+Handles last for one operation only, because they go stale when a drive is remounted. The root
+itself may be a link, since the user chose it. These functions raise OSError and never retry.
+`translate_os_error` converts such errors uniformly (SHARE-15, SHARE-16, SHARE-18).
 """
 
 from __future__ import annotations
@@ -34,36 +31,38 @@ from soma_protocol.errors import (
 )
 from soma_registry.interface import Rank, is_listed, select_names
 
-# A link under O_NOFOLLOW is ELOOP, or ENOTDIR where a folder was wanted; a socket is ENXIO.
+# With O_NOFOLLOW a link gives ELOOP, or ENOTDIR if a folder was expected. A socket gives ENXIO.
 SPECIAL_FILE_ERRNOS = {errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENXIO}
 DENIED_ERRNOS = {errno.EACCES, errno.EPERM, errno.EROFS}
 DISK_FULL_ERRNOS = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
 UNSUPPORTED_ERRNOS = {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS}
 
 _IN_USE_WINERRORS = (32, 33)  # sharing violation, lock violation
-_SHARING_WINERRORS = (5, *_IN_USE_WINERRORS)  # 5 is also what a lack of permission is called
+_SHARING_WINERRORS = (5, *_IN_USE_WINERRORS)  # Error 5 can also mean a lack of permission.
 
 
 def translate_os_error(error: OSError, path: str) -> ShareError:
-    """The error of ours that `error` means for `path`; "" is the root."""
+    """Convert an OSError on a shared-folder path ("" for the root) to the matching ShareError."""
     code = error.errno
-    said = f"{path or 'the root'}: {error.strerror or error}"
+    problem = f"{path or 'the root'}: {error.strerror or error}"
     if code == errno.ENOENT:
-        return MissingError(f"{said}; it may appear later")
+        return MissingError(f"{problem}; it may appear later")
     if code in SPECIAL_FILE_ERRNOS:
-        return SpecialFileError(f"{said}; its owner can remove what stands there")
+        return SpecialFileError(f"{problem}; ask the folder's owner to remove that entry")
     if code in DISK_FULL_ERRNOS:
-        return ShareFullError(f"{said}; free space on the drive, the next tick tries again")
+        return ShareFullError(
+            f"{problem}; free up space on the drive, and the next tick will retry"
+        )
     if code in DENIED_ERRNOS and getattr(error, "winerror", None) not in _IN_USE_WINERRORS:
         return ShareDeniedError(
-            f"{said}; ask the owner of the folder for access, or close what has it open"
+            f"{problem}; ask the folder's owner for access, or close the program that has it open"
         )
-    return ShareUnavailableError(f"{said}; is the drive well? The next tick tries again")
+    return ShareUnavailableError(f"{problem}; check the drive, and the next tick will retry")
 
 
 @contextmanager
 def translating_os_errors(path: str) -> Iterator[None]:
-    """Raise `explain(error, path)` for an OSError of the block."""
+    """Convert any OSError in the `with` block to the matching ShareError for `path`."""
     try:
         yield
     except OSError as error:
@@ -71,25 +70,25 @@ def translating_os_errors(path: str) -> Iterator[None]:
 
 
 def is_sharing_violation(error: OSError) -> bool:
-    """Whether Windows says that somebody has the file open (or a virus scanner looks at it)."""
+    """Return whether a Windows error means that another process may have the file open."""
     return getattr(error, "winerror", None) in _SHARING_WINERRORS
 
 
 def may_be_in_use(error: OSError) -> bool:
-    """Whether a name may not be replaced or removed because somebody has the file open.
+    """Return whether a rename or delete may have failed because the file is open elsewhere.
 
-    On a Linux client of a Windows drive that is EBUSY, or EACCES, like a lack of permission.
+    A Linux client of a Windows drive reports this as EBUSY, or as EACCES like a lack of permission.
     """
     return is_sharing_violation(error) or error.errno in (errno.EACCES, errno.EBUSY)
 
 
 _CHUNK_BYTES = 1024 * 1024
-_JUNCTION_TAG = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat calls a folder
+_JUNCTION_TAG = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat reports as a folder.
 
 DIRECTORY_OPEN_FLAGS = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0)
 SAFE_OPEN_FLAGS = (
     getattr(os, "O_NOFOLLOW", 0)
-    | getattr(os, "O_NONBLOCK", 0)  # a FIFO without a writer opens at once
+    | getattr(os, "O_NONBLOCK", 0)  # Opening a FIFO must not wait for a writer.
     | getattr(os, "O_NOCTTY", 0)
     | getattr(os, "O_CLOEXEC", 0)
     | getattr(os, "O_BINARY", 0)
@@ -99,19 +98,19 @@ _READ_FLAGS = os.O_RDONLY | SAFE_OPEN_FLAGS
 
 
 class DirectoryHandle(NamedTuple):
-    """Either a descriptor and no prefix, or a prefix (with its slash) and no descriptor."""
+    """An open directory: a descriptor with an empty prefix, or a path prefix ending in `/`."""
 
     fd: int | None
     prefix: str
 
 
 def is_folder(status: os.stat_result) -> bool:
-    """Whether an lstat result is that of a real folder, neither a link nor a junction."""
+    """Return whether an lstat result is a real directory, and not a link or junction."""
     return stat.S_ISDIR(status.st_mode) and getattr(status, "st_reparse_tag", 0) != _JUNCTION_TAG
 
 
 def is_writable(directory: DirectoryHandle) -> bool:
-    """Whether the modes of the folder let us change its names."""
+    """Return whether this process may create, rename and delete entries in a directory."""
     return os.access(
         directory.prefix or ".",
         os.W_OK | os.X_OK,
@@ -121,21 +120,28 @@ def is_writable(directory: DirectoryHandle) -> bool:
 
 
 def open_folder(directory: DirectoryHandle) -> int | None:
-    """A handle that can be listed, synced and changed; None where folders cannot be opened."""
+    """Open a directory for listing, syncing and chmod, or return None if the OS cannot."""
     if directory.fd is not None:
         return os.open(".", DIRECTORY_OPEN_FLAGS, dir_fd=directory.fd)
     return os.open(directory.prefix, DIRECTORY_OPEN_FLAGS) if hasattr(os, "O_DIRECTORY") else None
 
 
 def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: int) -> bytes:
-    """The bytes of a regular file, and of nothing else (SHARE-6, SHARE-7)."""
+    """Read a whole regular file, rejecting any other file type (SHARE-6, SHARE-7).
+
+    Args:
+        directory: The folder that contains the file.
+        name: The file name.
+        path: The path to show in error messages.
+        bytes_max: The size above which OversizedError is raised.
+    """
     fd = _open_regular(directory, name, path)
     try:
         size = os.fstat(fd).st_size
         if size > bytes_max:
             raise _oversized_error(path, bytes_max)
         data = os.read(fd, size + 1)
-        # A short read of the size that was announced is the whole; anything else is looked into.
+        # Getting exactly the reported size means that this is the whole file.
         return data if len(data) == size else _read_rest(fd, data, path, bytes_max)
     finally:
         os.close(fd)
@@ -144,32 +150,40 @@ def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: in
 def read_range_at(
     directory: DirectoryHandle, name: str, path: str, offset: int, bytes_max: int
 ) -> bytes:
-    """The bytes of a regular file from `offset` on (SHARE-21)."""
+    """Read a byte range of a regular file (SHARE-21).
+
+    Args:
+        directory: The folder that contains the file.
+        name: The file name.
+        path: The path to show in error messages.
+        offset: The position of the first byte.
+        bytes_max: The maximum number of bytes to return.
+    """
     fd = _open_regular(directory, name, path)
     try:
         os.lseek(fd, offset, os.SEEK_SET)
         chunks = list[bytes]()
-        left = bytes_max
-        while left and (chunk := os.read(fd, left)):
+        remaining = bytes_max
+        while remaining and (chunk := os.read(fd, remaining)):
             chunks.append(chunk)
-            left -= len(chunk)
+            remaining -= len(chunk)
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
     finally:
         os.close(fd)
 
 
 def _open_regular(directory: DirectoryHandle, name: str, path: str) -> int:
-    before = os.lstat(directory.prefix + name) if directory.fd is None else None
-    if before is not None and not stat.S_ISREG(before.st_mode):
+    link_status = os.lstat(directory.prefix + name) if directory.fd is None else None
+    if link_status is not None and not stat.S_ISREG(link_status.st_mode):
         raise _not_regular_error(path)
     fd = os.open(directory.prefix + name, _READ_FLAGS, dir_fd=directory.fd)
     try:
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode):
             raise _not_regular_error(path)
-        if before is not None and not os.path.samestat(before, status):
-            raise OSError(errno.ESTALE, "replaced while it was opened")
-    except BaseException:  # also an interruption: nobody else could close it
+        if link_status is not None and not os.path.samestat(link_status, status):
+            raise OSError(errno.ESTALE, "the file was replaced while being opened")
+    except BaseException:  # Close the descriptor on an interrupt too.
         os.close(fd)
         raise
     return fd
@@ -188,7 +202,7 @@ def _read_rest(fd: int, data: bytes, path: str, bytes_max: int) -> bytes:
 
 
 def scan_names(directory: DirectoryHandle) -> Iterator[str]:
-    """Every name in the folder, in no order."""
+    """Yield every name in a directory, in arbitrary order."""
     fd = open_folder(directory) if directory.fd is not None else None
     try:
         with os.scandir(directory.prefix if fd is None else fd) as listing:
@@ -202,7 +216,14 @@ def scan_names(directory: DirectoryHandle) -> Iterator[str]:
 def list_visible_names(
     directory: DirectoryHandle, names_max: int, rank: Rank | None, on_progress: Callable[[], object]
 ) -> list[str]:
-    """The names that listings show (SHARE-3); `moved` is called for the others as well."""
+    """List a directory's safe, non-hidden names in sorted order (SHARE-3).
+
+    Args:
+        directory: The directory.
+        names_max: The maximum number of names to return.
+        rank: The sort key, or None to sort by name.
+        on_progress: Called for every entry, including omitted ones.
+    """
     return select_names(
         _report_progress(scan_names(directory), on_progress), names_max, rank, is_listed
     )
@@ -215,31 +236,32 @@ def _report_progress(names: Iterator[str], on_progress: Callable[[], object]) ->
 
 
 def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
-    """Add what our folder lacks of `mode` (SHARE-12); bits that its owner added stay."""
+    """Add the permission bits in `mode` to a directory, keeping its other bits (SHARE-12)."""
     fd = open_folder(directory)
     if fd is None:
         return
     try:
-        now = stat.S_IMODE(os.fstat(fd).st_mode)
-        if now & mode != mode:
-            with suppress(PermissionError):  # another's folder, or a drive without modes
-                os.fchmod(fd, now | mode)
+        current_mode = stat.S_IMODE(os.fstat(fd).st_mode)
+        if current_mode & mode != mode:
+            # Another user owns the folder, or the drive has no modes.
+            with suppress(PermissionError):
+                os.fchmod(fd, current_mode | mode)
     finally:
         os.close(fd)
 
 
 def make_world_readable(fd: int) -> None:
-    """Let others read what we write (SHARE-12)."""
+    """Set an open file's mode to 0644, if the drive supports modes (SHARE-12)."""
     if hasattr(os, "fchmod"):
         try:
             os.fchmod(fd, 0o644)
         except OSError as error:
-            if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:  # else a drive without modes
+            if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:
                 raise
 
 
 def start_writeback(fd: int, size: int) -> None:
-    """Let what was just written go to the drive while more is prepared: a hint, for large parts."""
+    """Hint to the kernel to start flushing the last `size` bytes written, if that is a lot."""
     if size >= _CHUNK_BYTES and hasattr(os, "posix_fadvise"):
         with suppress(OSError):
             end = os.lseek(fd, 0, os.SEEK_CUR)
@@ -247,18 +269,25 @@ def start_writeback(fd: int, size: int) -> None:
 
 
 def _not_regular_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a regular file; its owner can remove what stands there")
+    return SpecialFileError(f"{path}: not a regular file; ask the folder's owner to remove it")
 
 
 def _oversized_error(path: str, bytes_max: int) -> OversizedError:
-    return OversizedError(f"{path}: more than {bytes_max} bytes; ignored until it is replaced")
+    return OversizedError(
+        f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+    )
 
 
 def read_unchecked(root: DirectoryHandle, path: str, bytes_max: int) -> bytes | None:
-    """The bytes at a path below the root, good only to tell that nothing changed; or None.
+    """Read a file quickly without checking its parents for links, or return None on any failure.
 
-    Without the careful walk: a link on the way to exactly the bytes that were verified before is
-    no news either. The rest is judged with care.
+    Use the result only to detect that a file is unchanged. Following a link to bytes that were
+    already verified is harmless, but new content must be read with `read_file_at`.
+
+    Args:
+        root: The root of the shared folder.
+        path: The path relative to the root.
+        bytes_max: The size limit.
     """
     try:
         descriptor = os.open(root.prefix + path, _READ_FLAGS, dir_fd=root.fd)
@@ -282,7 +311,7 @@ SUPPORTS_DIR_FD = (
 )
 
 _ROOT_FLAGS = (
-    getattr(os, "O_PATH", os.O_RDONLY)  # search permission is enough on the way
+    getattr(os, "O_PATH", os.O_RDONLY)  # This needs only search permission.
     | getattr(os, "O_DIRECTORY", 0)
     | getattr(os, "O_CLOEXEC", 0)
 )
@@ -290,7 +319,7 @@ _SUBDIRECTORY_FLAGS = _ROOT_FLAGS | getattr(os, "O_NOFOLLOW", 0)
 
 
 class PathResolver:
-    """One operation's way through the tree; close it with `with`."""
+    """A context manager that opens directories below a root without following links."""
 
     def __init__(self, root: str, by_descriptor: bool) -> None:
         self._root = root
@@ -299,7 +328,7 @@ class PathResolver:
         self._handles: list[DirectoryHandle] = []
 
     def __enter__(self) -> PathResolver:
-        """Stand at the root; without one the shared folder is gone (SHARE-17)."""
+        """Open the root, or raise a ShareError if it is missing or inaccessible (SHARE-17)."""
         try:
             if self._by_descriptor:
                 self._handles.append(DirectoryHandle(os.open(self._root, _ROOT_FLAGS), ""))
@@ -309,11 +338,12 @@ class PathResolver:
                 raise NotADirectoryError(errno.ENOTDIR, "not a folder")
         except PermissionError as error:
             raise ShareDeniedError(
-                f"{self._root}: {error.strerror}; ask the owner of the drive for access"
+                f"{self._root}: {error.strerror}; ask the drive's owner for access"
             ) from error
         except OSError as error:
             raise ShareUnavailableError(
-                f"{self._root}: {error.strerror}; is the drive mounted and the path right?"
+                f"{self._root}: {error.strerror}; check that the drive is mounted and the path is "
+                "correct"
             ) from error
         return self
 
@@ -322,26 +352,29 @@ class PathResolver:
             _close_handle(self._handles.pop())
 
     def get_ancestor(self, depth: int) -> DirectoryHandle:
-        """The folder that is so many steps below the root, on the way to where this stands."""
+        """Return the last resolved directory's ancestor at `depth` levels below the root."""
         return self._handles[depth]
 
     def resolve(self, names: list[str]) -> DirectoryHandle:
-        """Stand in the folder `names`; what it has in common with the last one stays open.
+        """Open the directory with these path components, reusing parents that are already open.
 
-        The spot is good until the next call. Raises OSError: ENOENT, ENOTDIR or ELOOP, and others.
+        The handle is valid until the next call.
+
+        Raises:
+            OSError: A component is missing (ENOENT) or is not a real directory (ENOTDIR, ELOOP).
         """
-        mine = self._names
-        spots = self._handles
+        open_names = self._names
+        handles = self._handles
         common = len(names)
-        while mine[:common] != names[:common]:  # at 0 both are empty
+        while open_names[:common] != names[:common]:  # This ends at 0, where both are empty.
             common -= 1
-        while len(mine) > common:
-            mine.pop()
-            _close_handle(spots.pop())
+        while len(open_names) > common:
+            open_names.pop()
+            _close_handle(handles.pop())
         for name in names[common:]:
-            spots.append(_open_subdirectory(spots[-1], name))
-            mine.append(name)
-        return spots[-1]
+            handles.append(_open_subdirectory(handles[-1], name))
+            open_names.append(name)
+        return handles[-1]
 
 
 def _open_subdirectory(directory: DirectoryHandle, name: str) -> DirectoryHandle:

@@ -1,13 +1,15 @@
-"""The adapter for a folder: local disk, NFS, SMB, a synchronised folder. Keeps SHARE-1 to SHARE-21.
+"""The `Share` backend for a directory on a local disk, NFS, SMB or a synchronized folder.
 
-Every operation walks from the root anew (`Walk`), opens, slurps, closes, and keeps no handle.
-`place` is the one place where bytes get into a shared folder. A failed write, sync or close forbids
-the rename: the rename would succeed and publish rubbish. "Sync is not supported" is no failure;
-`probe` finds it out for `peer doctor`.
-On Windows a file that somebody has open can be neither replaced nor removed, so those calls are
-tried a few times, some milliseconds apart. A stale handle (NFS) is tried once more when reading.
-Nothing else is tried again here: the next tick does that.
-It does *not* interrupt a frozen drive: whoever calls has a deadline.
+It follows SHARE-1 to SHARE-21. Every operation resolves its path from the root again and keeps no
+handle open.
+
+All writes go through `write_chunks`. If writing, syncing or closing fails, the file is not renamed,
+because that would publish corrupt data. A drive that does not support syncing is tolerated, and
+`peer doctor` reports it.
+
+Windows cannot replace or remove an open file, so those calls are retried a few times within
+milliseconds. A read is retried once after a stale NFS handle. All other retries are left to the
+next tick, and callers guard against a hung drive.
 """
 
 from __future__ import annotations
@@ -57,7 +59,7 @@ from soma_registry.interface import (
     split_path,
 )
 
-MAX_REMOVED_ENTRIES = 10_000  # in one call
+MAX_REMOVED_ENTRIES = 10_000  # Per call.
 MAX_REMOVE_DEPTH = 32
 _NOT_EMPTY_ERRNOS = (errno.ENOTEMPTY, errno.EEXIST)
 _TEMPORARY_NAME_ATTEMPTS = 4
@@ -70,15 +72,15 @@ T = TypeVar("T")
 
 
 def _ignore_progress() -> None:
-    """Nobody waits."""
+    """Discard a progress notification."""
 
 
 class FolderShare:
-    """A shared folder that is a folder at `root`, which must exist (`create` makes one).
+    """A `Share` backed by a directory in the file system.
 
-    `writer` and `nonce` make the names of temporaries, `.<writer>.<nonce>`: safe names both, the
-    second a new one at each call. `pause` waits the given seconds. `moved` is called at each name
-    of a long operation: on some drives 100,000 take minutes.
+    Attributes:
+        on_progress: Called for each entry of a long operation, since 100,000 entries can take
+            minutes.
     """
 
     def __init__(
@@ -88,6 +90,15 @@ class FolderShare:
         nonce: Callable[[], str],
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
+        """Open the shared folder in an existing directory, without accessing it yet.
+
+        Args:
+            root: The directory.
+            writer: The first part of temporary file names, `.<writer>.<nonce>`. It must be a safe
+                name.
+            nonce: Returns a new safe name on each call.
+            sleep: Waits for the given seconds between retries.
+        """
         self.root = os.path.abspath(root)
         self._writer = writer
         self._nonce = nonce
@@ -97,12 +108,17 @@ class FolderShare:
 
     @classmethod
     def create(cls, root: str, writer: str, nonce: Callable[[], str]) -> FolderShare:
-        """Make the root, if need be, in a folder that exists: the only way a root comes to be."""
+        """Create the root directory if needed, and open it. Nothing else creates a root.
+
+        Args:
+            root: The directory, whose parent must exist.
+            writer: The first part of temporary file names.
+            nonce: Returns a new safe name on each call.
+        """
         try:
             os.mkdir(root, 0o755)
-            add_folder_permissions(
-                DirectoryHandle(None, f"{root}/"), 0o755
-            )  # else a founder's umask locks others out
+            # The creator's umask could otherwise lock out other users.
+            add_folder_permissions(DirectoryHandle(None, f"{root}/"), 0o755)
         except FileExistsError:
             pass
         except OSError as error:
@@ -110,7 +126,7 @@ class FolderShare:
         return cls(root, writer, nonce)
 
     def read(self, path: str, bytes_max: int) -> bytes:
-        """See `Share.read`."""
+        """Read a whole file, retrying once after a stale NFS handle; see `Share.read`."""
         *folders, name = check_path(path)
         try:
             return self._resolve_and_read(path, folders, name, bytes_max)
@@ -121,108 +137,113 @@ class FolderShare:
             return self._resolve_and_read(path, folders, name, bytes_max)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
-        """See `Share.read_part`."""
+        """Read a byte range of a file; see `Share.read_range`."""
         *folders, name = check_path(path)
-        with translating_os_errors(path), self._new_resolver() as walk:
-            spot = walk.resolve(folders)
+        with translating_os_errors(path), self._new_resolver() as resolver:
+            directory = resolver.resolve(folders)
             return self._retry_while_in_use(
-                lambda: read_range_at(spot, name, path, offset, bytes_max)
+                lambda: read_range_at(directory, name, path, offset, bytes_max)
             )
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """See `Share.read_many`."""
-        before = [None] * len(paths) if known is None else known
-        asked = list(zip(paths, map(split_path, paths), before, strict=True))
+        """Read several files, returning None for unchanged ones; see `Share.read_many`."""
+        digests = [None] * len(paths) if known is None else known
+        requests = list(zip(paths, map(split_path, paths), digests, strict=True))
         results: list[bytes | ShareError | None] = []
         try:
-            with self._new_resolver() as walk:
-                root = walk.resolve([])
-                for path, names, old in asked:
-                    # A server that waits for another client lets an open wait for half a minute.
+            with self._new_resolver() as resolver:
+                root = resolver.resolve([])
+                for path, names, known_digest in requests:
+                    # An open can block for half a minute while the server waits for another client.
                     self.on_progress()
-                    seen = None if old is None else read_unchecked(root, path, bytes_max)
-                    if seen is not None and content_digest(seen) == old:
+                    quick_read = (
+                        None if known_digest is None else read_unchecked(root, path, bytes_max)
+                    )
+                    if quick_read is not None and content_digest(quick_read) == known_digest:
                         results.append(None)
                         continue
                     self.on_progress()
                     *folders, name = names
                     try:
-                        data = read_file_at(walk.resolve(folders), name, path, bytes_max)
-                        still = old is not None and data != seen and content_digest(data) == old
-                        results.append(None if still else data)
+                        data = read_file_at(resolver.resolve(folders), name, path, bytes_max)
+                        is_unchanged = (
+                            known_digest is not None
+                            and data != quick_read
+                            and content_digest(data) == known_digest
+                        )
+                        results.append(None if is_unchanged else data)
                     except ShareError as error:
                         results.append(error)
                     except OSError as error:
                         results.append(self._retry_read(error, path, bytes_max))
-        except ShareError as error:  # the root is gone
+        except ShareError as error:  # The root is unavailable.
             return [error] * len(paths)
         return results
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
-        """See `Share.entries`."""
+        """List a folder's names with their file sizes; see `Share.list_entries`."""
         parts = check_folder(folder)
-        with translating_os_errors(folder), self._new_resolver() as walk:
-            spot = walk.resolve(parts)
-            found: list[Entry] = []
-            for name in list_visible_names(spot, names_max, rank, self.on_progress):
+        with translating_os_errors(folder), self._new_resolver() as resolver:
+            directory = resolver.resolve(parts)
+            entries: list[Entry] = []
+            for name in list_visible_names(directory, names_max, rank, self.on_progress):
                 self.on_progress()
                 with suppress(FileNotFoundError):
-                    status = os.lstat(spot.prefix + name, dir_fd=spot.fd)
-                    regular = stat.S_ISREG(status.st_mode)
-                    found.append(Entry(name, status.st_size if regular else None))
-            return found
+                    status = os.lstat(directory.prefix + name, dir_fd=directory.fd)
+                    is_regular = stat.S_ISREG(status.st_mode)
+                    entries.append(Entry(name, status.st_size if is_regular else None))
+            return entries
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
-        """See `Share.names`."""
+        """List the names in a folder; see `Share.list_names`."""
         parts = check_folder(folder)
-        with translating_os_errors(folder), self._new_resolver() as walk:
-            return list_visible_names(walk.resolve(parts), names_max, rank, self.on_progress)
+        with translating_os_errors(folder), self._new_resolver() as resolver:
+            return list_visible_names(resolver.resolve(parts), names_max, rank, self.on_progress)
 
     def write(self, path: str, data: bytes) -> None:
-        """See `Share.place`."""
+        """Create or replace a file atomically; see `Share.write`."""
         self.write_chunks(path, (data,))
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
-        """See `Share.place_file`."""
+        """Write chunks to a temporary file, sync it and rename it; see `Share.write_chunks`."""
         *folders, name = check_path(path)
-        with translating_os_errors(path), self._new_resolver() as walk:
-            spot = walk.resolve(folders)
-            temporary = self._write_temporary(spot, parts)
+        with translating_os_errors(path), self._new_resolver() as resolver:
+            directory = resolver.resolve(folders)
+            temporary = self._write_temporary(directory, parts)
             try:
-                self._rename(spot, temporary, name)
+                self._rename(directory, temporary, name)
             except BaseException as error:
-                self._discard_temporary(spot, temporary)
-                if isinstance(error, FileNotFoundError):  # ours was taken; the folder is there
+                self._discard_temporary(directory, temporary)
+                # The folder exists, so another process removed the file.
+                if isinstance(error, FileNotFoundError):
                     raise ShareUnavailableError(
-                        f"{path}: the temporary file vanished; the next tick tries again"
+                        f"{path}: the temporary file disappeared; the next tick will retry"
                     ) from error
                 raise
-            self._sync_renamed_file(spot, name)
-            self._sync_folder(spot)
+            self._sync_renamed_file(directory, name)
+            self._sync_folder(directory)
 
     def remove(self, path: str) -> None:
-        """See `Share.remove`."""
+        """Remove a file, link or whole folder; see `Share.remove`."""
         *folders, name = check_path(path)
-        with translating_os_errors(path), self._new_resolver() as walk:
-            self._remove_entry(walk, folders, name, MAX_REMOVED_ENTRIES)
+        with translating_os_errors(path), self._new_resolver() as resolver:
+            self._remove_entry(resolver, folders, name, MAX_REMOVED_ENTRIES)
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        """See `Share.clear`."""
+        """Remove several entries of a folder and count them; see `Share.remove_many`."""
         parts = check_folder(folder)
         for name in names:
             check_entry_name(name)
         removed = 0
-        inside_left = MAX_REMOVED_ENTRIES
-        with translating_os_errors(folder), self._new_resolver() as walk:
-            walk.resolve(
-                parts
-            )  # whether it is there; what is wrong with single names is passed over
+        entry_budget = MAX_REMOVED_ENTRIES
+        with translating_os_errors(folder), self._new_resolver() as resolver:
+            resolver.resolve(parts)  # A missing folder raises, unlike a failure on a single entry.
             for name in names:
                 self.on_progress()
                 try:
-                    inside_left = self._remove_entry(walk, parts, name, inside_left)
+                    entry_budget = self._remove_entry(resolver, parts, name, entry_budget)
                 except OSError:
                     continue
                 except OversizedError:
@@ -231,65 +252,66 @@ class FolderShare:
         return removed
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        """See `Share.make_folder`."""
+        """Create a folder and its missing parents; see `Share.make_folder`."""
         parts = check_path(path)
-        with translating_os_errors(path), self._new_resolver() as walk:
+        with translating_os_errors(path), self._new_resolver() as resolver:
             for depth, name in enumerate(parts):
-                spot = walk.resolve(parts[:depth])
-                last = depth == len(parts) - 1
+                directory = resolver.resolve(parts[:depth])
+                is_last = depth == len(parts) - 1
                 try:
-                    os.mkdir(spot.prefix + name, 0o755, dir_fd=spot.fd)
-                    made = True
+                    os.mkdir(directory.prefix + name, 0o755, dir_fd=directory.fd)
+                    created = True
                 except FileExistsError:
-                    made = False
-                if made:
-                    self._sync_folder(spot)
-                if made or last:
+                    created = False
+                if created:
+                    self._sync_folder(directory)
+                if created or is_last:
                     add_folder_permissions(
-                        walk.resolve(parts[: depth + 1]), 0o1777 if shared and last else 0o755
+                        resolver.resolve(parts[: depth + 1]),
+                        0o1777 if shared and is_last else 0o755,
                     )
 
     def _new_resolver(self) -> PathResolver:
         return PathResolver(self.root, self.by_descriptor)
 
     def _resolve_and_read(self, path: str, folders: list[str], name: str, bytes_max: int) -> bytes:
-        with self._new_resolver() as walk:
-            spot = walk.resolve(folders)
-            return self._retry_while_in_use(lambda: read_file_at(spot, name, path, bytes_max))
+        with self._new_resolver() as resolver:
+            directory = resolver.resolve(folders)
+            return self._retry_while_in_use(lambda: read_file_at(directory, name, path, bytes_max))
 
     def _retry_read(self, error: OSError, path: str, bytes_max: int) -> bytes | ShareError:
-        """The answer of `read_many` after an error: once more, if a second look can differ."""
+        """Retry a failed read if the error is transient, and return the content or the error."""
         if error.errno != errno.ESTALE and not is_sharing_violation(error):
             return translate_os_error(error, path)
         try:
             self.on_progress()
             return self.read(path, bytes_max)
-        except ShareError as still:
-            return still
+        except ShareError as retry_error:
+            return retry_error
 
     def _write_temporary(self, directory: DirectoryHandle, parts: Iterable[bytes]) -> str:
-        """The name of a new file that holds `parts` on the disk."""
+        """Write and sync a new temporary file, and return its name."""
         fd, temporary = self._open_temporary(directory)
         try:
             try:
                 make_world_readable(fd)
                 for part in parts:
                     self.on_progress()
-                    rest = memoryview(part)
-                    while rest:
-                        rest = rest[os.write(fd, rest) :]
+                    unwritten = memoryview(part)
+                    while unwritten:
+                        unwritten = unwritten[os.write(fd, unwritten) :]
                     start_writeback(fd, len(part))
                 self._sync(fd)
             finally:
-                os.close(fd)  # NFS and quotas tell of a failed write only here
-        except BaseException:  # also an interruption: what is half written stays nowhere
+                os.close(fd)  # NFS and quota errors may be reported only on close.
+        except BaseException:  # Remove the partial file on an interrupt too.
             self._discard_temporary(directory, temporary)
             raise
         return temporary
 
     def _open_temporary(self, directory: DirectoryHandle) -> tuple[int, str]:
         for _ in range(_TEMPORARY_NAME_ATTEMPTS - 1):
-            # Names are taken where a process was killed, or where somebody wants to stop us.
+            # A name can be taken by a killed process's leftover, or by an attacker.
             with suppress(FileExistsError):
                 return self._create_temporary(directory)
         return self._create_temporary(directory)
@@ -299,25 +321,27 @@ class FolderShare:
         return os.open(directory.prefix + name, _WRITE_FLAGS, 0o644, dir_fd=directory.fd), name
 
     def _rename(self, directory: DirectoryHandle, temporary: str, name: str) -> None:
-        old = directory.prefix + temporary
-        new = directory.prefix + name
+        source = directory.prefix + temporary
+        target = directory.prefix + name
         try:
             self._retry_while_in_use(
-                lambda: os.replace(old, new, src_dir_fd=directory.fd, dst_dir_fd=directory.fd),
+                lambda: os.replace(
+                    source, target, src_dir_fd=directory.fd, dst_dir_fd=directory.fd
+                ),
                 self._make_in_use_check(directory),
             )
-        except PermissionError:  # what Windows says of a folder
+        except PermissionError:  # Windows raises this if the target is a folder.
             with suppress(FileNotFoundError):
-                if is_folder(os.lstat(new, dir_fd=directory.fd)):
+                if is_folder(os.lstat(target, dir_fd=directory.fd)):
                     raise IsADirectoryError(errno.EISDIR, "is a folder") from None
             raise
 
     def _sync_renamed_file(self, directory: DirectoryHandle, name: str) -> None:
-        """Sync under the final name: without it vfat loses the file at a power cut."""
+        """Sync the file under its final name, or vfat would lose it in a power cut."""
         try:
             fd = os.open(directory.prefix + name, _SYNC_FLAGS, dir_fd=directory.fd)
         except OSError as error:
-            # Already fetched and removed by the reader, or replaced by somebody: not ours any more.
+            # The recipient has already removed the file, or another process has replaced it.
             if error.errno in (errno.ENOENT, *SPECIAL_FILE_ERRNOS, *DENIED_ERRNOS):
                 return
             raise
@@ -343,7 +367,7 @@ class FolderShare:
                 raise
 
     def _discard_temporary(self, directory: DirectoryHandle, temporary: str) -> None:
-        """Remove our temporary after a failure; that failure is what the caller must hear of."""
+        """Remove a temporary file after a failure, without masking that failure."""
         with suppress(OSError):
             self._retry_while_in_use(
                 lambda: os.unlink(directory.prefix + temporary, dir_fd=directory.fd),
@@ -353,23 +377,24 @@ class FolderShare:
     def _remove_entry(
         self, resolver: PathResolver, folders: list[str], name: str, entry_budget: int
     ) -> int:
-        """Remove what stands at a name; how many of the names allowed inside are left."""
-        spot = resolver.resolve(folders)
-        inside = [*folders, name]
-        if not is_folder(os.lstat(spot.prefix + name, dir_fd=spot.fd)):
+        """Remove a file or folder, and return how many more nested entries may be removed."""
+        directory = resolver.resolve(folders)
+        parts = [*folders, name]
+        if not is_folder(os.lstat(directory.prefix + name, dir_fd=directory.fd)):
             self._retry_while_in_use(
-                lambda: os.unlink(spot.prefix + name, dir_fd=spot.fd), self._make_in_use_check(spot)
+                lambda: os.unlink(directory.prefix + name, dir_fd=directory.fd),
+                self._make_in_use_check(directory),
             )
             return entry_budget
-        while True:  # again where something deep was lifted
-            before = entry_budget
-            entry_budget = self._empty_folder(resolver, inside, entry_budget, len(inside))
-            spot = resolver.resolve(folders)
+        while True:  # Repeat if deeply nested folders were moved up.
+            previous_budget = entry_budget
+            entry_budget = self._empty_folder(resolver, parts, entry_budget, len(parts))
+            directory = resolver.resolve(folders)
             try:
-                rmdir = partial(os.rmdir, spot.prefix + name, dir_fd=spot.fd)
-                self._retry_while_in_use(rmdir, self._make_in_use_check(spot))
+                rmdir = partial(os.rmdir, directory.prefix + name, dir_fd=directory.fd)
+                self._retry_while_in_use(rmdir, self._make_in_use_check(directory))
             except OSError as error:
-                if error.errno not in _NOT_EMPTY_ERRNOS or before == entry_budget:
+                if error.errno not in _NOT_EMPTY_ERRNOS or previous_budget == entry_budget:
                     raise
             else:
                 return entry_budget
@@ -377,44 +402,47 @@ class FolderShare:
     def _empty_folder(
         self, resolver: PathResolver, parts: list[str], entry_budget: int, top_depth: int
     ) -> int:
-        """Empty a folder, never through a link; how many of the names allowed are left.
+        """Empty a folder without following links, and return the remaining entry budget.
 
-        What lies too deep below the folder at depth `top` is lifted into that one, for another try.
+        Folders that are nested too deeply are moved up into the one at `top_depth` for another
+        pass.
         """
-        spot = resolver.resolve(parts)
-        names = list(islice(scan_names(spot), entry_budget + 1))
+        directory = resolver.resolve(parts)
+        names = list(islice(scan_names(directory), entry_budget + 1))
         too_many = len(names) > entry_budget
         names = names[:entry_budget]
         entry_budget -= len(names)
         for name in names:
             self.on_progress()
-            spot = resolver.resolve(parts)
+            directory = resolver.resolve(parts)
             with suppress(FileNotFoundError):
-                at = spot.prefix + name
-                if not is_folder(os.lstat(at, dir_fd=spot.fd)):
-                    os.unlink(at, dir_fd=spot.fd)
+                entry_path = directory.prefix + name
+                if not is_folder(os.lstat(entry_path, dir_fd=directory.fd)):
+                    os.unlink(entry_path, dir_fd=directory.fd)
                 elif len(parts) - top_depth >= MAX_REMOVE_DEPTH:
-                    high = resolver.get_ancestor(top_depth)
-                    to = f"{high.prefix}.{self._writer}.{self._nonce()}"
-                    os.rename(at, to, src_dir_fd=spot.fd, dst_dir_fd=high.fd)
+                    top = resolver.get_ancestor(top_depth)
+                    target = f"{top.prefix}.{self._writer}.{self._nonce()}"
+                    os.rename(entry_path, target, src_dir_fd=directory.fd, dst_dir_fd=top.fd)
                 else:
                     entry_budget = self._empty_folder(
                         resolver, [*parts, name], entry_budget, top_depth
                     )
-                    spot = resolver.resolve(parts)
-                    os.rmdir(at, dir_fd=spot.fd)
+                    directory = resolver.resolve(parts)
+                    os.rmdir(entry_path, dir_fd=directory.fd)
         if too_many:
-            raise OversizedError(f"{'/'.join(parts)}: too much to remove in one go; call again")
+            raise OversizedError(
+                f"{'/'.join(parts)}: too many entries to remove at once; try again"
+            )
         return entry_budget
 
     def _make_in_use_check(self, directory: DirectoryHandle) -> Callable[[OSError], bool]:
-        """Whether that is why a name stays; not where the folder itself may not be changed."""
+        """Return a predicate that tells an in-use error from a lack of write permission."""
         return lambda error: may_be_in_use(error) and is_writable(directory)
 
     def _retry_while_in_use(
         self, action: Callable[[], T], is_in_use: Callable[[OSError], bool] = is_sharing_violation
     ) -> T:
-        """Try again, a few times, where somebody may have the file open as Windows does it."""
+        """Run an action, retrying a few times while another process may have the file open."""
         for seconds in _RETRY_DELAYS_S:
             try:
                 return action()

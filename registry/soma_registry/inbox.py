@@ -1,6 +1,6 @@
-"""Inboxes: folders where everyone may create files under names that only it uses.
+"""List, read and write the pages in peers' inbox folders, without verifying them.
 
-This module finds, reads and places; whether a page is true is decided elsewhere.
+Every member may create files in an inbox, under names that start with its own.
 """
 
 from __future__ import annotations
@@ -13,14 +13,17 @@ from soma_registry import layout
 from soma_registry.interface import Share, is_listed
 from soma_registry.layout import PageName
 
-MAX_PAGES_PER_AUTHOR = 20_000  # of one author
-MAX_PAGES_PER_TICK = 100_000  # read in one tick; what is beyond is seen once these are worked off
+MAX_PAGES_PER_AUTHOR = 20_000
+MAX_PAGES_PER_TICK = 100_000  # Later ticks read the rest.
 
 
 class InboxListing(NamedTuple):
-    """What the names in an inbox claim, in the order to read it.
+    """The result of listing an inbox.
 
-    `put_off`: how many more messages lie there; `junk`: how many other names, hidden ones as well.
+    Attributes:
+        pages: The pages, in the order in which to read them.
+        deferred_count: The number of further pages that exceed the limit.
+        junk_count: The number of entries that are not pages, including hidden ones.
     """
 
     pages: list[PageName]
@@ -31,32 +34,40 @@ class InboxListing(NamedTuple):
 def list_inbox(
     share: Share, owner: str, is_expected: Callable[[PageName], bool] | None = None
 ) -> InboxListing:
-    """The messages in an inbox by author, epoch and seq, but those that are awaited come first."""
+    """List the pages in an inbox by author, epoch and sequence number.
+
+    Args:
+        share: The shared folder.
+        owner: The short name of the inbox's owner.
+        is_expected: Selects pages that are listed first, so that a flood cannot hide them.
+    """
     folder = layout.inbox_folder(owner)
-    count = 0
-    junk = 0
+    page_count = 0
+    junk_count = 0
 
     def rank(name: str) -> tuple[bool, PageName] | None:
-        nonlocal count, junk
+        nonlocal page_count, junk_count
         page = layout.parse_inbox_file_name(name) if is_message_file(name) else None
-        count = count + (page is not None)
-        junk = junk + (page is None)
+        page_count += page is not None
+        junk_count += page is None
         return None if page is None else (is_expected is not None and not is_expected(page), page)
 
     names = share.list_names(folder, MAX_PAGES_PER_TICK, rank)
     pages = [page for name in names if (page := layout.parse_inbox_file_name(name)) is not None]
-    return InboxListing(pages, count - len(pages), junk)
+    return InboxListing(pages, page_count - len(pages), junk_count)
 
 
 def is_message_file(name: str) -> bool:
-    """Whether a name in an inbox is that of a message, and listings show it."""
+    """Return whether a file name in an inbox is a valid, visible page name."""
     return layout.parse_inbox_file_name(name) is not None and is_listed(name)
 
 
 class AuthorListing(NamedTuple):
-    """The messages of one author in an inbox with their sizes; None: no regular file.
+    """One author's pages in an inbox.
 
-    `names`: how many there are in that inbox, whosever they are.
+    Attributes:
+        sizes: The size of each page, or None if it is not a regular file.
+        total_entries: The number of entries in the inbox from all authors.
     """
 
     sizes: dict[PageName, int | None]
@@ -64,12 +75,18 @@ class AuthorListing(NamedTuple):
 
 
 def list_author_pages(share: Share, owner: str, author: str) -> AuthorListing:
-    """What one author has in an inbox."""
-    count = 0
+    """List the pages that one author has in an inbox, with their sizes.
+
+    Args:
+        share: The shared folder.
+        owner: The short name of the inbox's owner.
+        author: The author's short name.
+    """
+    page_count = 0
 
     def rank(name: str) -> PageName | None:
-        nonlocal count
-        count += 1
+        nonlocal page_count
+        page_count += 1
         page = layout.parse_inbox_file_name(name)
         return page if page is not None and page.author == author else None
 
@@ -78,24 +95,43 @@ def list_author_pages(share: Share, owner: str, author: str) -> AuthorListing:
         for entry in share.list_entries(layout.inbox_folder(owner), MAX_PAGES_PER_AUTHOR, rank)
         if (page := layout.parse_inbox_file_name(entry.name)) is not None
     }
-    return AuthorListing(sizes, count)
+    return AuthorListing(sizes, page_count)
 
 
 def read_page(share: Share, owner: str, page: PageName) -> bytes:
-    """The bytes of a message; ShareError where it cannot be had."""
+    """Read a page from an inbox, or raise ShareError.
+
+    Args:
+        share: The shared folder.
+        owner: The short name of the inbox's owner.
+        page: The page's author, epoch and sequence number.
+    """
     return share.read(page_path(owner, page), limits.page_bytes_max)
 
 
 def deliver_page(share: Share, owner: str, page: PageName, data: bytes) -> None:
-    """Put a message into an inbox; the same message twice is the same as once."""
+    """Write a page into its recipient's inbox. This is idempotent.
+
+    Args:
+        share: The shared folder.
+        owner: The recipient's short name.
+        page: The page's author, epoch and sequence number.
+        data: The encoded page.
+    """
     share.write(page_path(owner, page), data)
 
 
 def remove_page(share: Share, owner: str, page: PageName) -> None:
-    """Remove a message, or whatever stands at its name, from the own inbox."""
+    """Remove a page, or whatever has its name, from the local peer's inbox.
+
+    Args:
+        share: The shared folder.
+        owner: The local peer's short name.
+        page: The page's author, epoch and sequence number.
+    """
     share.remove(page_path(owner, page))
 
 
 def page_path(owner: str, page: PageName) -> str:
-    """Where a message stands."""
+    """Return the shared-folder path of a page in a peer's inbox."""
     return f"{layout.inbox_folder(owner)}/{layout.inbox_file_name(page)}"

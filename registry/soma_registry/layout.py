@@ -1,7 +1,7 @@
-"""Where everything stands in the shared folder, and the exact form of every name.
+"""The paths and file name formats of everything in the shared folder.
 
     NETWORK.json                        the marker: root version 1, and the cluster as a hint
-    charter/<n>.<type>.<hash8>.json     root, charter, roster: steward documents with a number
+    charter/<n>.<type>.<hash8>.json     versioned steward documents: root, charter, roster
     orders/<hash16>.json                halts and resumes
     peers/<name>/card.json, heartbeat.json
                  inbox/<author>.<epoch8>.<seq>.page
@@ -11,9 +11,8 @@
                  links/<cluster>.json
                  blobs/<sha256>
 
-Rules: a name that is not exactly of the expected form is nobody's and is ignored; conflict copies
-and temporaries of sync tools are such names. Numbers are decimal without leading zeros.
-This module does not read or write.
+A name that does not match its format exactly is ignored, which covers the conflict copies and
+temporary files of sync tools. Numbers are decimal without leading zeros. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
 
 
 class PageName(NamedTuple):
-    """What a page's file name claims: its author's bare name, the epoch's start, the seq."""
+    """A page's unverified identity from its file name: author, epoch prefix and sequence number."""
 
     author: str
     epoch8: str
@@ -54,39 +53,52 @@ class PageName(NamedTuple):
 
 
 def inbox_file_name(page: PageName) -> str:
-    """The file name of a page in an inbox."""
+    """Return the file name of a page in its recipient's inbox."""
     return f"{page.author}.{page.epoch8}.{page.seq}.page"
 
 
 def outbox_file_name(page: PageName) -> str:
-    """The file name of a page in its author's own outbox."""
+    """Return the file name of a page in its author's outbox."""
     return f"{page.epoch8}.{page.seq}.page"
 
 
 def parse_inbox_file_name(name: str) -> PageName | None:
-    """What a name in an inbox claims, or None where it is not of the form."""
-    found = _MESSAGE.match(name)
-    return PageName(found[1], found[2], int(found[3])) if found else None
+    """Parse the file name of a page in an inbox, or return None if it has another format."""
+    match = _MESSAGE.match(name)
+    return PageName(match[1], match[2], int(match[3])) if match else None
 
 
 def parse_outbox_file_name(name: str, author: str) -> PageName | None:
-    """What a name in the outbox of `author` claims, or None where it is not of the form."""
-    found = _PAGE.match(name)
-    return PageName(author, found[1], int(found[2])) if found else None
+    """Parse the file name of a page in an author's outbox, or return None if it is not one."""
+    match = _PAGE.match(name)
+    return PageName(author, match[1], int(match[2])) if match else None
 
 
 def document_path(type_: str, number: int, digest: str) -> str:
-    """Where a steward document stands; `type_` as on the wire, `number` 0 where it has none."""
-    word = type_.split("/")[1]
-    if word in ("order", "decision"):
+    """Return the shared-folder path of a steward document.
+
+    Args:
+        type_: The wire type, such as `soma/roster/1`.
+        number: The version, or 0 if it is unversioned.
+        digest: The document's digest.
+    """
+    kind = type_.split("/")[1]
+    if kind in ("order", "decision"):
         return f"{ORDERS}/{digest[:16]}.json"
-    if word == "revocation":
-        return f"{CHARTER}/{word}.{digest[:16]}.json"
-    return f"{CHARTER}/{number}.{word}.{digest[:8]}.json"
+    if kind == "revocation":
+        return f"{CHARTER}/{kind}.{digest[:16]}.json"
+    return f"{CHARTER}/{number}.{kind}.{digest[:8]}.json"
 
 
 def partial_document_path(type_: str, number: int, digest: str, key: str) -> str:
-    """Where a document waits that one steward signed; `key` is its."""
+    """Return the path of one steward's copy of a document that still needs more signatures.
+
+    Args:
+        type_: The wire type, such as `soma/roster/1`.
+        number: The version, or 0 if it is unversioned.
+        digest: The document's digest.
+        key: The public key of the steward that signed this copy.
+    """
     path = document_path(type_, number, digest).removesuffix(".json")
     from hashlib import sha256
 
@@ -94,84 +106,97 @@ def partial_document_path(type_: str, number: int, digest: str, key: str) -> str
 
 
 def is_partial_document_file(name: str) -> bool:
-    """Whether a name in `charter/` or `orders/` is of that form."""
+    """Return whether a file name is that of a partially signed steward document."""
     return _PARTIAL_DOCUMENT.match(name) is not None
 
 
 def document_read_order(path: str) -> tuple[int, int, str]:
-    """The order of reading: what says who may sign comes first, the lowest number first."""
+    """Return a sort key that puts roots, delegations and revocations first, oldest version first.
+
+    These determine who may sign the other documents.
+    """
     name = path.removeprefix(f"{CHARTER}/")
-    found = _DOCUMENT.match(name)
-    word = found[2] if found else "revocation" if _REVOCATION.match(name) else ""
-    number = int(found[1]) if found else 0
-    return (_READ_PRIORITY.get(word, len(_READ_PRIORITY)), number, path)
+    match = _DOCUMENT.match(name)
+    if match:
+        kind = match[2]
+        number = int(match[1])
+    else:
+        kind = "revocation" if _REVOCATION.match(name) else ""
+        number = 0
+    return (_READ_PRIORITY.get(kind, len(_READ_PRIORITY)), number, path)
 
 
 def is_document_file(name: str) -> bool:
-    """Whether a name in `charter/` is of the form."""
+    """Return whether a file name in `charter/` has the format of a steward document."""
     return _DOCUMENT.match(name) is not None or _REVOCATION.match(name) is not None
 
 
 def is_order_file(name: str) -> bool:
-    """Whether a name in `orders/` is of the form."""
+    """Return whether a file name in `orders/` has the format of an order or decision."""
     return _ORDER.match(name) is not None
 
 
 def is_blob_file(name: str) -> bool:
-    """Whether a name in `blobs/` is of the form."""
+    """Return whether a file name in `blobs/` is a SHA-256 hash."""
     return _BLOB.match(name) is not None
 
 
 def peer_folder(name: str) -> str:
-    """The folder that a peer owns."""
+    """Return the path of the folder that a peer owns."""
     return f"{PEERS}/{name}"
 
 
 def card_path(name: str) -> str:
-    """The path of a peer's card."""
+    """Return the path of a peer's join card."""
     return f"{PEERS}/{name}/card.json"
 
 
 def heartbeat_path(name: str) -> str:
-    """The path of a peer's heartbeat."""
+    """Return the path of a peer's heartbeat."""
     return f"{PEERS}/{name}/heartbeat.json"
 
 
 def inbox_folder(name: str) -> str:
-    """The folder where others put messages for a peer."""
+    """Return the path of the folder into which other peers deliver a peer's messages."""
     return f"{PEERS}/{name}/inbox"
 
 
 def feed_folder(name: str) -> str:
-    """The folder of the pages that a peer published."""
+    """Return the path of the folder that holds a peer's published pages."""
     return f"{PEERS}/{name}/outbox/feed"
 
 
 def mail_folder(name: str, recipient: str) -> str:
-    """The folder where `name` keeps messages for `to` whose inbox it cannot write."""
+    """Return the outbox folder for a recipient whose inbox the peer `name` cannot write to."""
     return f"{PEERS}/{name}/outbox/mail/{recipient}"
 
 
 def blobs_folder(name: str) -> str:
-    """The folder of the files that belong to what `name` wrote."""
+    """Return the path of the folder that holds a peer's attachments."""
     return f"{PEERS}/{name}/blobs"
 
 
 def receipts_folder(name: str, cluster: str) -> str:
-    """The folder of a peer's receipts for authors of a cluster."""
+    """Return the path of the folder that holds a peer's receipts for one cluster's authors."""
     return f"{PEERS}/{name}/receipts/{cluster}"
 
 
 def receipt_path(name: str, cluster: str, author: str) -> str:
-    """The path of the receipt that `name` writes for `author` of `cluster`."""
+    """Return the path of the receipt that one peer writes for another's pages.
+
+    Args:
+        name: The short name of the peer that writes the receipt.
+        cluster: The author's cluster.
+        author: The author's short name.
+    """
     return f"{PEERS}/{name}/receipts/{cluster}/{author}.json"
 
 
 def roster_chain_path(name: str, cluster: str) -> str:
-    """The path where `name`, who carries, shows who belongs to another cluster."""
+    """Return the path at which the bridge `name` publishes a remote cluster's roster chain."""
     return f"{PEERS}/{name}/links/{cluster}.json"
 
 
 def is_temporary(name: str, writer: str) -> bool:
-    """Whether a hidden name is one that this writer takes while it writes."""
+    """Return whether a file name is one of this writer's temporary files."""
     return name.startswith(f".{writer}.")

@@ -1,9 +1,9 @@
-"""A shared folder in memory, for tests and the simulator: the contract with nothing underneath.
+"""An in-memory `Share` backend for tests and the simulator.
 
-Folders are dicts, files are bytes, everything else (link, FIFO, socket, device) is None. It keeps
-SHARE-1 to SHARE-17 and SHARE-19 to SHARE-21 in the simplest words; the state machine in
-tests/contract proves that `folder` says the same.
-It does *not* know modes, space or power cuts; `faulty` adds what goes wrong.
+Folders are dicts, files are bytes, and special files (links, FIFOs, sockets, devices) are None. It
+follows SHARE-1 to SHARE-17 and SHARE-19 to SHARE-21, and a stateful test in `tests/contract` checks
+that it matches the folder backend. It has no modes, space limits or power cuts;
+`peer.simulation.faulty_share` injects such faults.
 """
 
 from __future__ import annotations
@@ -36,36 +36,42 @@ Node = dict[str, "Node"] | bytes | None
 
 
 class MemoryShare:
-    """A `Share` whose root is a dict. Set `gone` to take it away, clear it to bring it back."""
+    """An in-memory `Share`. Set `gone` to True to simulate an unmounted drive."""
 
     def __init__(self) -> None:
         self.gone = False
         self._root: dict[str, Node] = {}
 
     def read(self, path: str, bytes_max: int) -> bytes:
-        """See `Share.read`."""
+        """Read a whole file; see `Share.read`."""
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
-            raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
+            raise SpecialFileError(
+                f"{path}: not a regular file; ask the folder's owner to remove it"
+            )
         if len(node) > bytes_max:
-            raise OversizedError(f"{path}: more than {bytes_max} bytes; ignored until replaced")
+            raise OversizedError(
+                f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+            )
         return node
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
-        """See `Share.read_part`."""
+        """Read a byte range of a file; see `Share.read_range`."""
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
-            raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
+            raise SpecialFileError(
+                f"{path}: not a regular file; ask the folder's owner to remove it"
+            )
         return node[offset : offset + bytes_max]
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """See `Share.read_many`."""
+        """Read several files, returning None for unchanged ones; see `Share.read_many`."""
         return read_sequentially(self.read, paths, bytes_max, known)
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
-        """See `Share.entries`."""
+        """List a folder's names with their file sizes; see `Share.list_entries`."""
         nodes = self._resolve_folder(check_folder(folder), folder)
         return [
             Entry(name, len(node) if isinstance(node, bytes) else None)
@@ -74,55 +80,55 @@ class MemoryShare:
         ]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
-        """See `Share.names`."""
+        """List the names in a folder; see `Share.list_names`."""
         return _list_visible_names(
             self._resolve_folder(check_folder(folder), folder), names_max, rank
         )
 
     def write(self, path: str, data: bytes) -> None:
-        """See `Share.place`."""
+        """Create or replace a file; see `Share.write`."""
         folder, name = self._resolve_parent(path)
         if isinstance(folder.get(name), dict):
-            raise SpecialFileError(f"{path}: a folder stands there; its owner can remove it")
+            raise SpecialFileError(f"{path}: is a folder; ask its owner to remove it")
         folder[name] = bytes(data)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
-        """See `Share.place_file`."""
+        """Create or replace a file from chunks; see `Share.write_chunks`."""
         self._resolve_parent(path)
         self.write(path, b"".join(parts))
 
     def remove(self, path: str) -> None:
-        """See `Share.remove`."""
+        """Remove a file or whole folder; see `Share.remove`."""
         folder, name = self._resolve_parent(path)
         if name not in folder:
             raise _missing_error(path)
         del folder[name]
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        """See `Share.clear`."""
+        """Remove several entries of a folder and count them; see `Share.remove_many`."""
         parts = check_folder(folder)
         for name in names:
             check_entry_name(name)
         nodes = self._resolve_folder(parts, folder)
-        there = [name for name in dict.fromkeys(names) if name in nodes]
-        for name in there:
+        existing = [name for name in dict.fromkeys(names) if name in nodes]
+        for name in existing:
             del nodes[name]
-        return len(there)
+        return len(existing)
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        """See `Share.make_folder`."""
+        """Create a folder and its missing parents; see `Share.make_folder`."""
         parts = check_path(path)
         for depth, name in enumerate(parts):
             self._resolve_folder(parts[:depth], path).setdefault(name, {})
         self._resolve_folder(parts, path)
 
     def put_special(self, path: str) -> None:
-        """Let something that is neither file nor folder stand at `path`: what tests need."""
+        """Create a special file, such as a link or FIFO, at `path`. This is for tests."""
         folder, name = self._resolve_parent(path)
         folder[name] = None
 
     def get_folder_nodes(self, folder: str) -> dict[str, Node]:
-        """The dict of a folder itself, for tests that put there what the port refuses."""
+        """Return a folder's underlying dict, so that tests can add names that `write` rejects."""
         return self._resolve_folder(folder.split("/") if folder else [], folder)
 
     def _resolve_parent(self, path: str) -> tuple[dict[str, Node], str]:
@@ -137,7 +143,9 @@ class MemoryShare:
 
     def _resolve_node(self, parts: Sequence[str], path: str) -> Node:
         if self.gone:
-            raise ShareUnavailableError("the root is gone; is the drive mounted?")
+            raise ShareUnavailableError(
+                "the shared folder is missing; check that the drive is mounted"
+            )
         node: Node = self._root
         for name in parts:
             if not isinstance(node, dict):
@@ -150,11 +158,11 @@ class MemoryShare:
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a folder; its owner can remove what stands there")
+    return SpecialFileError(f"{path}: not a folder; ask its owner to remove it")
 
 
 def _missing_error(path: str) -> MissingError:
-    return MissingError(f"{path}: no such name; it may appear later")
+    return MissingError(f"{path}: no such file or folder; it may appear later")
 
 
 def _list_visible_names(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:

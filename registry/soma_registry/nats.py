@@ -1,11 +1,11 @@
-"""The adapter for NATS JetStream: a subject is a file, of which it keeps the newest record.
+"""The `Share` backend for NATS JetStream, which stores each file as a subject's latest record.
 
-`peers/ada/card.json` of the stream `lab` is the subject `lab.peers.ada.card%2Ejson`. A plain record
-is a file; one with a header `Soma` is something else: a `folder`, a file in `parts`, or what nobody
-can read. Parts are named by their hashes and stand below their file; the record that lists them is
-written last, so a reader sees one whole content.
+In the stream `lab`, `peers/ada/card.json` is the subject `lab.peers.ada.card%2Ejson`. A record
+without a `Soma` header is a file. That header marks a `folder`, a large file in `parts`, or, with
+any other value, a special file. Parts are stored below their file under their hashes. The record
+that lists them is written last, so a reader sees one complete version.
 
-Where it bends a rule of the port, that stands beside the rule in `registry/soma_registry/interface.py`.
+`soma_registry.interface` notes where this backend deviates from a rule.
 """
 
 from __future__ import annotations
@@ -42,22 +42,23 @@ from soma_registry.interface import (
 )
 from soma_registry.nats_connection import NatsRequest, get_connection
 
-MAX_INLINE_BYTES = 65_536  # larger files are in parts
-PART_BYTES = 524_288  # servers take 1 MiB unless they are told otherwise
-MAX_CONCURRENT_READS = 64  # files that are read together
+MAX_INLINE_BYTES = 65_536  # Larger files are split into parts.
+PART_BYTES = 524_288  # Servers accept 1 MiB by default.
+MAX_CONCURRENT_READS = 64
 _MAX_READ_ATTEMPTS = 5
-_SIZE_HEADER = struct.Struct(">Q")  # of a record that lists parts: bytes in all
+_SIZE_HEADER = struct.Struct(">Q")  # The total size, at the start of a list of parts.
 _PART_HASH_BYTES = 16
 _KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 
 _NO_MESSAGE_CODE = 10037
 _NO_STREAM_CODE = 10059
-_TOO_FEW_SERVERS_CODES = (10005, 10074)  # servers for three copies
-_STREAM_FULL_CODES = (10023, 10047, 10077, 10122)  # resources, storage, bytes or messages exceeded
+_TOO_FEW_SERVERS_CODES = (10005, 10074)  # Too few servers for three replicas.
+# A resource, storage, byte or message limit was exceeded.
+_STREAM_FULL_CODES = (10023, 10047, 10077, 10122)
 
 
 class _Node(NamedTuple):
-    """What stands at a path; `size` is None where it is no file."""
+    """The record at a path. `size` is None if it is not a file."""
 
     kind: str
     data: bytes
@@ -67,17 +68,18 @@ class _Node(NamedTuple):
 
 @contextmanager
 def _rejecting_malformed_responses() -> Iterator[None]:
-    """Whoever may listen to a subject can answer in place of the servers, with anything."""
+    """Report a malformed response, which any subscriber can send in place of the server."""
     try:
         yield
     except (AttributeError, KeyError, TypeError, binascii.Error) as error:
         raise ShareUnavailableError(
-            "an answer is none of a NATS server; its administrator can see who else listens"
+            "received a malformed NATS response; ask the server's administrator to check for "
+            "other subscribers"
         ) from error
 
 
 class NatsShare:
-    """A shared folder that is a stream, which must exist (`create` makes one)."""
+    """A `Share` backed by an existing NATS JetStream stream."""
 
     def __init__(self, url: str) -> None:
         self._connection = get_connection(url)
@@ -85,7 +87,7 @@ class NatsShare:
 
     @classmethod
     def create(cls, url: str) -> NatsShare:
-        """Make the stream, if need be, on three servers where there are as many."""
+        """Create the stream if it is missing, with three replicas if possible, and open it."""
         share = cls(url)
         config = {
             "name": share.stream,
@@ -95,115 +97,117 @@ class NatsShare:
             "max_msgs_per_subject": 1,
             "discard": "new",
         }
-        if (
-            _error_code(share._call_stream_api("INFO", {})) == _NO_STREAM_CODE
-        ):  # else it stays as its administrator likes
-            answer = share._call_stream_api("CREATE", {**config, "num_replicas": 3})
-            _check_response(
-                share._call_stream_api("CREATE", config)
-                if _error_code(answer) in _TOO_FEW_SERVERS_CODES
-                else answer
-            )
+        # An existing stream keeps its administrator's configuration.
+        if _error_code(share._call_stream_api("INFO", {})) == _NO_STREAM_CODE:
+            response = share._call_stream_api("CREATE", {**config, "num_replicas": 3})
+            if _error_code(response) in _TOO_FEW_SERVERS_CODES:
+                response = share._call_stream_api("CREATE", config)
+            _check_response(response)
         return share
 
     def info(self) -> dict[str, Any]:
-        """How the stream is set up, in the words of the servers; `servers`: (host, port)."""
+        """Return JetStream's information on the stream, plus `servers` as (host, port) pairs."""
         return _check_response(self._call_stream_api("INFO", {})) | {
             "servers": self._connection.servers
         }
 
     def read(self, path: str, bytes_max: int) -> bytes:
-        """See `Share.read`."""
+        """Read a whole file; see `Share.read`."""
         return self._read_content(path, self._fetch_node(path), bytes_max)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
-        """See `Share.read_part`."""
+        """Read a byte range of a file; see `Share.read_range`."""
         return self._read_node_range(path, self._fetch_node(path), offset, bytes_max)
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """See `Share.read_many`."""
-        before = [None] * len(paths) if known is None else known
-        asked = list(zip(paths, before, strict=True))
+        """Read several files concurrently, with None for unchanged ones; see `Share.read_many`."""
+        digests = [None] * len(paths) if known is None else known
+        requests = list(zip(paths, digests, strict=True))
         subjects = list(map(self._file_subject, paths))
         results: list[bytes | ShareError | None] = []
         try:
             nodes = list(self._fetch_nodes(subjects))
         except ShareError as error:
             return [error] * len(paths)
-        for (path, old), node in zip(asked, nodes, strict=True):
+        for (path, known_digest), node in zip(requests, nodes, strict=True):
             try:
                 data = self._read_content(path, node or self._raise_missing(path), bytes_max)
             except ShareError as error:
                 results.append(error)
             else:
-                results.append(data if old is None or old != content_digest(data) else None)
+                results.append(
+                    data if known_digest is None or known_digest != content_digest(data) else None
+                )
         return results
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
-        """See `Share.entries`."""
+        """List a folder's names with their file sizes; see `Share.list_entries`."""
         names = self.list_names(folder, names_max, rank)
-        above = self._folder_subject(folder)
-        nodes = self._fetch_nodes(build_subject(above, [name]) for name in names)
+        parent = self._folder_subject(folder)
+        nodes = self._fetch_nodes(build_subject(parent, [name]) for name in names)
         return [Entry(name, node.size) for name, node in zip(names, nodes, strict=True) if node]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
-        """See `Share.names`."""
+        """List the names in a folder; see `Share.list_names`."""
         return select_names(self._list_tokens(folder), names_max, rank, is_listed)
 
     def write(self, path: str, data: bytes) -> None:
-        """See `Share.place`."""
+        """Create or replace a file atomically; see `Share.write`."""
         self.write_chunks(path, [data])
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
-        """See `Share.place_file`."""
+        """Write a file atomically, as several records if it is large; see `Share.write_chunks`."""
         subject = self._file_subject(path)
-        old = self._fetch_replaced_parts(path)
+        old_parts = self._fetch_replaced_parts(path)
         size = 0
         written = list[str]()
-        whole = b""
+        inline_data = b""
         try:
             for part in _rechunk_parts(parts):
                 if len(part) <= MAX_INLINE_BYTES and not written:
-                    whole = part
+                    inline_data = part
                     break
                 written.append(sha256(part).hexdigest()[: 2 * _PART_HASH_BYTES])
                 self._publish(f"{subject}.{written[-1]}", part)
                 size += len(part)
-            record = _SIZE_HEADER.pack(size) + bytes.fromhex("".join(written)) if written else whole
+            record = (
+                _SIZE_HEADER.pack(size) + bytes.fromhex("".join(written))
+                if written
+                else inline_data
+            )
             self._publish(subject, record, "parts" if written else "")
         except BaseException:
-            with suppress(ShareError):  # what the caller must hear of is the first failure
-                needed = (
-                    self._fetch_replaced_parts(path) if written else ()
-                )  # only the answer may be lost
-                self._purge(f"{subject}.{one}" for one in {*written} - {*needed})
+            with suppress(ShareError):  # A failed cleanup must not mask the original error.
+                # The write may have succeeded with only its response lost.
+                needed = self._fetch_replaced_parts(path) if written else ()
+                self._purge(f"{subject}.{part_hash}" for part_hash in {*written} - {*needed})
             raise
-        self._purge(f"{subject}.{one}" for one in {*old} - {*written})
+        self._purge(f"{subject}.{part_hash}" for part_hash in {*old_parts} - {*written})
 
     def remove(self, path: str) -> None:
-        """See `Share.remove`."""
+        """Remove a file or whole folder; see `Share.remove`."""
         subject = self._file_subject(path)
         node = self._fetch_node(path)
         self._purge([f"{subject}.>", subject] if node.kind else [subject])
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        """See `Share.clear`."""
-        above = self._folder_subject(folder)
+        """Remove several entries of a folder and count them; see `Share.remove_many`."""
+        parent = self._folder_subject(folder)
         for name in names:
             check_entry_name(name)
-        there = self._list_tokens(folder)
-        gone = [f"{above}.{there[name]}" for name in dict.fromkeys(names) if name in there]
-        self._purge(subject + end for subject in gone for end in (".>", ""))
-        return len(gone)
+        tokens = self._list_tokens(folder)
+        subjects = [f"{parent}.{tokens[name]}" for name in dict.fromkeys(names) if name in tokens]
+        self._purge(subject + suffix for subject in subjects for suffix in (".>", ""))
+        return len(subjects)
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        """See `Share.make_folder`."""
+        """Create a folder and its missing parents; see `Share.make_folder`."""
         names = check_path(path)
-        above = ["/".join(names[: depth + 1]) for depth in range(len(names))]
+        folders = ["/".join(names[: depth + 1]) for depth in range(len(names))]
         for folder, node in zip(
-            above, list(self._fetch_nodes(map(self._file_subject, above))), strict=True
+            folders, list(self._fetch_nodes(map(self._file_subject, folders))), strict=True
         ):
             if node is None:
                 self._publish(self._file_subject(folder), b"", "folder")
@@ -221,130 +225,140 @@ class NatsShare:
         return node or self._raise_missing(path)
 
     def _raise_missing(self, path: str) -> _Node:
-        """Why nothing stands at a path: a name is missing, or one on the way is no folder."""
+        """Raise MissingError for a path, or SpecialFileError if a parent is not a folder."""
         names = split_path(path)
-        above = [self._file_subject("/".join(names[:depth])) for depth in range(1, len(names))]
-        for node in self._fetch_nodes(above):
+        ancestors = [self._file_subject("/".join(names[:depth])) for depth in range(1, len(names))]
+        for node in self._fetch_nodes(ancestors):
             if node is None:
                 break
             if node.kind != "folder":
                 raise _not_a_folder_error(path)
-        raise MissingError(f"{path}: no such name; it may appear later")
+        raise MissingError(f"{path}: no such file or folder; it may appear later")
 
     def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
-        """The parts of the file that is about to be replaced, once it is clear that it can be."""
+        """Check that a path can be written, and return the parts of the file that it holds now."""
         folder = path.rpartition("/")[0]
         nodes = list(self._fetch_nodes([self._file_subject(path), self._folder_subject(folder)]))
         if folder and (nodes[1] is None or nodes[1].kind != "folder"):
             self._raise_missing(path)
         if nodes[0] is not None and nodes[0].kind == "folder":
-            raise SpecialFileError(f"{path}: a folder stands there; its owner can remove it")
+            raise SpecialFileError(f"{path}: is a folder; ask its owner to remove it")
         return nodes[0].parts if nodes[0] else ()
 
     def _read_content(self, path: str, node: _Node, bytes_max: int) -> bytes:
         if node.size is not None and node.size > bytes_max:
-            raise OversizedError(f"{path}: more than {bytes_max} bytes; ignored until replaced")
+            raise OversizedError(
+                f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+            )
         return self._read_node_range(path, node, 0, bytes_max)
 
     def _read_node_range(self, path: str, node: _Node, offset: int, bytes_max: int) -> bytes:
         for _ in range(_MAX_READ_ATTEMPTS):
             if node.size is None:
-                raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
+                raise SpecialFileError(
+                    f"{path}: not a regular file; ask the folder's owner to remove it"
+                )
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
             first = offset // PART_BYTES
             last = -(-min(offset + bytes_max, node.size) // PART_BYTES)
             subject = self._file_subject(path)
-            found = list(self._fetch_nodes(f"{subject}.{one}" for one in node.parts[first:last]))
-            data = b"".join(part.data for part in found if part)
-            if None not in found:
+            part_nodes = list(
+                self._fetch_nodes(f"{subject}.{part_hash}" for part_hash in node.parts[first:last])
+            )
+            data = b"".join(part.data for part in part_nodes if part)
+            if None not in part_nodes:
                 return data[offset - first * PART_BYTES :][:bytes_max]
-            node = self._fetch_node(path)  # replaced meanwhile
-        raise SpecialFileError(f"{path}: parts of it are missing; its owner can replace it")
+            node = self._fetch_node(path)  # The file was replaced in the meantime.
+        raise SpecialFileError(
+            f"{path}: parts of the file are missing; ask its owner to write it again"
+        )
 
     def _fetch_nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
-        """What stands at each subject, in order; few of them are in memory at a time."""
-        rest = list(subjects)
-        while rest:
-            some = rest[:MAX_CONCURRENT_READS]
-            rest = rest[MAX_CONCURRENT_READS:]
-            get = f"$JS.API.STREAM.MSG.GET.{self.stream}"
-            asks = [
-                NatsRequest(get, json.dumps({"last_by_subj": subject}).encode()) for subject in some
+        """Yield the record at each subject in order, fetching them in bounded batches."""
+        remaining = list(subjects)
+        while remaining:
+            batch = remaining[:MAX_CONCURRENT_READS]
+            remaining = remaining[MAX_CONCURRENT_READS:]
+            api_subject = f"$JS.API.STREAM.MSG.GET.{self.stream}"
+            requests = [
+                NatsRequest(api_subject, json.dumps({"last_by_subj": subject}).encode())
+                for subject in batch
             ]
-            answers = self._connection.request_all(asks)
+            responses = self._connection.request_all(requests)
             with _rejecting_malformed_responses():
-                yield from map(_parse_node, answers)
+                yield from map(_parse_node, responses)
 
     @_rejecting_malformed_responses()
     def _list_tokens(self, folder: str) -> dict[str, str]:
-        """Every name in a folder, with what it is called in a subject."""
-        above = self._folder_subject(folder)
+        """Return the subject token of each name in a folder."""
+        parent = self._folder_subject(folder)
         if folder and self._fetch_node(folder).kind != "folder":
             raise _not_a_folder_error(folder)
-        found = dict[str, str]()
+        tokens_by_name = dict[str, str]()
         count = 0
         total = 1
         while count < total:
-            asked = {"subjects_filter": f"{above}.*", "offset": count}
-            info = _check_response(self._call_stream_api("INFO", asked))
+            query = {"subjects_filter": f"{parent}.*", "offset": count}
+            info = _check_response(self._call_stream_api("INFO", query))
             subjects = info["state"].get("subjects") or {}
-            tokens = [subject[len(above) + 1 :] for subject in subjects]
-            found.update(
+            tokens = [subject[len(parent) + 1 :] for subject in subjects]
+            tokens_by_name.update(
                 (_decode_token(token), token) for token in tokens if token not in ("*", ">")
             )
-            count = count + len(tokens)
+            count += len(tokens)
             total = info.get("total", 0) if tokens else 0
-        return found
+        return tokens_by_name
 
     def _publish(self, subject: str, data: bytes, kind: str = "") -> None:
         _check_response(*self._connection.request_all([NatsRequest(subject, data, kind)]))
 
     def _purge(self, subjects: Iterable[str]) -> None:
-        purge = f"$JS.API.STREAM.PURGE.{self.stream}"
-        asks = [
-            NatsRequest(purge, json.dumps({"filter": subject}).encode()) for subject in subjects
+        api_subject = f"$JS.API.STREAM.PURGE.{self.stream}"
+        requests = [
+            NatsRequest(api_subject, json.dumps({"filter": subject}).encode())
+            for subject in subjects
         ]
-        for answer in self._connection.request_all(asks):
-            _check_response(answer)
+        for response in self._connection.request_all(requests):
+            _check_response(response)
 
     def _call_stream_api(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        ask = NatsRequest(
+        request = NatsRequest(
             f"$JS.API.STREAM.{operation}.{self.stream}", json.dumps(arguments).encode()
         )
-        return self._connection.request_all([ask])[0]
+        return self._connection.request_all([request])[0]
 
 
 class StreamWatcher:
-    """The servers' own word that something was written, for whoever waits for it."""
+    """A subscription that calls a function when folders of a NATS stream are written to."""
 
     def __init__(self, url: str, on_change: Callable[[], None]) -> None:
         self._connection = get_connection(url)
         self._on_change = on_change
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
-        """From now on these folders; returns why nobody tells of them, where that is so."""
+        """Watch exactly these folders; return None on success, or why polling is needed instead."""
         stream = self._connection.stream
         subjects = {f"{build_subject(stream, folder.split('/'))}.*" for folder in folders}
         try:
             self._connection.set_subscriptions(subjects, self._on_change)
         except ShareError as error:
-            return f"polling, because the servers tell nothing ({error})"
+            return f"polling, because subscribing to the NATS servers failed ({error})"
         return None
 
     def close(self) -> None:
-        """No more hints."""
+        """Stop watching all folders."""
         with suppress(ShareError):
             self._connection.set_subscriptions(set(), lambda: None)
 
 
 def build_subject(stream: str, names: Iterable[str]) -> str:
-    """The subject of a path: its names, in which nothing is left that means something to NATS."""
+    """Return the NATS subject for a path's names, escaping characters that NATS interprets."""
     return ".".join([stream, *(quote(name, safe="").replace(".", "%2E") for name in names)])
 
 
 def _decode_token(token: str) -> str:
-    """What a part of a subject stands for; an unsafe name where no file would be called so."""
+    """Return the name for a subject token, or an unsafe name if no file maps to that token."""
     name = unquote(token)
     with suppress(ValueError):
         check_entry_name(name)
@@ -362,18 +376,18 @@ def _parse_node(response: dict[str, Any]) -> _Node | None:
         return None
     message = _check_response(response)["message"]
     data = base64.b64decode((message.get("data") or "").encode("ascii", "replace"))
-    found = _KIND_HEADER.search(
+    kind_match = _KIND_HEADER.search(
         base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace"))
     )
-    if found is None:
+    if kind_match is None:
         return _Node("", data, len(data))
-    kind = found[1].decode("ascii", "replace")
+    kind = kind_match[1].decode("ascii", "replace")
     if kind == "parts" and len(data) > _SIZE_HEADER.size:
         [size] = _SIZE_HEADER.unpack_from(data)
         parts = data[_SIZE_HEADER.size :].hex()
         names = [
-            parts[at : at + 2 * _PART_HASH_BYTES]
-            for at in range(0, len(parts), 2 * _PART_HASH_BYTES)
+            parts[offset : offset + 2 * _PART_HASH_BYTES]
+            for offset in range(0, len(parts), 2 * _PART_HASH_BYTES)
         ]
         if len(names) == -(-size // PART_BYTES):
             return _Node(kind, data, size, tuple(names))
@@ -381,29 +395,33 @@ def _parse_node(response: dict[str, Any]) -> _Node | None:
 
 
 def _check_response(response: dict[str, Any]) -> dict[str, Any]:
-    """The answer, where it is none of an error."""
+    """Return a JetStream response, or raise the ShareError for the error that it reports."""
     error = response.get("error")
     if error is None:
         return response
-    what = error.get("description", "")
+    description = error.get("description", "")
     if _error_code(response) in _STREAM_FULL_CODES:
-        raise ShareFullError(f"the NATS stream is full ({what}); its administrator can make room")
+        raise ShareFullError(
+            f"the NATS stream is full ({description}); ask its administrator to free up space"
+        )
     if _error_code(response) == _NO_STREAM_CODE:
-        raise ShareUnavailableError("there is no such NATS stream; check the place's name")
-    raise ShareUnavailableError(f"the NATS server says: {what}")
+        raise ShareUnavailableError(
+            "the NATS stream does not exist; check the stream name in the URL"
+        )
+    raise ShareUnavailableError(f"the NATS server reported an error: {description}")
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a folder; its owner can remove what stands there")
+    return SpecialFileError(f"{path}: not a folder; ask its owner to remove it")
 
 
 def _rechunk_parts(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """The same bytes in parts of `part_bytes`; only the last one may be shorter."""
-    rest = b""
+    """Regroup bytes into parts of `PART_BYTES`, of which only the last may be shorter."""
+    buffer = b""
     for part in parts:
-        rest += part
-        while len(rest) >= PART_BYTES:
-            yield rest[:PART_BYTES]
-            rest = rest[PART_BYTES:]
-    if rest:
-        yield rest
+        buffer += part
+        while len(buffer) >= PART_BYTES:
+            yield buffer[:PART_BYTES]
+            buffer = buffer[PART_BYTES:]
+    if buffer:
+        yield buffer

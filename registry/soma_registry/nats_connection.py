@@ -1,10 +1,10 @@
-"""A connection to NATS servers, for code that waits: requests go out together, answers come back.
+"""A blocking client for NATS that sends batches of requests concurrently.
 
-`nats-py` lives in an event loop, which runs in one thread for the whole process. A place is
-`nats://HOST[,HOST2…]:PORT/STREAM`. Credentials and certificates stand where the program `nats`
-keeps them, in `~/.config/nats/context/STREAM.json`: a place is printed and invited with, so it
-holds no secret. They go only to the servers that its `url` names, since anybody can invite.
-It does *not* know what is said; that stands in `registry/soma_registry/nats.py`.
+`nats-py` needs an event loop, which runs in one background thread per process. A stream URL has the
+form `nats://HOST[,HOST2…]:PORT/STREAM`. URLs are printed and included in invitations, so they
+contain no secrets. Credentials and certificates are read from the `nats` CLI's context file,
+`~/.config/nats/context/STREAM.json`. They are sent only to the servers in that file's `url`,
+because an invitation can name any server.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
     from nats.aio.subscription import Subscription
 
 T = TypeVar("T")
-RETRY_TIMEOUT_S = 8.0  # as long as servers take to agree on a new leader
-REQUEST_TIMEOUT_S = 3.0  # then the question may be lost, and is asked again
+RETRY_TIMEOUT_S = 8.0  # Long enough for the servers to elect a new leader.
+REQUEST_TIMEOUT_S = 3.0  # After this, a request is considered lost and is resent.
 _NO_LEADER_CODE = 10008
 _STREAM_URL = re.compile(r"nats://([^/@?#\s]+)/([A-Za-z0-9_-]{1,64})/?\Z")
 
 
 class NatsRequest(NamedTuple):
-    """What is published to a subject that answers; `kind` says what a stored record is."""
+    """A request to a NATS subject. A non-empty `kind` is sent as the `Soma` header."""
 
     subject: str
     data: bytes
@@ -44,42 +44,43 @@ class NatsRequest(NamedTuple):
 
 
 class NatsConnection:
-    """Connected when first used, and again after the servers were away for long."""
+    """A connection to a stream's NATS servers, which connects and reconnects on demand."""
 
     def __init__(self, url: str) -> None:
-        found = _STREAM_URL.match(url)
-        self.servers = _parse_servers(found[1]) if found else []
-        if found is None or not self.servers:
+        match = _STREAM_URL.match(url)
+        self.servers = _parse_servers(match[1]) if match else []
+        if match is None or not self.servers:
             raise UsageError(
-                f"{url.rpartition('@')[2]} is no place of a network; one on NATS is called"
-                " nats://HOST:PORT/NAME, without any password (see the guide about NATS)"
+                f"invalid NATS URL {url.rpartition('@')[2]}; use nats://HOST:PORT/NAME without a "
+                "password (see the NATS guide)"
             )
-        self.hosts = found[1]
-        self.stream = found[2]
+        self.hosts = match[1]
+        self.stream = match[2]
         self._client: Client | None = None
         self._connect_lock = asyncio.Lock()
         self._pending_subjects: dict[asyncio.Task[Any], str] = {}
-        self._last_errors = deque[Exception](maxlen=1)  # the last that the client noticed
-        self._subscriptions: dict[str, Subscription] = {}  # what `_told_by` tells of
+        self._last_errors = deque[Exception](maxlen=1)
+        self._subscriptions: dict[str, Subscription] = {}  # These belong to `_subscribed_client`.
         self._subscribed_client: Client | None = None
         self._on_change: Callable[[], Coroutine[Any, Any, None]] | None = None
 
     def request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:
-        """The answers, in order, to what is asked at once.
+        """Send requests concurrently, and return their JSON responses in order.
 
-        ShareUnavailableError where nobody answers in time, ShareDeniedError where the servers
-        refuse who asks.
+        Raises:
+            ShareUnavailableError: A request was not answered in time.
+            ShareDeniedError: The servers rejected the credentials or denied a request.
         """
         return self._run_blocking(self._request_all(requests))
 
     def set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
-        """From now on `hint` is called when something is written to just these subjects."""
+        """Subscribe to exactly these subjects, and call `on_change` for each message on them."""
         from nats import errors
 
         try:
             self._run_blocking(self._set_subscriptions(subjects, on_change))
         except errors.Error as error:
-            raise ShareUnavailableError(f"{self.hosts} went away ({error})") from error
+            raise ShareUnavailableError(f"lost the connection to {self.hosts} ({error})") from error
 
     def _run_blocking(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, _get_event_loop()).result()
@@ -88,39 +89,40 @@ class NatsConnection:
         return await asyncio.gather(*map(self._request_with_retry, requests))
 
     async def _request_with_retry(self, request: NatsRequest) -> dict[str, Any]:
-        """One answer. Whatever is asked twice does the same as if it was asked once."""
+        """Send one request, retrying until the deadline. All requests are idempotent."""
         now = asyncio.get_running_loop().time
         from nats import errors
 
-        until = now() + RETRY_TIMEOUT_S
+        deadline = now() + RETRY_TIMEOUT_S
         headers = {"Soma": request.kind} if request.kind else None
         while True:
             client = await self._get_client()
-            request_ = asyncio.ensure_future(
+            pending = asyncio.ensure_future(
                 client.request(request.subject, request.data, REQUEST_TIMEOUT_S, headers=headers)
             )
-            self._pending_subjects[request_] = request.subject.lower()
+            self._pending_subjects[pending] = request.subject.lower()
             try:
-                answer: dict[str, Any] = json.loads((await request_).data)
-                if answer.get("error", {}).get("err_code") == _NO_LEADER_CODE:
+                response: dict[str, Any] = json.loads((await pending).data)
+                if response.get("error", {}).get("err_code") == _NO_LEADER_CODE:
                     raise errors.NoRespondersError
             except asyncio.CancelledError:
                 raise ShareDeniedError(
-                    f"the NATS server lets nobody with these credentials write to {request.subject};"
-                    " its administrator can allow it"
+                    "the NATS server does not allow these credentials to publish to "
+                    f"{request.subject}; ask its administrator for permission"
                 ) from None
-            except (errors.Error, OSError, ValueError, AttributeError) as error:  # or nonsense
-                if now() > until:
+            except (errors.Error, OSError, ValueError, AttributeError) as error:
+                # This includes malformed responses.
+                if now() > deadline:
                     raise ShareUnavailableError(
-                        f"no answer from the NATS stream {self.stream} at {self.hosts}"
-                        f" ({str(error) or type(error).__name__}); is JetStream on, and are most of"
-                        " its servers running?"
+                        f"no response from the NATS stream {self.stream} at {self.hosts} "
+                        f"({str(error) or type(error).__name__}); check that JetStream is enabled "
+                        "and that a majority of its servers are running"
                     ) from error
                 await asyncio.sleep(0.1)
             else:
-                return answer
+                return response
             finally:
-                del self._pending_subjects[request_]
+                del self._pending_subjects[pending]
 
     async def _get_client(self) -> Client:
         async with self._connect_lock:
@@ -137,10 +139,12 @@ class NatsConnection:
         self._last_errors.clear()
         if context and not {*self.servers} <= {*_parse_servers(context.get("url", ""))}:
             raise ShareDeniedError(
-                f"{_context_path(self.stream)} is not meant for {self.hosts}; if these servers are"
-                f' yours, write into it "url": "nats://{self.hosts}"'
+                f"the credentials in {_context_path(self.stream)} are not for {self.hosts}; "
+                f'if you trust these servers, set "url": "nats://{self.hosts}" in that file'
             )
-        hosts = [f"[{h}]:{port}" if ":" in h else f"{h}:{port}" for h, port in self.servers]
+        hosts = [
+            f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in self.servers
+        ]
         try:
             await client.connect(
                 [f"nats://{host}" for host in hosts],
@@ -150,56 +154,59 @@ class NatsConnection:
                 disconnected_cb=self._notify_change,
                 reconnected_cb=self._notify_change,
                 reconnect_time_wait=0,
-                max_reconnect_attempts=1,  # then the next ask connects
+                max_reconnect_attempts=1,  # After that, the next request reconnects.
                 **_build_auth_options(context),
             )
         except (errors.Error, OSError) as error:
-            fault = self._last_errors.pop() if self._last_errors else error
-            what = " ".join((str(fault) or type(fault).__name__).split())
-            if re.search("ssl|tls|secure", what, re.IGNORECASE):
+            cause = self._last_errors.pop() if self._last_errors else error
+            detail = " ".join((str(cause) or type(cause).__name__).split())
+            if re.search("ssl|tls|secure", detail, re.IGNORECASE):
                 raise ShareDeniedError(
-                    f"no trusted encrypted connection to {self.hosts} ({what});"
-                    f" check `ca`, `cert` and `key` in {_context_path(self.stream)}"
+                    f"cannot establish a trusted TLS connection to {self.hosts} ({detail}); check "
+                    f"`ca`, `cert` and `key` in {_context_path(self.stream)}"
                 ) from error
-            if "auth" in what.lower():
+            if "auth" in detail.lower():
                 raise ShareDeniedError(
-                    f"the NATS server {self.hosts} refuses the credentials ({what});"
-                    f" {_context_path(self.stream)} names them"
+                    f"the NATS server {self.hosts} rejected the credentials ({detail}); check "
+                    f"{_context_path(self.stream)}"
                 ) from error
-            if isinstance(fault, ConnectionResetError | BrokenPipeError):
-                # A server that refuses hangs up at once, and the reset can overtake its reason.
+            if isinstance(cause, ConnectionResetError | BrokenPipeError):
+                # A server that rejects a client disconnects at once, and the reset can arrive
+                # before its error message.
                 raise ShareDeniedError(
-                    f"{self.hosts} hangs up, as a NATS server does that refuses the credentials;"
-                    f" {_context_path(self.stream)} names them"
+                    f"{self.hosts} closed the connection, probably because it rejected the "
+                    f"credentials; check {_context_path(self.stream)}"
                 ) from error
             raise ShareUnavailableError(
-                f"no NATS server answers at {self.hosts} ({what}); check that it runs, and its name"
+                f"cannot reach a NATS server at {self.hosts} ({detail}); check the address and "
+                "that the server is running"
             ) from error
         return client
 
     async def _handle_client_error(self, error: Exception) -> None:
-        """What the client notices; a refused question gets no other answer."""
+        """Record a client error, and cancel denied requests, which get no other response."""
         self._last_errors.append(error)
-        said = str(error).lower()
-        if "permissions violation" in said:
+        message = str(error).lower()
+        if "permissions violation" in message:
             for request, subject in self._pending_subjects.items():
-                if f'"{subject}"' in said:
+                if f'"{subject}"' in message:
                     request.cancel()
 
     async def _set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
         client = await self._get_client()
 
-        async def heard(message: object = None) -> None:
+        async def notify(message: object = None) -> None:
             on_change()
 
-        self._on_change = heard  # what was written while nobody was connected was not heard
+        # Writes during a disconnection are missed, so reconnecting notifies too.
+        self._on_change = notify
         if client is not self._subscribed_client:
             self._subscribed_client = client
             self._subscriptions = {}
         for subject in self._subscriptions.keys() - subjects:
             await self._subscriptions.pop(subject).unsubscribe()
         for subject in subjects - self._subscriptions.keys():
-            self._subscriptions[subject] = await client.subscribe(subject, cb=heard)
+            self._subscriptions[subject] = await client.subscribe(subject, cb=notify)
 
     async def _notify_change(self) -> None:
         if self._on_change is not None:
@@ -208,7 +215,7 @@ class NatsConnection:
 
 @lru_cache(maxsize=64)
 def get_connection(url: str) -> NatsConnection:
-    """The one connection of this process to a place; UsageError for what is none."""
+    """Return this process's shared connection for a stream URL; raise UsageError if invalid."""
     return NatsConnection(url)
 
 
@@ -220,11 +227,13 @@ def _get_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def _parse_servers(hosts: str) -> list[tuple[str, int]]:
-    """Who has no port has that of the last one; none at all where one is no address."""
+    """Parse comma-separated hosts, or return [] if any is invalid. Ports default to the last."""
     try:
-        urls = [urlsplit("//" + one.strip().rpartition("//")[2]) for one in hosts.split(",")]
-        found = [(url.hostname or "", url.port or urls[-1].port or 4222) for url in urls]
-        return found if all(host.encode("idna") for host, _ in found) else []
+        urls = [
+            urlsplit("//" + host_text.strip().rpartition("//")[2]) for host_text in hosts.split(",")
+        ]
+        servers = [(url.hostname or "", url.port or urls[-1].port or 4222) for url in urls]
+        return servers if all(host.encode("idna") for host, _ in servers) else []
     except ValueError:
         return []
 
@@ -235,45 +244,45 @@ def _context_path(stream: str) -> str:
 
 
 def _load_context(stream: str) -> dict[str, str]:
-    """What the program `nats` knows under the name of the stream."""
+    """Load the `nats` CLI's context that is named after the stream, or {} if there is none."""
     path = _context_path(stream)
     try:
         with open(path, "rb") as file:
-            found = json.load(file)
+            fields = json.load(file)
         return {
             name: os.path.expanduser(value) if name in ("ca", "cert", "key", "creds") else value
-            for name, value in found.items()
+            for name, value in fields.items()
             if value and isinstance(value, str)
         }
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, TypeError) as error:
-        raise ShareDeniedError(f"{path} cannot be read ({error}); correct it") from error
+        raise ShareDeniedError(f"cannot read {path} ({error}); fix or remove it") from error
 
 
 def _build_auth_options(context: dict[str, str]) -> dict[str, Any]:
-    """The same in the words of `nats-py`."""
-    found: dict[str, Any] = {
+    """Convert a `nats` CLI context to the connection options of `nats-py`."""
+    options: dict[str, Any] = {
         name: context[name] for name in ("user", "password", "token") if name in context
     }
     try:
         if "ca" in context or "cert" in context:
-            found["tls"] = ssl.create_default_context(cafile=context.get("ca"))
+            options["tls"] = ssl.create_default_context(cafile=context.get("ca"))
             if "cert" in context:
-                found["tls"].load_cert_chain(context["cert"], context.get("key"))
+                options["tls"].load_cert_chain(context["cert"], context.get("key"))
         if "creds" in context:
             with open(context["creds"], encoding="ascii") as file:
                 jwt, seed = re.findall(r"-----BEGIN [^\n]*-----\s+(\S+)", file.read())
-            _sign_nonce(seed, "")  # a damaged one is found here, and not while connecting
-            found["user_jwt_cb"] = jwt.encode
-            found["signature_cb"] = lambda nonce: _sign_nonce(seed, nonce)
+            _sign_nonce(seed, "")  # Detect a damaged seed now and not while connecting.
+            options["user_jwt_cb"] = jwt.encode
+            options["signature_cb"] = lambda nonce: _sign_nonce(seed, nonce)
     except (OSError, ValueError) as error:
-        raise ShareDeniedError(f"the credentials for NATS cannot be read ({error})") from error
-    return found
+        raise ShareDeniedError(f"cannot read the NATS credentials ({error})") from error
+    return options
 
 
 def _sign_nonce(seed: str, nonce: str) -> bytes:
-    """As the package `nkeys` does it: two bytes of prefix, the seed, two of checksum."""
+    """Sign a nonce with an nkeys seed: two prefix bytes, the key, and two checksum bytes."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     raw = base64.b32decode(seed + "=" * (-len(seed) % 8))[2:34]

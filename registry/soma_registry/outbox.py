@@ -1,6 +1,7 @@
-"""Outboxes: what a peer published (feed), and messages that wait to be fetched (mail).
+"""List, read and write the pages in peers' outboxes, without verifying them.
 
-Both live below their author's own folder, so only it writes them. Nothing here decides.
+An outbox has a feed of published pages, and mail folders from which recipients fetch messages. Both
+are in the author's folder, so only the author writes to them.
 """
 
 from __future__ import annotations
@@ -14,14 +15,17 @@ from soma_registry import layout, peer_folder
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
 
-# A feed keeps some 1,000 pages; a folder with many more was filled by somebody else.
+# A feed keeps about 1,000 pages, so a folder with more than this has been flooded.
 MAX_LISTED_PAGES = 20_000
 
 
 class OutboxListing(NamedTuple):
-    """Pages that the names in an own outbox claim, and how many other names lie there.
+    """The result of listing one of the local peer's outbox folders.
 
-    `sizes` has None where no regular file stands, and everywhere if only names were asked for.
+    Attributes:
+        sizes: The size of each page. It is None for a non-regular file, or if sizes were not
+            requested.
+        junk_count: The number of entries that are not pages.
     """
 
     sizes: dict[PageName, int | None]
@@ -29,7 +33,7 @@ class OutboxListing(NamedTuple):
 
 
 def outbox_folder(author: str, recipient: str | None) -> str:
-    """The folder of the feed (`to` None) or of the mail for one peer."""
+    """Return the path of an author's mail folder for a recipient, or of its feed for None."""
     return (
         layout.feed_folder(author) if recipient is None else layout.mail_folder(author, recipient)
     )
@@ -41,9 +45,15 @@ def list_pages(
     recipient: str | None,
     is_expected: Callable[[PageName], bool] | None = None,
 ) -> list[PageName]:
-    """The pages that the names in an outbox claim, by epoch and seq, awaited ones first.
+    """List up to `MAX_LISTED_PAGES` pages in an outbox folder, by epoch and sequence number.
 
-    At most `names_max` of them; none where the folder is missing.
+    A missing folder gives an empty list.
+
+    Args:
+        share: The shared folder.
+        author: The short name of the outbox's owner.
+        recipient: The recipient of the mail folder, or None for the feed.
+        is_expected: Selects pages that are listed first, so that a flood cannot hide them.
     """
 
     def rank(name: str) -> tuple[bool, PageName] | None:
@@ -54,45 +64,64 @@ def list_pages(
         names = share.list_names(outbox_folder(author, recipient), MAX_LISTED_PAGES, rank)
     except MissingError:
         return []
-    found = (layout.parse_outbox_file_name(name, author) for name in names)
-    return [page for page in found if page is not None]
+    pages = (layout.parse_outbox_file_name(name, author) for name in names)
+    return [page for page in pages if page is not None]
 
 
 def list_own_pages(
     share: Share, author: str, recipient: str | None, is_own_page: Callable[[PageName], bool]
 ) -> OutboxListing:
-    """The names in the own outbox, `is_mine` first, whose owner makes way for it.
+    """List the pages in one of the local peer's outbox folders, without their sizes.
 
-    What is no folder goes.
+    If something other than a folder is at that path, it is replaced by one.
+
+    Args:
+        share: The shared folder.
+        author: The local peer's short name.
+        recipient: The recipient of the mail folder, or None for the feed.
+        is_own_page: Selects the pages that the local peer wrote, which are listed first.
     """
-    where = outbox_folder(author, recipient)
+    folder = outbox_folder(author, recipient)
     rank = _OwnPagesFirst(author, is_own_page)
     try:
-        names = share.list_names(where, MAX_LISTED_PAGES, rank)
+        names = share.list_names(folder, MAX_LISTED_PAGES, rank)
     except MissingError:
         return OutboxListing({}, 0)
     except SpecialFileError:
-        peer_folder.ensure_own_folder(share, author, where)
+        peer_folder.ensure_own_folder(share, author, folder)
         return OutboxListing({}, 0)
-    found = (layout.parse_outbox_file_name(name, author) for name in names)
-    return OutboxListing({page: None for page in found if page is not None}, rank.junk_count)
+    pages = (layout.parse_outbox_file_name(name, author) for name in names)
+    return OutboxListing({page: None for page in pages if page is not None}, rank.junk_count)
 
 
 def list_own_page_sizes(
     share: Share, author: str, recipient: str | None, is_own_page: Callable[[PageName], bool]
 ) -> OutboxListing:
-    """The same with sizes; none where the folder is missing."""
+    """List the pages in one of the local peer's outbox folders with their sizes.
+
+    A missing folder gives an empty listing.
+
+    Args:
+        share: The shared folder.
+        author: The local peer's short name.
+        recipient: The recipient of the mail folder, or None for the feed.
+        is_own_page: Selects the pages that the local peer wrote, which are listed first.
+    """
     rank = _OwnPagesFirst(author, is_own_page)
     try:
         entries = share.list_entries(outbox_folder(author, recipient), MAX_LISTED_PAGES, rank)
     except MissingError:
         return OutboxListing({}, 0)
-    found = ((layout.parse_outbox_file_name(entry.name, author), entry.size) for entry in entries)
-    return OutboxListing({page: size for page, size in found if page is not None}, rank.junk_count)
+    sized_pages = (
+        (layout.parse_outbox_file_name(entry.name, author), entry.size) for entry in entries
+    )
+    return OutboxListing(
+        {page: size for page, size in sized_pages if page is not None}, rank.junk_count
+    )
 
 
 class _OwnPagesFirst:
-    """Mine come first, by epoch and seq: no flood of other names hides them. Counts the junk."""
+    """A sort key that counts junk and puts local pages first, so a flood cannot hide them."""
 
     def __init__(self, author: str, is_own_page: Callable[[PageName], bool]) -> None:
         self._author = author
@@ -108,22 +137,41 @@ class _OwnPagesFirst:
 
 
 def is_page_file(name: str) -> bool:
-    """Whether a name in an outbox is that of a page."""
+    """Return whether a file name in an outbox has the format of a page."""
     return layout.parse_outbox_file_name(name, "") is not None
 
 
 def read_page(share: Share, recipient: str | None, page: PageName) -> bytes:
-    """The bytes of a page; ShareError where it cannot be had."""
+    """Read a page from its author's outbox, or raise ShareError.
+
+    Args:
+        share: The shared folder.
+        recipient: The recipient of the mail folder, or None for the feed.
+        page: The page's author, epoch and sequence number.
+    """
     return share.read(page_path(recipient, page), limits.page_bytes_max)
 
 
 def publish_page(share: Share, recipient: str | None, page: PageName, data: bytes) -> None:
-    """Put a page into its author's own outbox."""
+    """Write one of the local peer's pages to its outbox.
+
+    Args:
+        share: The shared folder.
+        recipient: The recipient of the mail folder, or None for the feed.
+        page: The page's author, epoch and sequence number.
+        data: The encoded page.
+    """
     peer_folder.write_own_file(share, page.author, page_path(recipient, page), data)
 
 
 def remove_page(share: Share, recipient: str | None, page: PageName) -> None:
-    """Remove a page from its author's own outbox; nothing to do where it is gone."""
+    """Remove a page from the local peer's outbox, if it exists.
+
+    Args:
+        share: The shared folder.
+        recipient: The recipient of the mail folder, or None for the feed.
+        page: The page's author, epoch and sequence number.
+    """
     try:
         share.remove(page_path(recipient, page))
     except MissingError:
@@ -131,5 +179,5 @@ def remove_page(share: Share, recipient: str | None, page: PageName) -> None:
 
 
 def page_path(recipient: str | None, page: PageName) -> str:
-    """Where a page of an outbox stands."""
+    """Return the path of a page in its author's mail folder for `recipient`, or feed for None."""
     return f"{outbox_folder(page.author, recipient)}/{layout.outbox_file_name(page)}"

@@ -1,14 +1,14 @@
-"""The folder of a peer: its card, heartbeat and receipts, and how its owner keeps it in order.
+"""Read and write a peer's card, heartbeat and receipts, and keep its folder usable.
 
-Only its owner writes there, so whatever else stands there is in the way. Anybody who can write to
-the drive can put a folder where a file belongs, or a file where a folder belongs; the owner clears
-it away instead of failing at every tick from then on. Names that are none of the protocol's are
-cleared where they are too many: a few are nobody's business. What listings leave out (hidden names:
-temporaries of a write under way; unsafe ones: those of a sync tool) goes only if an earlier tick of
-its owner saw it, by its name, since no file time can be trusted. What goes too early is only
-written again.
+Only the owner is meant to write to a peer's folder, but any user of the drive can put a folder in
+the place of a file or the reverse. The owner removes such obstacles instead of failing at every
+tick. It removes files with foreign names only when there are too many.
 
-Peers are walked by the roster that stewards signed, never by the listing of `peers/`.
+Hidden and unsafe names may belong to a write or sync in progress. File times cannot be trusted, so
+these are removed only if an earlier tick saw the same name. A file that is removed too early is
+simply written again.
+
+Peers are enumerated from the signed roster, never by listing `peers/`.
 """
 
 from __future__ import annotations
@@ -30,14 +30,28 @@ from soma_registry.interface import Share, is_listed
 
 
 def write_own_file(share: Share, owner: str, path: str, data: bytes) -> None:
-    """Create or replace a file below the folder of `owner`, making way for it."""
+    """Write a file in the local peer's folder, removing anything that blocks its path.
+
+    Args:
+        share: The shared folder.
+        owner: The local peer's short name.
+        path: The path relative to the root of the shared folder.
+        data: The content.
+    """
     _write_with_repair(share, owner, path, lambda: share.write(path, data))
 
 
 def write_own_file_chunks(
     share: Share, owner: str, path: str, read_chunks: Callable[[], Iterable[bytes]]
 ) -> None:
-    """The same for a large file; `read` gives its parts, from the first one at each call."""
+    """Write a large file in the local peer's folder, removing anything that blocks its path.
+
+    Args:
+        share: The shared folder.
+        owner: The local peer's short name.
+        path: The path relative to the root of the shared folder.
+        read_chunks: Returns the content in chunks, from the start on each call.
+    """
     _write_with_repair(share, owner, path, lambda: share.write_chunks(path, read_chunks()))
 
 
@@ -52,16 +66,23 @@ def _write_with_repair(share: Share, owner: str, path: str, write: Callable[[], 
 
 
 def ensure_own_folder(share: Share, owner: str, path: str, *, shared: bool = False) -> None:
-    """Make sure that a folder below the folder of `owner` exists, making way for it."""
+    """Create a folder in the local peer's folder, removing any file that blocks its path.
+
+    Args:
+        share: The shared folder.
+        owner: The local peer's short name.
+        path: The path relative to the root of the shared folder.
+        shared: Whether other users may create files in it.
+    """
     try:
         share.make_folder(path, shared=shared)
     except SpecialFileError:
-        # The topmost thing in the way is the only one that exists: nothing stands below a file.
-        for part in _list_ancestors(owner, path):
+        # There is at most one obstacle, because nothing exists below a file.
+        for ancestor in _list_ancestors(owner, path):
             try:
-                share.list_names(part, 1)
+                share.list_names(ancestor, 1)
             except SpecialFileError:
-                share.remove(part)
+                share.remove(ancestor)
                 break
             except MissingError:
                 break
@@ -69,7 +90,7 @@ def ensure_own_folder(share: Share, owner: str, path: str, *, shared: bool = Fal
 
 
 def ensure_peer_folders(share: Share, owner: str) -> None:
-    """All folders of a peer; others may create files in the inbox and nowhere else."""
+    """Create all of a peer's folders. Other users may create files only in the inbox."""
     _check_mounted(share)
     ensure_own_folder(share, owner, layout.feed_folder(owner))
     ensure_own_folder(share, owner, f"{layout.peer_folder(owner)}/outbox/mail")
@@ -78,7 +99,7 @@ def ensure_peer_folders(share: Share, owner: str) -> None:
 
 
 def has_required_folders(share: Share, owner: str) -> bool:
-    """Whether the folders that are listed at every tick exist and are folders."""
+    """Return whether a peer's inbox and feed both exist and are folders."""
     try:
         share.list_names(layout.inbox_folder(owner), 1)
         share.list_names(layout.feed_folder(owner), 1)
@@ -88,12 +109,12 @@ def has_required_folders(share: Share, owner: str) -> bool:
 
 
 def _check_mounted(share: Share) -> None:
-    """An empty mount point, where a drive was a moment ago, must not be filled."""
+    """Raise if `NETWORK.json` is missing, so that nothing is written to an empty mount point."""
     try:
         share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
     except MissingError as error:
         raise ShareUnavailableError(
-            "NETWORK.json is gone, so the drive may be away; mount it and try again"
+            "NETWORK.json is missing, so the drive may be unmounted; mount it and try again"
         ) from error
 
 
@@ -101,24 +122,29 @@ def _remove_if_folder(share: Share, path: str) -> None:
     try:
         share.list_names(path, 1)
     except (MissingError, SpecialFileError):
-        return  # nothing, or something that a rename replaces
+        return  # Either nothing is there, or a rename can replace it.
     share.remove(path)
 
 
 def _list_ancestors(owner: str, path: str) -> list[str]:
-    """Every folder on the way from the owner's to `path`, topmost first."""
+    """Return each folder from the owner's folder down to `path`."""
     top = layout.peer_folder(owner)
     parts = path.removeprefix(top).strip("/").split("/")
     return [top] + ["/".join([top, *parts[: count + 1]]) for count in range(len(parts))]
 
 
 JUNK_THRESHOLD = 1_000
-MAX_REMOVED_PER_CALL = 5_000  # in one call
+MAX_REMOVED_PER_CALL = 5_000
 _NAME_HASH_BYTES = 8
 
 
 class CleanupResult(NamedTuple):
-    """How many names went, and marks of those that may go once a later tick sees them."""
+    """The result of removing junk files.
+
+    Attributes:
+        removed_count: The number of entries removed.
+        pending_hashes: The concatenated name hashes of entries that the next call may remove.
+    """
 
     removed_count: int
     pending_hashes: bytes
@@ -127,29 +153,37 @@ class CleanupResult(NamedTuple):
 def remove_junk(
     share: Share, folder: str, is_protocol_file: Callable[[str], bool], pending_hashes: bytes
 ) -> CleanupResult:
-    """Remove some of the names that are not ours; `seen` is what waited after an earlier tick."""
-    before = {
-        pending_hashes[at : at + _NAME_HASH_BYTES]
-        for at in range(0, len(pending_hashes), _NAME_HASH_BYTES)
+    """Remove a bounded number of entries with foreign names from a folder.
+
+    Args:
+        share: The shared folder.
+        folder: The folder to clean.
+        is_protocol_file: Returns True for the names to keep.
+        pending_hashes: The previous tick's `pending_hashes`. A hidden or unsafe name is removed
+            only if it is listed there.
+    """
+    seen_earlier = {
+        pending_hashes[offset : offset + _NAME_HASH_BYTES]
+        for offset in range(0, len(pending_hashes), _NAME_HASH_BYTES)
     }
-    some = list[str]()
-    waiting = list[bytes]()
+    removable = list[str]()
+    pending = list[bytes]()
 
     def rank(name: str) -> None:
         if is_protocol_file(name):
             return
-        if is_listed(name) or _hash_name(name) in before:
-            if len(some) < MAX_REMOVED_PER_CALL:
-                some.append(name)
-        elif len(waiting) < MAX_REMOVED_PER_CALL:
-            waiting.append(_hash_name(name))
+        if is_listed(name) or _hash_name(name) in seen_earlier:
+            if len(removable) < MAX_REMOVED_PER_CALL:
+                removable.append(name)
+        elif len(pending) < MAX_REMOVED_PER_CALL:
+            pending.append(_hash_name(name))
 
     share.list_names(folder, 1, rank)
-    return CleanupResult(share.remove_many(folder, some), b"".join(waiting))
+    return CleanupResult(share.remove_many(folder, removable), b"".join(pending))
 
 
 def _hash_name(name: str) -> bytes:
-    from hashlib import blake2b  # with OpenSSL, which whoever only looks at mail need not load
+    from hashlib import blake2b  # Deferred: it loads OpenSSL, which `peer inbox` does not need.
 
     return blake2b(name.encode("utf-8", "surrogatepass"), digest_size=_NAME_HASH_BYTES).digest()
 
@@ -158,33 +192,57 @@ PROBE_FILE = "canary"
 
 
 def fetch_card(share: Share, name: str) -> bytes:
-    """The card of whoever wants to be called `name`; ShareError where there is none."""
+    """Read the unverified join card of the peer `name`, or raise ShareError."""
     return share.read(layout.card_path(name), limits.document_bytes_max)
 
 
 def write_card(share: Share, name: str, data: bytes) -> None:
-    """Write the own card."""
+    """Write the local peer's join card.
+
+    Args:
+        share: The shared folder.
+        name: The local peer's short name.
+        data: The signed card.
+    """
     write_own_file(share, name, layout.card_path(name), data)
 
 
 def fetch_heartbeats(
     share: Share, names: Sequence[str], known: Sequence[bytes | None]
 ) -> list[bytes | ShareError | None]:
-    """The heartbeats of peers, in order; None where its digest is the known one."""
+    """Read peers' heartbeats, giving for each its bytes, None if unchanged, or a ShareError.
+
+    Args:
+        share: The shared folder.
+        names: The peers' short names.
+        known: For each peer, the digest of the heartbeat last seen, or None.
+    """
     return share.read_many(
         [layout.heartbeat_path(name) for name in names], limits.document_bytes_max, known
     )
 
 
 def write_heartbeat(share: Share, name: str, data: bytes) -> None:
-    """Replace the own heartbeat."""
+    """Write or replace the local peer's heartbeat.
+
+    Args:
+        share: The shared folder.
+        name: The local peer's short name.
+        data: The signed heartbeat.
+    """
     write_own_file(share, name, layout.heartbeat_path(name), data)
 
 
 def probe_write(share: Share, name: str, probe: bytes) -> bool:
-    """Write, read back and remove a probe: whether the shared folder does what it says.
+    """Write, read back and remove a test file, and return whether its content was intact.
 
-    ShareError where it cannot be written at all.
+    Args:
+        share: The shared folder.
+        name: The local peer's short name.
+        probe: The content to write.
+
+    Raises:
+        ShareError: The shared folder cannot be written.
     """
     path = f"{layout.peer_folder(name)}/{PROBE_FILE}"
     write_own_file(share, name, path, probe)
@@ -194,12 +252,26 @@ def probe_write(share: Share, name: str, probe: bytes) -> bool:
 
 
 def read_receipt(share: Share, recipient: str, cluster: str, author: str) -> bytes:
-    """The receipt of a reader for an author; ShareError where there is none."""
+    """Read the receipt that a recipient wrote for an author, or raise ShareError.
+
+    Args:
+        share: The shared folder.
+        recipient: The short name of the peer that wrote the receipt.
+        cluster: The author's cluster.
+        author: The author's short name.
+    """
     return share.read(layout.receipt_path(recipient, cluster, author), limits.document_bytes_max)
 
 
 def try_read_receipt(share: Share, recipient: str, cluster: str, author: str) -> bytes | None:
-    """The receipt of a reader for an author; None where none can be read as a file."""
+    """Read a recipient's receipt for an author, or return None if it is missing or unreadable.
+
+    Args:
+        share: The shared folder.
+        recipient: The short name of the peer that wrote the receipt.
+        cluster: The author's cluster.
+        author: The author's short name.
+    """
     try:
         return read_receipt(share, recipient, cluster, author)
     except (MissingError, OversizedError, SpecialFileError, ShareDeniedError):
@@ -207,17 +279,38 @@ def try_read_receipt(share: Share, recipient: str, cluster: str, author: str) ->
 
 
 def write_receipt(share: Share, recipient: str, cluster: str, author: str, data: bytes) -> None:
-    """Write the own receipt for an author."""
+    """Write or replace the local peer's receipt for an author.
+
+    Args:
+        share: The shared folder.
+        recipient: The local peer's short name.
+        cluster: The author's cluster.
+        author: The author's short name.
+        data: The signed receipt.
+    """
     write_own_file(share, recipient, layout.receipt_path(recipient, cluster, author), data)
 
 
 def fetch_roster_chain(share: Share, bridge: str, cluster: str) -> bytes:
-    """What a carrier shows of who belongs to another cluster; ShareError where that is nothing."""
+    """Read the roster chain that a bridge published for a remote cluster, or raise ShareError.
+
+    Args:
+        share: The shared folder.
+        bridge: The bridge's short name.
+        cluster: The remote cluster.
+    """
     return share.read(layout.roster_chain_path(bridge, cluster), limits.steward_bytes_max)
 
 
 def write_roster_chain(share: Share, name: str, cluster: str, data: bytes) -> None:
-    """Show that, as a carrier, unless it stands there."""
+    """Publish a remote cluster's roster chain in the local peer's folder, unless unchanged.
+
+    Args:
+        share: The shared folder.
+        name: The local peer's short name.
+        cluster: The remote cluster.
+        data: The encoded chain.
+    """
     try:
         if fetch_roster_chain(share, name, cluster) == data:
             return

@@ -1,10 +1,8 @@
-"""Probing a folder: what the drive under it really does, by doing it there.
+"""Measure what a drive supports by trying operations on it, for `peer doctor`.
 
-That the system tells of changes made here does not say that it tells of other machines' changes.
-
-Rules: everything happens in a hidden folder that readers ignore (SHARE-3) and that is removed
-again. A probe states facts of one machine and one moment; what they mean is not said here, and no
-promise rests on them: drives lie.
+The probe works in a hidden folder that peers ignore (SHARE-3), and removes it afterwards. The
+results describe one machine at one moment, and no guarantee depends on them. For example, change
+events for local writes do not imply events for writes from other machines.
 """
 
 from __future__ import annotations
@@ -22,16 +20,25 @@ PROBE_FOLDER = ".probe"
 _IS_POSIX = os.name == "posix"
 _TIMING_SAMPLES = 5
 _EVENT_TIMEOUT_S = 1.0
-_TEST_MTIME_NS = 1_234_567_891_234_567_891  # odd in every digit
+_TEST_MTIME_NS = 1_234_567_891_234_567_891  # Not a multiple of any coarser resolution.
 _RESOLUTIONS_NS = (2_000_000_000, 1_000_000_000, 10_000_000, 1_000_000, 1_000, 100, 1)
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_NOFOLLOW", 0)
 
 
 @record
 class DriveCapabilities:
-    """`step_ns`: how finely files are dated. `place_ms`, `list_ms`: medians of a few calls.
+    """The measured behaviour of the drive that holds the shared folder.
 
-    `tells`: the system tells a watcher of a change.
+    Attributes:
+        supports_replace: Whether a rename replaces an existing file.
+        supports_exclusive_create: Whether exclusive creation fails for an existing file.
+        syncs_files: Whether files can be synced.
+        syncs_folders: Whether directories can be synced.
+        case_insensitive: Whether file names ignore case.
+        mtime_resolution_ns: The resolution of modification times.
+        write_ms: The median time to write and rename a small file.
+        list_ms: The median time to list a folder.
+        supports_change_events: Whether a file watcher is notified of a local change.
     """
 
     supports_replace: bool
@@ -46,35 +53,40 @@ class DriveCapabilities:
 
 
 def probe_drive(folder: str, now_ms: Callable[[], int]) -> DriveCapabilities:
-    """Try a drive out below `folder`; one probe at a time.
+    """Measure a drive's capabilities in a temporary folder. Do not run two probes at once.
 
-    `now_ms` tells time passing. ShareError where the drive refuses even that.
+    Args:
+        folder: A writable folder on the drive.
+        now_ms: Returns the monotonic time.
+
+    Raises:
+        ShareError: The drive does not allow the test files to be written.
     """
-    place = os.path.join(folder, PROBE_FOLDER)
+    directory = os.path.join(folder, PROBE_FOLDER)
     with translating_os_errors(PROBE_FOLDER):
-        _remove_probe_folder(place)  # of one that died
-        os.mkdir(place, 0o700)
+        _remove_probe_folder(directory)  # A crashed probe may have left it behind.
+        os.mkdir(directory, 0o700)
         try:
-            return _run_probes(place, now_ms)
+            return _run_probes(directory, now_ms)
         finally:
-            _remove_probe_folder(place)
+            _remove_probe_folder(directory)
 
 
 def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
-    from statistics import median  # dear to import; only `doctor` comes here
+    from statistics import median  # Deferred: it is slow to import, and only `doctor` needs it.
 
     synced: list[bool] = []
-    placed = []
-    listed = []
+    write_times_ms = []
+    list_times_ms = []
     for number in range(_TIMING_SAMPLES):
-        began = now_ms()
+        started_ms = now_ms()
         path = os.path.join(directory, f"new-{number}")
         _write_file(path, b"x", synced)
         os.replace(path, os.path.join(directory, f"file-{number}"))
-        placed.append(now_ms() - began)
-        began = now_ms()
+        write_times_ms.append(now_ms() - started_ms)
+        started_ms = now_ms()
         os.listdir(directory)
-        listed.append(now_ms() - began)
+        list_times_ms.append(now_ms() - started_ms)
     return DriveCapabilities(
         supports_replace=_supports_replace(directory),
         supports_exclusive_create=_supports_exclusive_create(directory),
@@ -82,8 +94,8 @@ def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
         syncs_folders=_supports_folder_sync(directory),
         case_insensitive=os.path.exists(os.path.join(directory, "FILE-0")),
         mtime_resolution_ns=_measure_mtime_resolution_ns(os.path.join(directory, "file-0")),
-        write_ms=int(median(placed)),
-        list_ms=int(median(listed)),
+        write_ms=int(median(write_times_ms)),
+        list_ms=int(median(list_times_ms)),
         supports_change_events=_supports_change_events(directory),
     )
 
@@ -109,7 +121,7 @@ def _try_fsync(descriptor: int) -> bool:
 
 def _supports_folder_sync(directory: str) -> bool:
     if not _IS_POSIX:
-        return True  # folders cannot be opened there, and need not be
+        return True  # Windows neither allows nor needs syncing a directory.
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         return _try_fsync(descriptor)
@@ -135,7 +147,7 @@ def _supports_exclusive_create(directory: str) -> bool:
     except FileExistsError:
         return True
     except OSError:
-        return True  # sshfs says EPERM to the loser
+        return True  # sshfs reports EPERM instead of EEXIST.
     return False
 
 
@@ -143,11 +155,11 @@ def _supports_change_events(directory: str) -> bool:
     from watchdog.events import FileSystemEvent, FileSystemEventHandler
     from watchdog.observers import Observer
 
-    told = threading.Event()
+    notified = threading.Event()
 
     class Listener(FileSystemEventHandler):
         def on_any_event(self, event: FileSystemEvent) -> None:
-            told.set()
+            notified.set()
 
     silence_watchdog_logging()
     observer = Observer()
@@ -155,25 +167,25 @@ def _supports_change_events(directory: str) -> bool:
         observer.schedule(Listener(), directory)
         observer.start()
     except OSError:
-        return False  # it can watch no more folders, or none of this kind
+        return False  # The watch limit is reached, or this drive cannot be watched.
     try:
         _write_file(os.path.join(directory, "seen"), b"x", [])
-        return told.wait(_EVENT_TIMEOUT_S)
+        return notified.wait(_EVENT_TIMEOUT_S)
     finally:
         observer.stop()
         observer.join()
 
 
 def silence_watchdog_logging() -> None:
-    """Its threads complain of their own end, on a terminal that nobody gave them."""
+    """Suppress the harmless errors that the `watchdog` library logs when its threads stop."""
     logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)
 
 
 def _measure_mtime_resolution_ns(path: str) -> int:
-    """The coarsest unit that a date comes back in."""
+    """Return the resolution at which the drive stores modification times."""
     os.utime(path, ns=(_TEST_MTIME_NS, _TEST_MTIME_NS))
-    seen = os.stat(path).st_mtime_ns
-    return next((step for step in _RESOLUTIONS_NS if seen % step == 0), 1)
+    stored_ns = os.stat(path).st_mtime_ns
+    return next((step for step in _RESOLUTIONS_NS if stored_ns % step == 0), 1)
 
 
 def _remove_probe_folder(directory: str) -> None:

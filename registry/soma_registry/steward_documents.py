@@ -1,4 +1,4 @@
-"""Where the marker and steward documents lie. Who may sign them is decided elsewhere."""
+"""List, read and write the network marker and steward documents, without verifying them."""
 
 from __future__ import annotations
 
@@ -19,105 +19,118 @@ NameFilter = Callable[[str], bool]
 _DOCUMENT_FILTERS: tuple[NameFilter, ...] = (layout.is_document_file, layout.is_order_file)
 
 MAX_LISTED_NAMES = 4_096
-MAX_REMOVED_TEMPORARIES = 100  # cleared at each signing, should somebody make a flood of them
+MAX_REMOVED_TEMPORARIES = 100  # Per signing command, to bound the work during a flood.
 
 
 def create_network_folders(share: Share) -> None:
-    """The folders of a new network; everyone may create files in them, and remove only its own."""
+    """Create a new network's top-level folders, in which users can remove only their own files."""
     for folder in (layout.CHARTER, layout.ORDERS, layout.PEERS):
         share.make_folder(folder, shared=True)
 
 
 def fetch_marker(share: Share) -> bytes:
-    """The marker, so that nothing is ever made by accident where a drive is not mounted.
+    """Read `NETWORK.json`, which also confirms that the drive is mounted.
 
-    ShareUnavailableError where the folder is empty, WrongShareError where it holds other things.
+    Raises:
+        ShareUnavailableError: The folder is empty, like an unmounted mount point.
+        WrongShareError: The folder has content but no marker.
     """
     try:
         return share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
     except MissingError as error:
         if not share.list_names("", 1):
             raise ShareUnavailableError(
-                "the folder is empty, as a mount point is while its drive is away;"
-                " mount the drive and try again"
+                "the shared folder is empty, so its drive may be unmounted; mount the drive and "
+                "try again"
             ) from error
         raise WrongShareError(
-            "no NETWORK.json here, so this folder is no network; name the shared folder, the one"
-            " that `peer init` was given"
+            "this folder has no NETWORK.json, so it is not a network; use the shared folder that "
+            "was passed to `peer init`"
         ) from error
 
 
 def iter_document_paths(share: Share) -> Iterator[str]:
-    """The paths of all files in `charter/` and `orders/` that are named like documents.
+    """Yield the path of every file in `charter/` and `orders/` that is named like a document.
 
-    However many there are, with no more than `names_max` names in memory: whoever knows no document
-    yet, or signs the next one, must have seen all, and nobody's crowd may keep it from that.
-    ShareUnavailableError where one of the folders cannot be listed.
+    The listing is complete even during a flood, because a new peer or a signing steward must see
+    every document. It is paged to bound memory.
+
+    Raises:
+        ShareUnavailableError: A folder cannot be listed.
     """
     return _iter_paths(share, _DOCUMENT_FILTERS)
 
 
 def list_document_paths(share: Share, names_max: int, rank: Rank) -> list[str]:
-    """The same, but no more of each folder than `names_max` paths, those that `rank` puts first."""
+    """Return the best-ranked steward document paths from each of `charter/` and `orders/`.
+
+    Args:
+        share: The shared folder.
+        names_max: The maximum number of paths per folder.
+        rank: The sort key of a path, which returns None to omit it.
+    """
     return _list_ranked_paths(share, names_max, rank, _DOCUMENT_FILTERS)
 
 
 def iter_partial_document_paths(share: Share) -> Iterator[str]:
-    """The paths of all documents that wait for more signatures, in the same way."""
+    """Yield the path of every steward document that is waiting for more signatures."""
     return _iter_paths(share, (layout.is_partial_document_file, layout.is_partial_document_file))
 
 
 def _iter_paths(share: Share, name_filters: tuple[NameFilter, ...]) -> Iterator[str]:
-    for folder, is_ours in zip(FOLDERS, name_filters, strict=True):
-        found = [""]
-        while found:
+    for folder, name_filter in zip(FOLDERS, name_filters, strict=True):
+        batch = [""]
+        while batch:
 
-            def later(path: str, last: str = found[-1]) -> str | None:
+            def rank_after_last(path: str, last: str = batch[-1]) -> str | None:
                 return path if path > last else None
 
-            found = _list_folder_paths(share, folder, MAX_LISTED_NAMES, later, is_ours)
-            yield from found
-            if len(found) < MAX_LISTED_NAMES:
+            batch = _list_folder_paths(
+                share, folder, MAX_LISTED_NAMES, rank_after_last, name_filter
+            )
+            yield from batch
+            if len(batch) < MAX_LISTED_NAMES:
                 break
 
 
 def _list_ranked_paths(
     share: Share, names_max: int, rank: Rank, name_filters: tuple[NameFilter, ...]
 ) -> list[str]:
-    found: list[str] = []
-    for folder, is_ours in zip(FOLDERS, name_filters, strict=True):
-        found += _list_folder_paths(share, folder, names_max, rank, is_ours)
-    return found
+    paths: list[str] = []
+    for folder, name_filter in zip(FOLDERS, name_filters, strict=True):
+        paths += _list_folder_paths(share, folder, names_max, rank, name_filter)
+    return paths
 
 
 def _list_folder_paths(
     share: Share, folder: str, names_max: int, rank: Rank, name_filter: NameFilter
 ) -> list[str]:
-    def place(name: str) -> Any:
+    def rank_name(name: str) -> Any:
         return rank(f"{folder}/{name}") if name_filter(name) else None
 
     try:
         try:
-            names = share.list_names(folder, names_max, place)
-        except MissingError:  # somebody deleted it; whoever knows what was in it puts that back
+            names = share.list_names(folder, names_max, rank_name)
+        except MissingError:
+            # Recreate a deleted folder. Peers that have its documents restore them.
             fetch_marker(share)
             share.make_folder(folder, shared=True)
             names = []
     except ShareError as error:
         raise ShareUnavailableError(
-            f"{folder}/ cannot be listed, so a halt could be hidden ({error});"
-            " restore the folder, empty if need be"
+            f"cannot list {folder}/, so a halt order could be hidden ({error}); restore the "
+            "folder, even if empty"
         ) from error
     return [f"{folder}/{name}" for name in names]
 
 
 def fetch_document(share: Share, path: str) -> bytes:
-    """The bytes of a steward document; ShareError where it cannot be had."""
+    """Read an unverified steward document, or raise ShareError."""
     return share.read(path, limits.steward_bytes_max)
 
 
 def is_published(share: Share, document: StewardDocument) -> bool:
-    """Whether just these bytes stand where everybody looks for the document."""
+    """Return whether the shared folder holds exactly this document at its standard path."""
     path = layout.document_path(document.type, document.number, document.digest)
     with suppress(ShareError):
         return fetch_document(share, path) == document.data
@@ -125,48 +138,48 @@ def is_published(share: Share, document: StewardDocument) -> bool:
 
 
 def publish_document(share: Share, document: StewardDocument) -> None:
-    """Put a steward document where everybody looks for it."""
+    """Write a steward document to its standard path in the shared folder."""
     path = layout.document_path(document.type, document.number, document.digest)
     share.write(path, document.data)
 
 
 def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]) -> None:
-    """Place those that the shared folder does not show."""
+    """Write those steward documents that are missing or altered in the shared folder."""
     for document in documents:
         if not is_published(share, document):
             publish_document(share, document)
 
 
 def publish_partial_document(share: Share, part: StewardDocument) -> None:
-    """Put a document with the signature of one steward where the others look for it."""
+    """Write a document with one steward's signature where the other stewards can co-sign it."""
     (key,) = part.keys
     share.write(layout.partial_document_path(part.type, part.number, part.digest, key), part.data)
 
 
 def remove_partial_documents(share: Share, document: StewardDocument) -> None:
-    """The parts of a document go, where they can: it stands there whole, or is given up."""
+    """Remove the partially signed copies of a completed or abandoned document, if possible."""
     path = layout.document_path(document.type, document.number, document.digest)
     folder, _, name = path.rpartition("/")
-    start = name.removesuffix("json")
+    prefix = name.removesuffix("json")
 
-    def place(name: str) -> str | None:
-        return name if name.startswith(start) and layout.is_partial_document_file(name) else None
+    def rank_partial(name: str) -> str | None:
+        return name if name.startswith(prefix) and layout.is_partial_document_file(name) else None
 
     with suppress(ShareError):
-        for part in share.list_names(folder, MAX_LISTED_NAMES, place):
-            with suppress(ShareError):  # whoever may not remove it leaves it, and nobody reads it
+        for part in share.list_names(folder, MAX_LISTED_NAMES, rank_partial):
+            with suppress(ShareError):  # A leftover copy is harmless.
                 share.remove(f"{folder}/{part}")
 
 
 def remove_temporary_files(share: Share, steward: str) -> None:
-    """What a death of this steward's program left half written goes, where that can be."""
+    """Remove the temporary files that a steward's crashed command left behind, if possible."""
     for folder in FOLDERS:
-        left: list[str] = []
+        leftovers: list[str] = []
 
-        def note(name: str, left: list[str] = left) -> None:
-            if layout.is_temporary(name, steward) and len(left) < MAX_REMOVED_TEMPORARIES:
-                left.append(name)
+        def collect(name: str, leftovers: list[str] = leftovers) -> None:
+            if layout.is_temporary(name, steward) and len(leftovers) < MAX_REMOVED_TEMPORARIES:
+                leftovers.append(name)
 
-        with suppress(ShareError):  # it harms nobody
-            share.list_names(folder, 1, note)
-            share.remove_many(folder, left)
+        with suppress(ShareError):  # Leftovers are harmless.
+            share.list_names(folder, 1, collect)
+            share.remove_many(folder, leftovers)
