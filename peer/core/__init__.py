@@ -1,5 +1,5 @@
-"""What every room stands on: an opened peer (`context`), its clock, keys, lock and settings.
+"""Foundations that every other package uses: the peer context, clock, keys, locks and settings.
 
-`context` opens a peer, `share` the shared folder; the latter says which adapter is meant. This room
-does *not* decide anything about messages, members or rights.
+`context` opens a peer, and `shared_folder` selects the shared-folder backend. This package makes no
+decisions about messages, membership or permissions.
 """

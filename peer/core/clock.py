@@ -1,8 +1,8 @@
-"""Time and chance, as two small ports: the only module that asks the machine for either.
+"""Interfaces for time and randomness, and the only module that reads either from the system.
 
-Rules: everything else is handed a `Clock` and an `Entropy`, so the simulator can run the very same
-code under a time and a chance of its own. Wall time is shown and stored; elapsed time is measured
-on the monotonic clock, which means nothing across a reboot: compare `boot` first.
+All other code receives a `Clock` and an `Entropy`, so the simulator can run it with virtual time
+and seeded randomness. Wall time is only displayed and stored. Elapsed time is measured on the
+monotonic clock, which is meaningless across a reboot, so compare `boot_id` first.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from soma_protocol.records import record
 
 
 class Clock(Protocol):
-    """What time it is, in ms."""
+    """Source of the current wall-clock and monotonic time."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970, UTC, as this machine believes; may jump."""
+        """Return the milliseconds since the Unix epoch. The value may jump in either direction."""
 
     def monotonic_ms(self) -> int:
-        """Milliseconds since some instant of this boot; never goes back within one boot."""
+        """Return the milliseconds since an arbitrary start. It never decreases within one boot."""
 
     def boot_id(self) -> str:
-        """A word that changes with every boot of this machine."""
+        """Return an identifier that changes whenever the machine reboots."""
 
 
 @record
 class ClockReading:
-    """One reading of a clock."""
+    """A snapshot of a clock's monotonic time, wall time and boot id."""
 
     monotonic_ms: int
     wall_ms: int
@@ -37,33 +37,33 @@ class ClockReading:
 
 
 def read_clock(clock: Clock) -> ClockReading:
-    """What a clock says now, all at once."""
+    """Take a snapshot of the monotonic time, the wall time and the boot id."""
     return ClockReading(clock.monotonic_ms(), clock.wall_ms(), clock.boot_id())
 
 
 class Entropy(Protocol):
-    """Where random bytes come from."""
+    """Source of random bytes."""
 
     def random_bytes(self, size: int) -> bytes:
-        """`size` unpredictable bytes."""
+        """Return `size` unpredictable bytes."""
 
 
 class SystemClock:
-    """The clock of this machine."""
+    """The `Clock` implementation that reads the operating system's clocks."""
 
     def __init__(self) -> None:
         self._boot_id: str | None = None
 
     def wall_ms(self) -> int:
-        """See `Clock.wall_ms`."""
+        """Return the milliseconds since the Unix epoch."""
         return time.time_ns() // 1_000_000
 
     def monotonic_ms(self) -> int:
-        """See `Clock.monotonic_ms`."""
+        """Return the system's monotonic time in milliseconds."""
         return time.monotonic_ns() // 1_000_000
 
     def boot_id(self) -> str:
-        """See `Clock.boot`."""
+        """Return an identifier that changes whenever the machine reboots."""
         if self._boot_id is None:
             self._boot_id = self._read_boot_id()
         return self._boot_id
@@ -73,19 +73,19 @@ class SystemClock:
             with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
                 return file.read().strip()
         except OSError:
-            # Where the kernel has no boot id, the instant of boot to the minute serves: a wrong
-            # "rebooted" costs nothing but one round of patience.
+            # Without a kernel boot id, use the boot time rounded to minutes. A falsely detected
+            # reboot only restarts the timeouts once.
             return f"booted-{(self.wall_ms() - self.monotonic_ms()) // 60_000}"
 
 
 class SystemEntropy:
-    """The operating system's random numbers."""
+    """The `Entropy` implementation that uses the operating system's random number generator."""
 
     def random_bytes(self, size: int) -> bytes:
-        """See `Entropy.draw`."""
+        """Return `size` cryptographically secure random bytes."""
         return os.urandom(size)
 
 
 def sleep_ms(duration_ms: int) -> None:
-    """Let this process wait."""
+    """Block the calling thread for the given number of milliseconds."""
     time.sleep(duration_ms / 1000)

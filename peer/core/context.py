@@ -1,6 +1,6 @@
-"""One running peer: its identity, home, share, key, clock and chance, handed to every phase.
+"""The `Context` of a running peer, which is passed to every phase of a tick.
 
-`open_peer` puts them together; which adapter of the shared folder is meant, `share` says.
+`open_peer` assembles it from a peer's directory. `peer.core.shared_folder` selects the backend.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
-from peer.core.settings import SETTINGS_FILE as SETTINGS
-from peer.core.settings import Settings, load_settings
+from peer.core.settings import SETTINGS_FILE, Settings, load_settings
 from peer.core.shared_folder import DeadlineShare, call_with_timeout, open_share, start_watchdog
 from peer.storage import Home, open_home_in
 from peer.storage.paths import DATABASE_FILE, Identity
@@ -30,13 +29,13 @@ if TYPE_CHECKING:
 
 HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
-MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # what a home ages by at most while its machine was off
-_IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS)
-DEFAULT_TTL_MS = Settings().messages.expires_days * DAY_MS  # for how long a message is offered
+MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # The most that a home ages while its machine is off.
+_IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS_FILE)
+DEFAULT_TTL_MS = Settings().messages.expires_days * DAY_MS  # The default time to live of a message.
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:
-    """Nobody watches."""
+    """Discard a progress update."""
 
 
 def _always_continue() -> bool:
@@ -48,12 +47,40 @@ def _call_without_timeout(operation: Callable[[], Any]) -> Any:
 
 
 def _ignore_stall_hint(text: str) -> None:
-    """Nothing ends this process."""
+    """Discard a stall hint, because no watchdog is running."""
 
 
 @record(frozen=False)
 class Context:
-    """What the phases of a tick work with. `folder` is the identity's directory, None in memory."""
+    """The identity, storage, shared folder and settings of the local peer.
+
+    Attributes:
+        identity: The peer's name, cluster, network and public key.
+        home: The peer's local database.
+        share: The shared folder.
+        signer: The current signing key.
+        clock: The source of time.
+        entropy: The source of random bytes.
+        folder: The peer's directory, or None for an in-memory peer.
+        next_signer: The key that awaits a steward's approval; see `peer.delivery.key_state`.
+        next_beat_ms: The interval until the next tick, as announced in heartbeats.
+        settings: The peer's settings.
+        cached_blobs: The attachment store, once `blobs` has opened it.
+        handlers: The application's item handlers by kind. None selects the built-in ones, which are
+            loaded on demand.
+        linked: An in-memory peer's identities in other clusters, by cluster. Other peers store them
+            on disk.
+        checks: Custom health checks that run at each tick, by name.
+        last_check_ms: The monotonic time at which the health checks last ran.
+        last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
+        lookup_times_ms: The monotonic times of the last hour's knowledge searches for each remote
+            address, for rate limiting.
+        progress: Receives (done, total, label) during long operations.
+        should_continue: Called between two items. The tick stops early once it returns False.
+        call_with_timeout: Wraps the first shared-folder access of a command that would rather queue
+            a message than hang.
+        set_stall_hint: Sets the advice that is printed if the watchdog ends the process.
+    """
 
     identity: Identity
     home: Home
@@ -62,47 +89,35 @@ class Context:
     clock: Clock
     entropy: Entropy
     folder: str | None = None
-    next_signer: Signer | None = (
-        None  # the key that I asked to change to; see `peer.delivery.key_state`
-    )
+    next_signer: Signer | None = None
     next_beat_ms: int = 6 * HOUR_MS
     settings: Settings = field(default_factory=Settings)
-    # The bytes of attachments, once somebody asked for `blobs`.
     cached_blobs: BlobStore | None = None
-    # Those of a program; None: those of the product, which not every command needs.
     handlers: Mapping[str, Handler] | None = None
-    # Of a peer in memory: its identities in other clusters, by these; else they stand on the disk.
     linked: dict[str, Context] = field(default_factory=dict)
-    # What it looks for in itself at each tick, by name; and when it did, by its monotonic clock.
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
-    # What was looked at in the shared folder lately, and when, by my monotonic clock.
     last_polled_ms: dict[str, int] = field(default_factory=dict)
-    # When something was looked up for whom (full address), by my monotonic clock, in this hour.
     lookup_times_ms: dict[str, list[int]] = field(default_factory=dict)
-    # Told of long work: how much is done, of how much, and of what.
     progress: Callable[[int, int, str], None] = _ignore_progress
-    # Asked between two items: once it is False, a tick ends where it is.
     should_continue: Callable[[], bool] = _always_continue
-    # A first look at the shared folder by a command that would rather keep a message than wait.
     call_with_timeout: Callable[[Callable[[], Any]], Any] = _call_without_timeout
-    # Told what is to be said, should a frozen shared folder end the process from now on.
     set_stall_hint: Callable[[str], None] = _ignore_stall_hint
 
     def should_skip_poll(self, resource: str) -> bool:
-        """Whether this was looked at less than a second ago; if not, it counts as looked at now.
+        """Return True if `resource` was polled within the last second; else record a poll now.
 
-        A process that sends a hundred messages a second need not look a hundred times.
+        This throttles shared-folder reads in a process that sends many messages per second.
         """
-        now = self.clock.monotonic_ms()
-        last = self.last_polled_ms.get(resource)
-        if last is not None and now - last < POLL_THROTTLE_MS:
+        now_ms = self.clock.monotonic_ms()
+        last_poll_ms = self.last_polled_ms.get(resource)
+        if last_poll_ms is not None and now_ms - last_poll_ms < POLL_THROTTLE_MS:
             return True
-        self.last_polled_ms[resource] = now
+        self.last_polled_ms[resource] = now_ms
         return False
 
     def with_deadline(self, deadline_ms: int) -> Context:
-        """The same peer for who waits: from then on, by its clock, the shared folder is away."""
+        """Return a copy whose shared-folder operations fail after a monotonic deadline."""
         share = DeadlineShare(self.share, self.clock, deadline_ms)
         return replace(
             self, share=share, should_continue=lambda: self.clock.monotonic_ms() < deadline_ms
@@ -110,7 +125,7 @@ class Context:
 
     @property
     def blobs(self) -> BlobStore:
-        """The bytes of attachments, which few commands touch: in the folder, or in memory."""
+        """The store for attachment contents, opened on first use because few commands need it."""
         if self.cached_blobs is None:
             from peer.storage.blobs import BLOB_FOLDER, FolderBlobStore, MemoryBlobStore
 
@@ -124,72 +139,76 @@ class Context:
 
     @property
     def since_last_tick_ms(self) -> int:
-        """For how long I have not looked, by my own clock; 0 before the first look.
+        """The time since the last tick, or 0 before the first one.
 
-        Between two boots only the wall clock knows, and it may be wrong by years.
+        Across a reboot only the wall clock is available. It may be wrong by years, so the result is
+        then capped at `MAX_OFFLINE_AGING_MS`.
         """
         state = self.home.state
         clock = self.clock
         if clock.boot_id() == state.get_text("last_boot"):
             return clock.monotonic_ms() - state.get_int("last_mono")
-        passed = max(clock.wall_ms() - state.get_int("last_wall"), 0)
-        return min(passed, MAX_OFFLINE_AGING_MS) if state.get_text("last_boot") else 0
+        elapsed_ms = max(clock.wall_ms() - state.get_int("last_wall"), 0)
+        return min(elapsed_ms, MAX_OFFLINE_AGING_MS) if state.get_text("last_boot") else 0
 
     @property
     def age_ms(self) -> int:
-        """How long this home has lived by now; no wrong date makes it older (AGE-1)."""
+        """The monotonic age of this home, which a wrong system date cannot inflate (AGE-1)."""
         return self.home.state.get_int("lived_ms") + self.since_last_tick_ms
 
     def resolve_ttl_ms(self, requested_ms: int | None = None) -> int | None:
-        """For how long a message is offered, ms, where somebody chose that; None: as usual."""
-        mine = self.settings.messages.expires_days * DAY_MS
-        return (
-            requested_ms if requested_ms is not None else None if mine == DEFAULT_TTL_MS else mine
-        )
+        """Return the requested or configured message time to live, or None for the default."""
+        configured_ms = self.settings.messages.expires_days * DAY_MS
+        if requested_ms is not None:
+            return requested_ms
+        return None if configured_ms == DEFAULT_TTL_MS else configured_ms
 
     def expiry_age_ms(self, ttl_ms: int | None) -> int | None:
-        """What this home will have lived at the end of a term that begins now."""
+        """Return the home's age at which a time to live starting now ends, or None without one."""
         return None if ttl_ms is None else self.age_ms + ttl_ms
 
     @property
     def name(self) -> str:
-        """The bare name, good inside the cluster."""
+        """The local peer's short name, which is unique within its cluster."""
         return self.identity.name
 
     @property
     def address(self) -> str:
-        """The full address."""
+        """The local peer's full address, `name@cluster`."""
         return self.identity.address
 
     @property
     def fingerprint(self) -> str:
-        """The fingerprint of my key, as people compare it."""
+        """The fingerprint of the local peer's signing key, formatted for display."""
         return format_fingerprint(compute_fingerprint(self.signer.public))
 
     def full_address(self, name: str) -> str:
-        """The full address of whoever is called so in my cluster."""
+        """Expand a short name to `name@cluster` in the local cluster; keep a full address as is."""
         return to_full_address(name, self.identity.cluster)
 
     def short_name(self, address: str) -> str:
-        """An address as it is said here: the bare name of my cluster's, any other in full.
+        """Strip the local cluster from an address; keep the address of another cluster in full.
 
-        So nobody of another cluster is found, or written to, as who has the same name here.
+        This keeps a remote peer from being confused with a local peer of the same name.
         """
         return to_short_name(address, self.identity.cluster)
 
 
 def stat_identity_files(folder: str | None) -> list[Any]:
-    """What changes when somebody replaces the database, key or settings: then open it anew."""
-    found = list[Any]()
+    """Return a snapshot that changes when the database, key or settings are replaced.
+
+    A long-running process compares snapshots to know when to reopen the peer.
+    """
+    signatures = list[Any]()
     for name in _IDENTITY_FILES if folder is not None else ():
         try:
             status = os.stat(os.path.join(folder or "", name))
         except OSError:
-            found.append(None)
+            signatures.append(None)
             continue
-        written = () if name == DATABASE_FILE else (status.st_mtime_ns, status.st_size)
-        found.append((status.st_dev, status.st_ino, *written))
-    return found
+        modification = () if name == DATABASE_FILE else (status.st_mtime_ns, status.st_size)
+        signatures.append((status.st_dev, status.st_ino, *modification))
+    return signatures
 
 
 def open_peer(
@@ -201,23 +220,29 @@ def open_peer(
     watchdog: bool = False,
     home: Home | None = None,
 ) -> Context:
-    """The peer of an identity's directory; `watched`: end the process if the shared folder freezes.
+    """Open the peer that is stored in a directory.
 
-    `home` is that of the directory, where it is open already.
+    Args:
+        folder: The peer's directory.
+        identity: The identity stored in that directory.
+        clock: The source of time. The default is the system clock.
+        entropy: The source of randomness. The default is the operating system.
+        watchdog: Whether to end the process if the shared folder hangs.
+        home: The directory's database, if it is already open.
     """
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy)
     settings = load_settings(folder, os.environ)
     home = home or open_home_in(folder)
-    # The files may lag behind the database, which says which key signs
-    # (`peer.delivery.key_state`).
+    # During key rotation the key files can lag behind the database, which decides the signing key
+    # (see `peer.delivery.key_state`).
     key = home.state.get_text("key")
-    guarded = start_watchdog(share, clock) if watchdog else None
+    watchdog_share = start_watchdog(share, clock) if watchdog else None
     peer = Context(
         identity=identity if key is None else replace(identity, key=key),
         home=home,
-        share=guarded or share,
+        share=watchdog_share or share,
         signer=keys.load_key(folder) if key is None else keys.find_key(folder, key),
         clock=clock,
         entropy=entropy,
@@ -226,15 +251,16 @@ def open_peer(
         next_beat_ms=_load_announced_interval_ms(home),
         call_with_timeout=call_with_timeout,
     )
-    if guarded is not None:
-        peer.set_stall_hint = guarded.set_stall_hint
+    if watchdog_share is not None:
+        peer.set_stall_hint = watchdog_share.set_stall_hint
     return peer
 
 
 def _load_announced_interval_ms(home: Home) -> int:
-    """The wait that my last heartbeat announced, which the next one repeats unless a tick begins.
+    """Return the tick interval that the last heartbeat announced.
 
-    So a message that is sent beside a resident, or under other settings, changes nothing of that.
+    Heartbeats written outside a tick repeat it, so sending a message next to a running daemon or
+    with different settings does not change the announced interval.
     """
     data = home.state.get_bytes("beat")
     return 6 * HOUR_MS if data is None else int(canonical.decode(data)["signed"]["next_beat_ms"])

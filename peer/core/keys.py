@@ -1,13 +1,12 @@
-"""Keys at rest: an agent's key is a private file, a steward's may be encrypted with a passphrase.
+"""Store and load private keys: plain files for peers, optionally encrypted ones for stewards.
 
-    key         the key that an agent signs with
-    key.next    the one that it asked to change to, until a steward admits it
-    key.1 …     those that it signed with before, the oldest first: what was encrypted for them
-    opens
+    key         the current signing key
+    key.next    the requested new key, until a steward admits it
+    key.1 …     retired keys, oldest first, kept to decrypt older messages
 
-A steward's envelope derives its key with Argon2id (RFC 9106; t = 3, 64 MiB, 4 lanes) and encrypts
-the seed with ChaCha20-Poly1305; PKCS #8 encryption as libraries offer it derives with far less
-work. Not here: what keys may sign.
+A steward's seed is encrypted with ChaCha20-Poly1305 under a key derived from the passphrase with
+Argon2id (RFC 9106; t = 3, 64 MiB, 4 lanes). PKCS #8 encryption is not used because libraries offer
+it only with much weaker key derivation.
 """
 
 from __future__ import annotations
@@ -32,12 +31,18 @@ _ASSOCIATED_DATA = b"soma/steward-key/1"
 
 KEY_FILE = "key"
 NEXT_KEY_FILE = "key.next"
-_BACKUP_MARKER_FILE = "backup"  # of which key there is one
+_BACKUP_MARKER_FILE = "backup"  # Names the public key that has been backed up.
 _match_retired_key_file = re.compile(r"key\.([1-9][0-9]{0,3})\Z").match
 
 
 def store_key(folder: str, seed: bytes, name: str = KEY_FILE) -> Signer:
-    """Keep a seed (32 bytes) as an agent's key: unprotected, it works while nobody is there."""
+    """Write a private key to an unencrypted file, so that the peer can run unattended.
+
+    Args:
+        folder: The peer's directory.
+        seed: The 32-byte Ed25519 seed.
+        name: The name of the key file.
+    """
     write_private(
         os.path.join(folder, name), canonical.encode({"seed": canonical.encode_base64(seed)})
     )
@@ -45,52 +50,60 @@ def store_key(folder: str, seed: bytes, name: str = KEY_FILE) -> Signer:
 
 
 def load_key(folder: str, name: str = KEY_FILE) -> Signer:
-    """The agent's key of `folder`; HomeError where it is damaged or others can read it."""
+    """Load an unencrypted signing key from a peer's directory.
+
+    Raises:
+        HomeError: The file is damaged, or other users can read it.
+    """
     return Signer(load_seed(folder, name))
 
 
 def load_seed(folder: str, name: str = KEY_FILE) -> bytes:
-    """The 32 bytes that an agent's key is made of; HomeError as in `load_key`."""
-    value = _read_key_file(folder, name)
-    return _decode_field(folder, value, "seed", limits.seed_bytes)
+    """Load the 32-byte Ed25519 seed from an unencrypted key file.
+
+    Raises:
+        HomeError: The file is damaged, or other users can read it.
+    """
+    fields = _read_key_file(folder, name)
+    return _decode_field(folder, fields, "seed", limits.seed_bytes)
 
 
 def load_next_key(folder: str) -> Signer | None:
-    """The key that an agent asked to change to, if it did."""
+    """Load the pending key of a key rotation, or return None if no rotation was requested."""
     try:
-        return (
-            load_key(folder, NEXT_KEY_FILE)
-            if os.path.exists(os.path.join(folder, NEXT_KEY_FILE))
-            else None
-        )
+        return load_key(folder, NEXT_KEY_FILE) if has_next_key(folder) else None
     except HomeError:
-        if os.path.exists(os.path.join(folder, NEXT_KEY_FILE)):
+        if has_next_key(folder):
             raise
-        return None  # a tick has just put it in the place of the other
+        return None  # A concurrent tick has just completed the rotation.
 
 
 def list_key_files(folder: str) -> list[str]:
-    """The names of all key files of an agent: the present one, the next one, the newest first."""
+    """Return the existing key file names: current, pending, then retired ones, newest first."""
     try:
         names = os.listdir(folder)
     except OSError as error:
-        raise HomeError(f"{folder}: {error.strerror}; check its disk and its owner") from error
-    former = sorted((int(m[1]) for m in map(_match_retired_key_file, names) if m), reverse=True)
-    found = [KEY_FILE, NEXT_KEY_FILE, *(f"{KEY_FILE}.{number}" for number in former)]
-    return [name for name in found if os.path.exists(os.path.join(folder, name))]
+        raise HomeError(
+            f"cannot list {folder}: {error.strerror}; check the disk and the directory's owner"
+        ) from error
+    retired_numbers = sorted(
+        (int(match[1]) for match in map(_match_retired_key_file, names) if match), reverse=True
+    )
+    candidates = [KEY_FILE, NEXT_KEY_FILE, *(f"{KEY_FILE}.{number}" for number in retired_numbers)]
+    return [name for name in candidates if os.path.exists(os.path.join(folder, name))]
 
 
 def list_public_keys(folder: str) -> list[str]:
-    """The public keys of all key files that can be read."""
-    found = []
+    """Return the public keys of all readable key files: current, pending and retired."""
+    public_keys = []
     for name in list_key_files(folder):
         with suppress(HomeError):
-            found.append(load_key(folder, name).key)
-    return found
+            public_keys.append(load_key(folder, name).key)
+    return public_keys
 
 
 def load_previous_key(folder: str) -> Signer | None:
-    """The key that an agent had before its present one, if that can be read."""
+    """Load the most recently retired key that is readable, or return None if there is none."""
     for name in list_key_files(folder):
         if name not in (KEY_FILE, NEXT_KEY_FILE):
             with suppress(HomeError):
@@ -99,12 +112,16 @@ def load_previous_key(folder: str) -> Signer | None:
 
 
 def find_key(folder: str, key: str) -> Signer:
-    """The one of an agent's keys that is `key`; HomeError where it is not there."""
+    """Load the current, pending or retired signing key whose public key is `key`.
+
+    Raises:
+        HomeError: No key file holds that key.
+    """
     return Signer(_find_seed(folder, key))
 
 
 def _find_seed(folder: str, key: str) -> bytes:
-    for _ in range(2):  # a tick may be moving them
+    for _ in range(2):  # Try twice, because a concurrent tick may be renaming the files.
         for name in list_key_files(folder):
             try:
                 seed = load_seed(folder, name)
@@ -114,46 +131,51 @@ def _find_seed(folder: str, key: str) -> bytes:
                 continue
             if Signer(seed).key == key:
                 return seed
-    raise HomeError(
-        f"the key that this peer changed to is gone from {folder}; restore it from a backup"
-    )
+    raise HomeError(f"this peer's signing key is missing from {folder}; restore it from a backup")
 
 
 def complete_key_rotation(folder: str, key: str) -> None:
-    """`key`, which lies there as the next one, becomes the present one, which is kept.
+    """Make the pending key with public key `key` the current one, and retire the old key.
 
-    Again is harmless, after a death at any point, too. Whoever calls has the lock.
+    Idempotent, even after a crash at any point. The caller must hold the tick lock.
     """
-    present = load_seed(folder)
-    new = _find_seed(folder, key)
-    if present != new:
-        numbers = [int(m[1]) for m in map(_match_retired_key_file, list_key_files(folder)) if m]
-        if all(load_seed(folder, f"{KEY_FILE}.{number}") != present for number in numbers):
-            store_key(folder, present, f"{KEY_FILE}.{max(numbers, default=0) + 1}")
-        store_key(folder, new)
-    asked = load_next_key(folder)
-    if asked is not None and asked.key == key:
+    current_seed = load_seed(folder)
+    new_seed = _find_seed(folder, key)
+    if current_seed != new_seed:
+        numbers = [
+            int(match[1]) for match in map(_match_retired_key_file, list_key_files(folder)) if match
+        ]
+        if all(load_seed(folder, f"{KEY_FILE}.{number}") != current_seed for number in numbers):
+            store_key(folder, current_seed, f"{KEY_FILE}.{max(numbers, default=0) + 1}")
+        store_key(folder, new_seed)
+    pending = load_next_key(folder)
+    if pending is not None and pending.key == key:
         os.unlink(os.path.join(folder, NEXT_KEY_FILE))
 
 
 def load_decryption_keys(folder: str) -> list[DecryptionKey]:
-    """The keys with which the agent of `folder` opens what was encrypted for it, newest first.
-
-    A key that cannot be read opens nothing, and hinders no other one.
-    """
+    """Derive a decryption key from each key file, newest first, skipping unreadable files."""
     from soma_protocol.encryption import derive_decryption_key
 
-    found = []
+    decryption_keys = []
     for name in list_key_files(folder):
         with suppress(HomeError):
-            found.append(derive_decryption_key(load_key(folder, name)))
-    return found
+            decryption_keys.append(derive_decryption_key(load_key(folder, name)))
+    return decryption_keys
 
 
 def store_encrypted_key(
     folder: str, seed: bytes, passphrase: bytes, entropy: Entropy, name: str = KEY_FILE
 ) -> Signer:
-    """Keep a seed so that only the passphrase opens it."""
+    """Write a steward's private key to a file, encrypted with a passphrase.
+
+    Args:
+        folder: The steward's directory.
+        seed: The 32-byte Ed25519 seed.
+        passphrase: The passphrase that protects the key.
+        entropy: The source of the salt and the nonce.
+        name: The name of the key file.
+    """
     salt = entropy.random_bytes(16)
     nonce = entropy.random_bytes(12)
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -161,71 +183,91 @@ def store_encrypted_key(
     encrypted = ChaCha20Poly1305(_derive_passphrase_key(passphrase, salt, **_ARGON2)).encrypt(
         nonce, seed, _ASSOCIATED_DATA
     )
-    value = _ARGON2 | {
+    fields = _ARGON2 | {
         "salt": canonical.encode_base64(salt),
         "nonce": canonical.encode_base64(nonce),
         "encrypted": canonical.encode_base64(encrypted),
     }
-    write_private(os.path.join(folder, name), canonical.encode(value))
+    write_private(os.path.join(folder, name), canonical.encode(fields))
     return Signer(seed)
 
 
 def is_key_encrypted(folder: str) -> bool:
-    """Whether the key of `folder` wants a passphrase."""
+    """Return whether the current key in `folder` is protected by a passphrase."""
     return "encrypted" in _read_key_file(folder, KEY_FILE)
 
 
 def load_encrypted_key(folder: str, passphrase: bytes, name: str = KEY_FILE) -> Signer:
-    """A steward's key; HumanNeededError where the passphrase is wrong."""
+    """Load and decrypt a steward's passphrase-protected key.
+
+    Args:
+        folder: The steward's directory.
+        passphrase: The passphrase that protects the key.
+        name: The name of the key file.
+
+    Raises:
+        HumanNeededError: The passphrase is wrong.
+        HomeError: The file is damaged.
+    """
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-    value = _read_key_file(folder, name)
+    fields = _read_key_file(folder, name)
     try:
-        work = {name: int(value[name]) for name in _ARGON2}
+        kdf_parameters = {name: int(fields[name]) for name in _ARGON2}
     except (KeyError, TypeError, ValueError) as error:
         raise _damaged_key_error(folder) from error
-    if work["memory_kib"] > 1024 * 1024 or work["iterations"] > 100 or work["lanes"] > 64:
+    if (
+        kdf_parameters["memory_kib"] > 1024 * 1024
+        or kdf_parameters["iterations"] > 100
+        or kdf_parameters["lanes"] > 64
+    ):
         raise _damaged_key_error(folder)
-    key = _derive_passphrase_key(passphrase, _decode_field(folder, value, "salt", 16), **work)
-    encrypted = _decode_field(folder, value, "encrypted", limits.seed_bytes + 16)
+    key = _derive_passphrase_key(
+        passphrase, _decode_field(folder, fields, "salt", 16), **kdf_parameters
+    )
+    encrypted = _decode_field(folder, fields, "encrypted", limits.seed_bytes + 16)
     try:
         seed = ChaCha20Poly1305(key).decrypt(
-            _decode_field(folder, value, "nonce", 12), encrypted, _ASSOCIATED_DATA
+            _decode_field(folder, fields, "nonce", 12), encrypted, _ASSOCIATED_DATA
         )
     except InvalidTag as error:
         raise HumanNeededError(
-            "wrong passphrase for the steward key; try again, or name another --passphrase-file"
+            "wrong passphrase for the steward key; try again, or use a different --passphrase-file"
         ) from error
     return Signer(seed)
 
 
 def has_next_key(folder: str) -> bool:
-    """Whether a key lies there that its owner asked to change to."""
+    """Return whether `folder` holds the pending key of an unfinished key rotation."""
     return os.path.exists(os.path.join(folder, NEXT_KEY_FILE))
 
 
 def record_backup(folder: str, key: str) -> None:
-    """Remember that there is a backup of a steward's key."""
+    """Record that the steward key with public key `key` has been backed up."""
     write_private(os.path.join(folder, _BACKUP_MARKER_FILE), key.encode())
 
 
 def has_backup(folder: str, key: str) -> bool:
-    """Whether somebody made a backup of this key, or said so; the next key needs another one."""
+    """Return whether a backup of this steward key was recorded. Each new key needs its own."""
     path = os.path.join(folder, _BACKUP_MARKER_FILE)
     return os.path.exists(path) and read_private(path) == key.encode()
 
 
 def promote_next_key_file(folder: str) -> None:
-    """The next key becomes the present one as it is, encrypted or not; the present one is kept.
+    """Replace the current key file with the pending one, and keep the old file as retired.
 
-    Again is harmless, after a death at any point, too.
+    The files are moved without being decrypted. Idempotent, even after a crash at any point.
     """
-    numbers = [int(m[1]) for m in map(_match_retired_key_file, list_key_files(folder)) if m]
-    present = read_private(os.path.join(folder, KEY_FILE))
-    if all(read_private(os.path.join(folder, f"{KEY_FILE}.{n}")) != present for n in numbers):
-        former = f"{KEY_FILE}.{max(numbers, default=0) + 1}"
-        write_private(os.path.join(folder, former), present)
+    numbers = [
+        int(match[1]) for match in map(_match_retired_key_file, list_key_files(folder)) if match
+    ]
+    current = read_private(os.path.join(folder, KEY_FILE))
+    if all(
+        read_private(os.path.join(folder, f"{KEY_FILE}.{number}")) != current for number in numbers
+    ):
+        retired_name = f"{KEY_FILE}.{max(numbers, default=0) + 1}"
+        write_private(os.path.join(folder, retired_name), current)
     os.replace(os.path.join(folder, NEXT_KEY_FILE), os.path.join(folder, KEY_FILE))
 
 
@@ -240,12 +282,12 @@ def _derive_passphrase_key(
 
 def _read_key_file(folder: str, name: str) -> dict[str, Any]:
     try:
-        value = canonical.decode(read_private(os.path.join(folder, name)))
+        fields = canonical.decode(read_private(os.path.join(folder, name)))
     except RuleError as error:
         raise _damaged_key_error(folder) from error
-    if not isinstance(value, dict):
+    if not isinstance(fields, dict):
         raise _damaged_key_error(folder)
-    return value
+    return fields
 
 
 def _decode_field(folder: str, fields: dict[str, Any], name: str, size: int) -> bytes:

@@ -1,9 +1,10 @@
-"""Kernel locks: one tick of an identity at a time, and one command that signs as a steward.
+"""File locks that allow one tick per peer, and one signing command per steward, at a time.
 
-They lie in the identity's directory, on a local disk, and the kernel frees them when their process
-ends in whatever way. They do not cover `send`: the database does. Whoever holds that of ticks for a
-moment, to look for mail, says so with another one (`glance`), and is waited for: else a tick that
-is due would be left out for it.
+The lock files are in the peer's directory on a local disk, and the kernel releases a lock however
+its process ends. `send` needs no lock because the database serializes it.
+
+A command that takes the tick lock only briefly, to poll for mail, also takes a poll lock. A tick
+that sees the poll lock waits, because otherwise it would be skipped.
 """
 
 from __future__ import annotations
@@ -17,39 +18,49 @@ from peer.storage.paths import make_write_error, open_private, try_lock
 from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"
-DAEMON_LOCK = "run.lock"  # of whoever keeps a resident alive
+DAEMON_LOCK = "run.lock"  # Held by the daemon's supervisor.
 SIGNING_LOCK = "sign.lock"
-WEB_LOCK = "web.lock"  # of whoever serves its pages
+WEB_LOCK = "web.lock"  # Held by the dashboard's server.
 _RETRY_INTERVAL_MS = 50
-_MAX_ATTEMPTS = 6_000  # five minutes: somebody may have to type a passphrase
+_MAX_ATTEMPTS = 6_000  # Five minutes in total, because the holder may be waiting for a passphrase.
 _POLL_LOCK = "glance.lock"
 
 
 @contextmanager
 def try_acquire(folder: str | None, name: str = TICK_LOCK) -> Iterator[bool]:
-    """Whether this process got the lock of a directory; None (a peer in memory) always does.
+    """Try to take an exclusive file lock for the `with` block, and yield whether it worked.
 
-    `name` is the lock's file: one for ticks, another one for whoever is resident.
+    Args:
+        folder: The peer's directory. None (an in-memory peer) always succeeds.
+        name: The name of the lock file.
     """
     if folder is None:
         yield True
         return
     with _open_lock_file(folder, name) as descriptor:
         while (
-            not (mine := try_lock(descriptor)) and name == TICK_LOCK and is_held(folder, _POLL_LOCK)
+            not (acquired := try_lock(descriptor))
+            and name == TICK_LOCK
+            and is_held(folder, _POLL_LOCK)
         ):
             sleep_ms(_RETRY_INTERVAL_MS)
-        yield mine
+        yield acquired
 
 
 @contextmanager
 def try_acquire_briefly(folder: str | None) -> Iterator[bool]:
-    """The same for ticks' lock, held for seconds at most: a tick waits for it."""
+    """Try to take the tick lock for a few seconds, and yield whether it worked.
+
+    A tick that starts in the meantime waits for the lock instead of being skipped.
+    """
     if folder is None:
         yield True
         return
-    with _open_lock_file(folder, _POLL_LOCK) as first, _open_lock_file(folder, TICK_LOCK) as second:
-        yield try_lock(first) and try_lock(second)
+    with (
+        _open_lock_file(folder, _POLL_LOCK) as poll_lock,
+        _open_lock_file(folder, TICK_LOCK) as tick_lock,
+    ):
+        yield try_lock(poll_lock) and try_lock(tick_lock)
 
 
 @contextmanager
@@ -67,9 +78,11 @@ def _open_lock_file(folder: str, name: str) -> Iterator[int]:
 
 @contextmanager
 def try_acquire_inheritable(folder: str, name: str) -> Iterator[int | None]:
-    """A lock that programs which are given its descriptor hold as well, until all of them ended.
+    """Try to take a file lock that child processes can inherit through its descriptor.
 
-    None: another one has it.
+    Yields:
+        The descriptor, or None if another process holds the lock. The lock is held until every
+        process with the descriptor has exited.
     """
     with _open_lock_file(folder, name) as descriptor:
         yield descriptor if try_lock(descriptor) else None
@@ -77,25 +90,33 @@ def try_acquire_inheritable(folder: str, name: str) -> Iterator[int | None]:
 
 @contextmanager
 def wait_for_lock(folder: str, name: str, on_wait: Callable[[], None]) -> Iterator[None]:
-    """Hold a lock of a directory, as soon as others have let go of it.
+    """Wait until a file lock is free, then hold it for the `with` block.
 
-    `waiting` is called once if that takes more than a second. SomaError after five minutes,
-    HomeError where the disk takes no lock.
+    Args:
+        folder: The directory of the lock file.
+        name: The name of the lock file.
+        on_wait: Called once if the wait takes longer than a second.
+
+    Raises:
+        SomaError: The lock was not released within five minutes.
+        HomeError: The disk does not support locks.
     """
-    for number in range(_MAX_ATTEMPTS):
-        with try_acquire(folder, name) as mine:
-            if mine:
+    for attempt in range(_MAX_ATTEMPTS):
+        with try_acquire(folder, name) as acquired:
+            if acquired:
                 yield
                 return
-        if number * _RETRY_INTERVAL_MS == 1_000:
+        if attempt * _RETRY_INTERVAL_MS == 1_000:
             on_wait()
         sleep_ms(_RETRY_INTERVAL_MS)
-    raise SomaError(f"another command still holds {os.path.join(folder, name)}; end it first")
+    raise SomaError(
+        f"another command still holds the lock {os.path.join(folder, name)}; stop it first"
+    )
 
 
 def is_held(folder: str | None, name: str) -> bool:
-    """Whether somebody holds a lock of a directory now; nothing is made to find out."""
+    """Return whether any process holds a file lock, without creating the lock file."""
     if folder is None or not os.path.exists(os.path.join(folder, name)):
         return False
-    with try_acquire(folder, name) as mine:
-        return not mine
+    with try_acquire(folder, name) as acquired:
+        return not acquired

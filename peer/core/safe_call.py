@@ -1,7 +1,7 @@
-"""Code of somebody else's program (a handler, a check): whatever it raises becomes a value.
+"""Call application code, such as a handler or health check, without letting it end the tick.
 
-The one place of the product that catches everything: what a stranger's function raises must not end
-a tick. What the home raises stays an error, or a full disk would look like a fault of that code.
+This is the only place that catches every exception. `HomeError` still propagates, because a full
+disk would otherwise look like a bug in the application's code.
 """
 
 from __future__ import annotations
@@ -16,10 +16,14 @@ T = TypeVar("T")
 
 
 def call_safely(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
-    """What the call returns, or the error that it raises; HomeError as it is."""
+    """Call a function and return its result, or the exception that it raised.
+
+    Raises:
+        HomeError: The function raised it. This is the only exception that propagates.
+    """
     try:
         return function(*args, **kwargs)
     except HomeError:
         raise
-    except Exception as error:  # noqa: BLE001 - see above; it is told, never lost from sight
+    except Exception as error:  # noqa: BLE001 - The caller reports the error.
         return error

@@ -1,11 +1,14 @@
-"""When a peer ticks: cron, time zone, active hours, and the part of a minute that is its own.
+"""Compute a peer's tick times from a cron expression, time zone, active hours and jitter.
 
-Pure: what time it is, is an argument. Instants are ms since 1970, UTC. A slot is a local time that
-cron names; it is beaten once. Where the clocks go back, and a local time comes twice, it is due at
-the first of the two; where they go forward over it, at the first instant after the gap, once for
-all slots in it. But where cron names every hour (`*`) it means time that passes: then the hour that
-comes twice has its slots twice, and nobody is silent for it. croniter only counts in local times,
-without a zone, and is imported only where a schedule is really asked for: it takes 50 ms.
+The functions are pure: the current time is an argument, in milliseconds since the Unix epoch. A
+*slot* is a local time that the cron expression selects, and each slot runs once.
+
+When daylight saving time repeats a local time, the slot is due at the first occurrence. When it
+skips local times, all slots in the gap are due once, at the first instant after it. An expression
+whose hour field is `*` follows elapsed time instead: the repeated hour has its slots twice, so the
+peer does not miss heartbeats for an hour.
+
+croniter is used only on naive local times. It takes 50 ms to import, so it is imported on demand.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from soma_protocol.records import record
 
 DAY_MINUTES = 24 * 60
 MAX_COMPLETED_LEAD = timedelta(days=1)
-SEARCH_HORIZON = timedelta(days=8 * 366)  # 29 February may be eight years away
+SEARCH_HORIZON = timedelta(days=8 * 366)  # The next 29 February can be eight years away.
 _SECOND = timedelta(seconds=1)
 _find_random_field = re.compile(r"(?:^|[\s,])[rRhH](?:[\s,/(]|$)").search
 _match_active_hours = re.compile(r"([01]\d|2[0-3]):([0-5]\d)-([01]\d|2[0-4]):([0-5]\d)\Z").match
@@ -30,7 +33,12 @@ _match_active_hours = re.compile(r"([01]\d|2[0-3]):([0-5]\d)-([01]\d|2[0-4]):([0
 
 @record
 class Slot:
-    """One beat: its local time as `2026-11-21T06:00`, and the instant at which it is due, ms."""
+    """One scheduled tick.
+
+    Attributes:
+        local: Its local time, such as `2026-11-21T06:00`.
+        at_ms: The time at which it is due, in milliseconds since the Unix epoch.
+    """
 
     local: str
     at_ms: int
@@ -38,7 +46,15 @@ class Slot:
 
 @record
 class Timetable:
-    """The beats of one peer; `of` is its full address, from which its own delay is taken."""
+    """The tick schedule of one peer.
+
+    Attributes:
+        cron: A five-field cron expression.
+        zone: An IANA time zone name, or "" for the machine's time zone.
+        active_hours: A range such as `08:00-20:00`, or "" for all hours.
+        spread_s: The maximum jitter that is added to each slot.
+        address: The peer's full address, which determines its jitter.
+    """
 
     cron: str
     zone: str
@@ -47,95 +63,97 @@ class Timetable:
     address: str
 
     def next_slot(self, after_ms: int, last_completed: str = "") -> Slot:
-        """The first slot that is due after an instant and is not `done`, the newest one beaten.
+        """Return the first scheduled tick after `after_ms` that has not already run.
 
-        Local times are compared as texts, so a slot that comes twice is beaten once. A `done` of
-        more than a day ahead was beaten under a wrong clock and counts for nothing. ValueError
-        where no slot lies within the active hours.
+        Args:
+            after_ms: The time to search from.
+            last_completed: The local time of the last slot that ran, so that a repeated local time
+                runs only once. It is ignored if it is more than a day ahead, which indicates a
+                wrong clock.
+
+        Raises:
+            ValueError: No slot lies within the active hours.
         """
-        where = load_zone(self.zone)
+        time_zone = load_zone(self.zone)
         if self._runs_every_hour:
-            until = _slot_timestamp_ms(last_completed, where)
-            begin_ms = until if after_ms < until <= after_ms + DAY_MS else after_ms
+            completed_ms = _slot_timestamp_ms(last_completed, time_zone)
+            start_ms = completed_ms if after_ms < completed_ms <= after_ms + DAY_MS else after_ms
             return (
-                self._find_slot_in_elapsed_time(begin_ms, where, forwards=True)
+                self._find_slot_in_elapsed_time(start_ms, time_zone, forwards=True)
                 or self._raise_never_due()
             )
-        begin = _to_local_time(after_ms, where)
-        beaten = _parse_slot(last_completed)
-        if beaten is not None and begin < beaten <= begin + MAX_COMPLETED_LEAD:
-            begin = beaten
-        found = None
-        for local_ in self._iter_local_slots(begin, forwards=True):
-            slot = Slot(_format_slot(local_), _to_timestamp_ms(local_, where))
+        start = _to_local_time(after_ms, time_zone)
+        completed = _parse_slot(last_completed)
+        if completed is not None and start < completed <= start + MAX_COMPLETED_LEAD:
+            start = completed
+        next_due = None
+        for local_time in self._iter_local_slots(start, forwards=True):
+            slot = Slot(_format_slot(local_time), _to_timestamp_ms(local_time, time_zone))
             if slot.at_ms > after_ms:
-                if found is not None and slot.at_ms > found.at_ms:
+                if next_due is not None and slot.at_ms > next_due.at_ms:
                     break
-                found = slot  # of several that fall into one gap, the last
-        return found or self._raise_never_due()
+                next_due = slot  # Of several slots in one daylight saving gap, keep the last.
+        return next_due or self._raise_never_due()
 
     def _raise_never_due(self) -> NoReturn:
         raise ValueError(
-            f"the schedule {self.cron} never comes due"
+            f"the schedule {self.cron} never runs"
             + (f" within {self.active_hours}" if self.active_hours else "")
         )
 
     def last_slot(self, until_ms: int) -> Slot | None:
-        """The newest slot that was due by an instant, for the one catch-up after a sleep."""
-        where = load_zone(self.zone)
+        """Return the latest scheduled tick due by `until_ms`, used to catch up after a sleep."""
+        time_zone = load_zone(self.zone)
         if self._runs_every_hour:
-            return self._find_slot_in_elapsed_time(until_ms, where, forwards=False)
-        begin = _to_local_time(until_ms, where)
-        if begin.fold:  # of the hour that comes twice, everything was due in its first pass
-            begin += _utc_offset(begin, where, 0) - _utc_offset(begin, where, 1)
-        for local_ in self._iter_local_slots(begin + _SECOND, forwards=False):
-            at = _to_timestamp_ms(local_, where)
-            if at <= until_ms:
-                return Slot(_format_slot(local_), at)
+            return self._find_slot_in_elapsed_time(until_ms, time_zone, forwards=False)
+        start = _to_local_time(until_ms, time_zone)
+        if start.fold:  # All slots of a repeated hour were due during its first occurrence.
+            start += _utc_offset(start, time_zone, 0) - _utc_offset(start, time_zone, 1)
+        for local_time in self._iter_local_slots(start + _SECOND, forwards=False):
+            due_ms = _to_timestamp_ms(local_time, time_zone)
+            if due_ms <= until_ms:
+                return Slot(_format_slot(local_time), due_ms)
         return None
 
     def latest_completed(self, until_ms: int, last_completed: str) -> str:
-        """The newest slot that counts as beaten after a beat at an instant; "" where none was due.
+        """Return the local time of the latest slot that is covered by a tick at `until_ms`.
 
-        It never goes back, unless `done` was beaten under a wrong clock.
+        The result is "" if no slot was due. It never precedes `last_completed`, unless that was
+        recorded under a wrong clock.
         """
         slot = self.last_slot(until_ms)
-        beaten = _parse_slot(last_completed)
+        completed = _parse_slot(last_completed)
+        latest = slot.local if slot else ""
         if self._runs_every_hour:
-            beaten_ms = _slot_timestamp_ms(last_completed, load_zone(self.zone))
+            completed_ms = _slot_timestamp_ms(last_completed, load_zone(self.zone))
             at_ms = slot.at_ms if slot else 0
-            return (
-                last_completed
-                if at_ms <= beaten_ms <= until_ms + DAY_MS
-                else slot.local
-                if slot
-                else ""
-            )
+            return last_completed if at_ms <= completed_ms <= until_ms + DAY_MS else latest
         if (
-            beaten is not None
-            and beaten <= _to_local_time(until_ms, load_zone(self.zone)) + MAX_COMPLETED_LEAD
+            completed is not None
+            and completed <= _to_local_time(until_ms, load_zone(self.zone)) + MAX_COMPLETED_LEAD
         ):
-            return max(last_completed, slot.local if slot else "")
-        return slot.local if slot else ""
+            return max(last_completed, latest)
+        return latest
 
     def announced_interval_ms(self, now_ms: int) -> int:
-        """How long others may wait for the next beat, own delay included.
+        """Return how long other peers should expect to wait for the next heartbeat.
 
-        The time until that, but no less than a period: who was woken just before a slot would
-        else announce some seconds, and be suspected when the slot's beat takes longer than that.
+        This is the time until the next tick, including jitter, but at least one period. Otherwise a
+        peer that ticks just before a slot would announce a few seconds, and be suspected of failure
+        if the slot's tick takes longer.
         """
-        delay = self.jitter_ms()
-        coming = self.next_slot(now_ms - delay)
-        period = self.next_slot(coming.at_ms).at_ms - coming.at_ms
-        before = self.last_slot(now_ms - delay)
-        if before is not None:
-            period = min(period, coming.at_ms - before.at_ms)
-        return max(coming.at_ms + delay - now_ms, period + delay)
+        jitter_ms = self.jitter_ms()
+        upcoming = self.next_slot(now_ms - jitter_ms)
+        period_ms = self.next_slot(upcoming.at_ms).at_ms - upcoming.at_ms
+        previous = self.last_slot(now_ms - jitter_ms)
+        if previous is not None:
+            period_ms = min(period_ms, upcoming.at_ms - previous.at_ms)
+        return max(upcoming.at_ms + jitter_ms - now_ms, period_ms + jitter_ms)
 
     def jitter_ms(self) -> int:
-        """How long this peer waits after each slot: a part of `spread_s` that is its own."""
-        drawn = int.from_bytes(sha256(self.address.encode()).digest()[:8])
-        return drawn % (self.spread_s * 1000 + 1)
+        """Return this peer's fixed delay after each slot, derived from a hash of its address."""
+        address_hash = int.from_bytes(sha256(self.address.encode()).digest()[:8])
+        return address_hash % (self.spread_s * 1000 + 1)
 
     @property
     def _runs_every_hour(self) -> bool:
@@ -144,94 +162,101 @@ class Timetable:
     def _find_slot_in_elapsed_time(
         self, at_ms: int, time_zone: tzinfo | None, *, forwards: bool
     ) -> Slot | None:
-        """The slot after an instant, or the newest by then, as if the clocks never changed.
+        """Return the next or previous slot of an hourly schedule, counted in elapsed time.
 
-        Where they do in between, it goes on from there by the new time.
+        If the UTC offset changes on the way, the search continues from there with the new offset.
         """
-        at = at_ms // 1000 + (not forwards)
-        local_ = _to_local_time(at_ms, time_zone) + (not forwards) * _SECOND
-        while (found := next(self._iter_local_slots(local_, forwards=forwards), None)) is not None:
-            due = at + round((found - local_).total_seconds())
-            if _to_local_time(due * 1000, time_zone) == found:
+        start_s = at_ms // 1000 + (not forwards)
+        start_local = _to_local_time(at_ms, time_zone) + (not forwards) * _SECOND
+        while (
+            slot_local := next(self._iter_local_slots(start_local, forwards=forwards), None)
+        ) is not None:
+            due_s = start_s + round((slot_local - start_local).total_seconds())
+            if _to_local_time(due_s * 1000, time_zone) == slot_local:
                 return Slot(
-                    _format_slot(_to_local_time(due * 1000, time_zone), time_zone), due * 1000
+                    _format_slot(_to_local_time(due_s * 1000, time_zone), time_zone), due_s * 1000
                 )
-            change = _find_transition_s(min(at, due), max(at, due), time_zone)
+            transition_s = _find_transition_s(min(start_s, due_s), max(start_s, due_s), time_zone)
             if forwards:
-                at = change - 1
-                local_ = _to_local_time(change * 1000, time_zone) - _SECOND
+                start_s = transition_s - 1
+                start_local = _to_local_time(transition_s * 1000, time_zone) - _SECOND
             else:
-                at = change
-                local_ = _to_local_time((change - 1) * 1000, time_zone) + _SECOND
+                start_s = transition_s
+                start_local = _to_local_time((transition_s - 1) * 1000, time_zone) + _SECOND
         return None
 
     def _iter_local_slots(self, start: datetime, *, forwards: bool) -> Iterator[datetime]:
-        """Local times after (or before) `begin` within the active hours, in this direction.
+        """Yield the local slot times within the active hours, forwards or backwards from `start`.
 
-        They end after `SEARCH`, or where croniter finds no more.
+        The search ends after `SEARCH_HORIZON`, or when croniter finds no further time.
         """
         from croniter import CroniterBadDateError, croniter
 
         span = parse_active_hours(self.active_hours)
         start = start.replace(tzinfo=None, fold=0)
-        times = croniter(self.cron, start)
-        step = times.get_next if forwards else times.get_prev
-        local_ = start
-        while abs(local_ - start) <= SEARCH_HORIZON:
+        cron_times = croniter(self.cron, start)
+        step = cron_times.get_next if forwards else cron_times.get_prev
+        local_time = start
+        while abs(local_time - start) <= SEARCH_HORIZON:
             try:
-                local_ = step(datetime)
+                local_time = step(datetime)
             except CroniterBadDateError:
                 return
-            if span is None or _is_within_hours(local_, span):
-                yield local_
-            else:  # over the whole pause at once: cron may name every minute of it
-                times.set_current(_skip_inactive_hours(local_, span, forwards), force=True)
+            if span is None or _is_within_hours(local_time, span):
+                yield local_time
+            else:  # Skip the whole inactive period, in which cron may select every minute.
+                cron_times.set_current(_skip_inactive_hours(local_time, span, forwards), force=True)
 
 
 def check_cron(text: str) -> None:
-    """ValueError where a text is no schedule of five fields."""
+    """Raise ValueError unless the text is a valid five-field cron expression."""
     from croniter import croniter
 
-    # croniter also knows R and H, which are drawn: a slot must be the same at each question.
+    # croniter also accepts R (random) and H (hashed), but slots must be reproducible.
     if len(text.split()) != 5 or _find_random_field(text) or not croniter.is_valid(text):
-        raise ValueError("it is five fields such as 0 */6 * * *: minute hour day month weekday")
+        raise ValueError(
+            "use five cron fields (minute hour day month weekday), such as 0 */6 * * *"
+        )
 
 
 def check_hours(text: str) -> None:
-    """ValueError where a text is no span of hours."""
+    """Raise ValueError unless the text is empty or a time range such as `08:00-20:00`."""
     if text and parse_active_hours(text) is None:
-        raise ValueError("it is a span such as 08:00-20:00, or 22:00-06:00 over midnight")
+        raise ValueError("use a time range such as 08:00-20:00, or 22:00-06:00 across midnight")
 
 
 def check_zone(text: str) -> None:
-    """ValueError where a text names no time zone."""
+    """Raise ValueError unless the text is empty or the name of a time zone."""
     try:
         load_zone(text)
     except (ZoneInfoNotFoundError, ValueError) as error:
-        raise ValueError("no time zone is called so; try Europe/Berlin or UTC") from error
+        raise ValueError("unknown time zone; use a name such as Europe/Berlin or UTC") from error
 
 
 def parse_active_hours(text: str) -> tuple[int, int] | None:
-    """The first minute of the day within a span of hours, and the first one after it."""
-    found = _match_active_hours(text)
-    if found is None:
+    """Parse `HH:MM-HH:MM` into (start, end) minutes of the day, or return None if invalid.
+
+    The end is exclusive.
+    """
+    match = _match_active_hours(text)
+    if match is None:
         return None
-    begin, end = (int(found[i]) * 60 + int(found[i + 1]) for i in (1, 3))
-    return (begin, end) if begin != end and end <= DAY_MINUTES else None
+    start, end = (int(match[group]) * 60 + int(match[group + 1]) for group in (1, 3))
+    return (start, end) if start != end and end <= DAY_MINUTES else None
 
 
 def load_zone(name: str) -> tzinfo | None:
-    """The time zone of a name; None: this machine's."""
+    """Return the named time zone, or None, meaning the machine's zone, if the name is empty."""
     return ZoneInfo(name) if name else None
 
 
 def _to_local_time(at_ms: int, time_zone: tzinfo | None) -> datetime:
-    """An instant as a local time without a zone, to the second below; `fold` says which pass."""
+    """Convert a timestamp to a naive local time in whole seconds, with `fold` set."""
     return datetime.fromtimestamp(at_ms // 1000, time_zone).replace(tzinfo=None)
 
 
 def _utc_offset(local_time: datetime, time_zone: tzinfo | None, fold: int) -> timedelta:
-    """How far a local time is ahead of UTC; in a gap: before it (0), or after it (1)."""
+    """Return the UTC offset of a local time; `fold` selects the side of a transition."""
     aware = local_time.replace(tzinfo=time_zone, fold=fold)
     offset = aware.utcoffset() if time_zone is not None else aware.astimezone().utcoffset()
     assert offset is not None
@@ -239,23 +264,25 @@ def _utc_offset(local_time: datetime, time_zone: tzinfo | None, fold: int) -> ti
 
 
 def _to_timestamp_ms(local_time: datetime, time_zone: tzinfo | None) -> int:
-    """When a local time is, ms; of two the first; where there is none, when the gap ends."""
-    at = _to_timestamp_s(local_time, time_zone, 0)
-    if datetime.fromtimestamp(at, time_zone).replace(tzinfo=None, fold=0) == local_time:
-        return at * 1000
+    """Convert a local time, using the first of two occurrences or the end of a gap."""
+    timestamp_s = _to_timestamp_s(local_time, time_zone, 0)
+    if datetime.fromtimestamp(timestamp_s, time_zone).replace(tzinfo=None, fold=0) == local_time:
+        return timestamp_s * 1000
+    # The local time was skipped, and the transition lies between its two interpretations.
     return (
-        _find_transition_s(_to_timestamp_s(local_time, time_zone, 1), at, time_zone) * 1000
-    )  # the gap lies between
+        _find_transition_s(_to_timestamp_s(local_time, time_zone, 1), timestamp_s, time_zone) * 1000
+    )
 
 
 def _find_transition_s(low_s: int, high_s: int, time_zone: tzinfo | None) -> int:
-    """The first second after which the clocks go by the time of `high` and not of `low`."""
-    before = _utc_offset_at(low_s, time_zone)
+    """Find by bisection the first second after `low_s` that has a different UTC offset."""
+    old_offset = _utc_offset_at(low_s, time_zone)
     while high_s - low_s > 1:
         middle = (low_s + high_s) // 2
-        low_s, high_s = (
-            (middle, high_s) if _utc_offset_at(middle, time_zone) == before else (low_s, middle)
-        )
+        if _utc_offset_at(middle, time_zone) == old_offset:
+            low_s = middle
+        else:
+            high_s = middle
     return high_s
 
 
@@ -264,23 +291,22 @@ def _to_timestamp_s(local_time: datetime, time_zone: tzinfo | None, fold: int) -
 
 
 def _utc_offset_at(timestamp_s: int, time_zone: tzinfo | None) -> timedelta:
-    """Local time less UTC at an instant."""
-    return datetime.fromtimestamp(timestamp_s, time_zone).replace(
-        tzinfo=None
-    ) - datetime.fromtimestamp(timestamp_s, UTC).replace(tzinfo=None)
+    """Return the UTC offset at a timestamp."""
+    local_time = datetime.fromtimestamp(timestamp_s, time_zone).replace(tzinfo=None)
+    return local_time - datetime.fromtimestamp(timestamp_s, UTC).replace(tzinfo=None)
 
 
 def _format_slot(local_time: datetime, time_zone: tzinfo | None = None) -> str:
-    """A local time; one that comes again has its offset, to be told from the first."""
-    said = local_time.isoformat(timespec="minutes")
+    """Format a slot's local time, adding the UTC offset to the second of two occurrences."""
+    text = local_time.isoformat(timespec="minutes")
     if not local_time.fold:
-        return said
+        return text
     minutes = round(_utc_offset(local_time, time_zone, 1).total_seconds()) // 60
-    return f"{said}{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
+    return f"{text}{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
 
 
 def _parse_slot(text: str) -> datetime | None:
-    """A local time without its zone."""
+    """Parse a slot into a naive local time, or return None if it is empty or invalid."""
     try:
         return datetime.fromisoformat(text).replace(tzinfo=None) if text else None
     except ValueError:
@@ -288,26 +314,26 @@ def _parse_slot(text: str) -> datetime | None:
 
 
 def _slot_timestamp_ms(text: str, time_zone: tzinfo | None) -> int:
-    """When a slot was due; 0 where none is named."""
-    local_ = _parse_slot(text)
-    if local_ is None:
+    """Return the time at which a formatted slot was due, or 0 if it is empty or invalid."""
+    local_time = _parse_slot(text)
+    if local_time is None:
         return 0
-    again = datetime.fromisoformat(text)
+    with_offset = datetime.fromisoformat(text)
     return (
-        _to_timestamp_ms(local_, time_zone)
-        if again.tzinfo is None
-        else int(again.timestamp()) * 1000
+        _to_timestamp_ms(local_time, time_zone)
+        if with_offset.tzinfo is None
+        else int(with_offset.timestamp()) * 1000
     )
 
 
 def _is_within_hours(local_time: datetime, span: tuple[int, int]) -> bool:
     minute = local_time.hour * 60 + local_time.minute
-    begin, end = span
-    return begin <= minute < end if begin < end else minute >= begin or minute < end
+    start, end = span
+    return start <= minute < end if start < end else minute >= start or minute < end
 
 
 def _skip_inactive_hours(local_time: datetime, span: tuple[int, int], forwards: bool) -> datetime:
-    """From a local time outside a span: the second before it begins, or the minute it ended."""
+    """Return the second before the next active period, or the end of the previous one."""
     midnight = local_time.replace(hour=0, minute=0, second=0)
     if forwards:
         edge = midnight + timedelta(minutes=span[0]) - _SECOND

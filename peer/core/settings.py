@@ -1,10 +1,12 @@
-"""Settings of one identity: what they are called, what they mean, and where a value came from.
+"""Definitions of all peer settings, and loading them from the file and the environment.
 
-An option of a command wins over the environment (`PEER_SCHEDULE_CRON`), that over `settings.toml`
-in the identity's directory, and that over the defaults below. A field here is a setting there: its
-section, its name, its type, its default; `means` is what `peer config show` and the reference say.
-A key that nobody knows is an error that names the nearest known one: a typing mistake in a schedule
-must not be found out a week later. Not here: what a value makes a peer do.
+Precedence, highest first: a command-line option, an environment variable such as
+`PEER_SCHEDULE_CRON`, `settings.toml` in the peer's directory, and the defaults below. Each field of
+a section class defines one setting with its type, default and description. `peer config show` and
+the reference documentation display the descriptions.
+
+An unknown key is an error that suggests the closest known one, so that a typo in a schedule is not
+discovered a week later.
 """
 
 from __future__ import annotations
@@ -30,94 +32,100 @@ _is_custom_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
 def define_setting(
     default: SettingValue, description: str, check: Callable[[Any], None] | None = None
 ) -> Any:
-    """A field of a section: its default, its meaning in words, its check."""
+    """Declare one setting as a field of a settings section.
+
+    Args:
+        default: The default value, which also determines the type.
+        description: The help text that `peer config show` prints.
+        check: A function that raises ValueError for an invalid value.
+    """
     return field(default=default, metadata={"means": description, "check": check})
 
 
 def one_of(*choices: str) -> Callable[[str], None]:
-    """One of these words."""
+    """Return a validator that accepts only the given values."""
 
     def check(value: str) -> None:
         if value not in choices:
-            raise ValueError(f"it is one of {', '.join(choices)}")
+            raise ValueError(f"choose from {', '.join(choices)}")
 
     return check
 
 
 def in_range(low: int, high: int) -> Callable[[int], None]:
-    """A whole number, ends included."""
+    """Return a validator that accepts integers from `low` to `high`, inclusive."""
 
     def check(value: int) -> None:
         if not low <= value <= high:
-            raise ValueError(f"it is a whole number from {low} to {high}")
+            raise ValueError(f"use a whole number from {low} to {high}")
 
     return check
 
 
 def _check_url(value: str) -> None:
-    """Something that can be called by HTTP, or nothing."""
+    """Accept an HTTP or HTTPS URL, or an empty value."""
     from urllib.parse import urlsplit
 
     parts = urlsplit(value)
     if value and (parts.scheme not in ("http", "https") or not parts.hostname):
-        raise ValueError("it is an address such as https://example.org/ping/1")
+        raise ValueError("use a URL such as https://example.org/ping/1")
 
 
 def _check_cron(value: str) -> None:
-    """A schedule of five fields."""
+
     from peer.core.schedule import check_cron
 
     check_cron(value)
 
 
 def _check_active_hours(value: str) -> None:
-    """A span of hours, or nothing."""
+
     from peer.core.schedule import check_hours
 
     check_hours(value)
 
 
 def _check_time_zone(value: str) -> None:
-    """A time zone, or nothing."""
+
     from peer.core.schedule import check_zone
 
     check_zone(value)
 
 
 def _check_textfile_path(value: str) -> None:
-    """By its name alone: whether a drive is there now must not decide whether a tick runs."""
+    """Check only the name, so that an unmounted drive cannot prevent a tick."""
     if os.path.splitext(value)[1] not in ("", ".prom") and not value.endswith(("/", os.sep)):
         raise ValueError(
-            "node-exporter reads only files that end in .prom; name such a one, or a folder with"
-            " a / behind it"
+            "node-exporter reads only files that end in .prom; use such a file name, or a folder "
+            "name that ends in /"
         )
 
 
 def _check_price(value: str) -> None:
-    """Two amounts with a slash between them."""
+
     if not re.fullmatch(r"\d+(\.\d+)?/\d+(\.\d+)?", value):
-        raise ValueError("two amounts with a slash between them, such as 3/15")
+        raise ValueError("use INPUT/OUTPUT prices, such as 3/15")
 
 
 def _check_command(value: str) -> None:
-    """A program with arguments, split as a shell would do it; no shell runs it."""
+    """Accept a command that can be split like a shell command line. No shell runs it."""
     import shlex
 
     try:
         shlex.split(value)
     except ValueError as error:
-        raise ValueError(f"a program with its arguments; a quote is open ({error})") from error
+        raise ValueError(f"the command has an unclosed quote ({error})") from error
 
 
 def _check_engine_list(value: str) -> None:
-    """Names of engines, each with a model behind a colon or without one."""
-    for word in value.split():
-        if not _is_custom_name(word.partition(":")[0]):
-            raise ValueError("engines stand in it with blanks between them, such as claude:haiku")
+    """Accept space-separated entries of the form `ENGINE` or `ENGINE:MODEL`."""
+    for entry in value.split():
+        if not _is_custom_name(entry.partition(":")[0]):
+            raise ValueError("use engine names separated by spaces, such as claude:haiku codex")
 
 
 def _check_labels(value: str) -> None:
-    """Labels with blanks between them, or none: heartbeats say them."""
+    """Accept space-separated labels that are valid in a heartbeat."""
     from peer.core.validation import validate_topics
 
     validate_topics(value.split())
@@ -148,22 +156,22 @@ _VARIABLE_NAMES = _words_matching(r"[A-Za-z_]\w*\*?", "use names of variables, s
 
 
 def _check_required_command(value: str) -> None:
-    """A command that is there."""
+
     _check_command(value)
     if not value.strip():
-        raise ValueError("it names no program")
+        raise ValueError("the command is empty")
 
 
-# Sections in which the owner chooses the names.
+# In these sections the user chooses the keys.
 CUSTOM_SECTIONS = {
     "methods": define_setting(
         "",
-        "a program that does tasks of this method: the task is JSON on its stdin",
+        "command that runs tasks of this method; it receives the task as JSON on stdin",
         _check_required_command,
     ),
     "engines": define_setting(
         "",
-        "a program that does what an agent is asked, which is its last argument, or {prompt}",
+        "command that runs an agent; the prompt replaces {prompt} or is added as the last argument",
         _check_required_command,
     ),
 }
@@ -186,43 +194,51 @@ Origin = Literal["default", "file", "environment"]
 
 @record(kw_only=True)
 class ScheduleSettings:
-    """When a peer beats."""
+    """The `[schedule]` settings, which determine when the peer ticks."""
 
     cron: str = define_setting(
-        "0 */6 * * *", "when to tick, in the five fields of cron", _check_cron
+        "0 */6 * * *", "when to tick, as a five-field cron expression", _check_cron
     )
     zone: str = define_setting(
-        "", "time zone of cron and active_hours; empty: this machine's", _check_time_zone
+        "",
+        "time zone for cron and active_hours; empty uses the machine's time zone",
+        _check_time_zone,
     )
     active_hours: str = define_setting(
         "",
-        "ticks only between these, such as 08:00-20:00; empty: at all hours",
+        "tick only within this time range, such as 08:00-20:00; empty means all day",
         _check_active_hours,
     )
     spread_s: int = define_setting(
         60,
-        "ticks wait up to this long, each peer its own time, so that not all come at once",
+        "maximum delay in seconds added to each tick, so that peers do not all tick at once",
         in_range(0, 3600),
     )
 
     def build_timetable(self, address: str) -> Timetable:
-        """The beats of the peer with a full address; UsageError where there would be none."""
+        """Build the tick timetable of the peer with the given full address.
+
+        Raises:
+            UsageError: The schedule would never run.
+        """
         from peer.core.schedule import Timetable, parse_active_hours
 
-        table = Timetable(self.cron, self.zone, self.active_hours, self.spread_s, address)
+        timetable = Timetable(self.cron, self.zone, self.active_hours, self.spread_s, address)
         try:
-            table.next_slot(0)
+            timetable.next_slot(0)
         except ValueError as error:
             hour, minute = divmod((parse_active_hours(self.active_hours) or (6 * 60,))[0], 60)
-            fitting = f'`peer config set schedule.cron "{minute} {hour} * * *"` would'
-            raise UsageError(f"{error}; {fitting}") from error
-        return table
+            suggestion = f'try `peer config set schedule.cron "{minute} {hour} * * *"`'
+            raise UsageError(f"{error}; {suggestion}") from error
+        return timetable
 
     def announced_interval_ms(self, address: str, now_ms: int) -> int:
-        """What a heartbeat of now announces as the wait for the next.
+        """Return the time until the next tick that a heartbeat written now should announce.
 
-        The default schedule is known without counting: most ticks need no library for it.
-        UsageError as in `timetable`.
+        The default schedule is answered without croniter, so most ticks do not import it.
+
+        Raises:
+            UsageError: The schedule would never run.
         """
         if self == _DEFAULTS.schedule:
             return _DEFAULT_PERIOD_MS
@@ -231,216 +247,255 @@ class ScheduleSettings:
 
 @record(kw_only=True)
 class RunSettings:
-    """How `peer run` notices messages."""
+    """The `[run]` settings, which determine how `peer run` detects new messages."""
 
     watch: str = define_setting(
         "auto",
-        "native: be told by the system; polling: look; auto: as fits the drive",
+        "how to detect changes: native (file system events), polling, or auto (by drive type)",
         one_of("auto", "native", "polling"),
     )
-    poll_s: int = define_setting(2, "seconds between two looks where it polls", in_range(1, 3600))
+    poll_s: int = define_setting(2, "seconds between polls when polling", in_range(1, 3600))
 
 
 @record(kw_only=True)
 class LogSettings:
-    """The log of ticks, one JSON object a line."""
+    """The `[log]` settings for the tick log, which has one JSON object per line."""
 
     level: str = define_setting(
-        "info", "what is logged, and what is worse", one_of("debug", "info", "warning", "error")
+        "info",
+        "minimum level of the entries that are logged",
+        one_of("debug", "info", "warning", "error"),
     )
     kilobytes: int = define_setting(
-        1024, "size of a log file before the next begins", in_range(16, 1 << 20)
+        1024, "size in KiB at which the log file is rotated", in_range(16, 1 << 20)
     )
-    files: int = define_setting(5, "how many log files are kept", in_range(1, 100))
+    files: int = define_setting(5, "number of log files to keep", in_range(1, 100))
 
 
 @record(kw_only=True)
 class MetricsSettings:
-    """Numbers for Prometheus."""
+    """The `[metrics]` settings for exporting Prometheus metrics."""
 
     textfile: str = define_setting(
         "",
-        "file ending in .prom for node-exporter's textfile collector, written after each tick, or"
-        " a folder where each peer has its own, seen from the identity's directory; empty: none",
+        "a .prom file for node-exporter's textfile collector, written after each tick, or a "
+        "folder for one file per peer; relative to the peer's directory; empty disables it",
         _check_textfile_path,
     )
 
 
 @record(kw_only=True)
 class PingSettings:
-    """Addresses that a dead-man's switch watches."""
+    """The `[ping]` settings: URLs of a dead man's switch that are called around each tick."""
 
-    start: str = define_setting("", "address to call when a tick begins", _check_url)
-    success: str = define_setting("", "address to call when a tick has succeeded", _check_url)
-    failure: str = define_setting("", "address to call when a tick has failed", _check_url)
-    timeout_s: int = define_setting(5, "seconds to wait for each of them", in_range(1, 60))
+    start: str = define_setting("", "URL to call when a tick starts", _check_url)
+    success: str = define_setting("", "URL to call when a tick succeeds", _check_url)
+    failure: str = define_setting("", "URL to call when a tick fails", _check_url)
+    timeout_s: int = define_setting(5, "timeout in seconds for each ping", in_range(1, 60))
 
 
 @record(kw_only=True)
 class MessageSettings:
-    """Messages that are sent."""
+    """The `[messages]` settings for message expiry and attachment storage."""
 
     expires_days: int = define_setting(
-        30, "days for which a message is offered where `--expires` says nothing", in_range(1, 365)
+        30,
+        "days until an undelivered message expires, unless `--expires` is given",
+        in_range(1, 365),
     )
     attachments_mb: int = define_setting(
         1024,
-        "MiB of attachments of others that this home holds; beyond it messages wait",
+        "maximum MiB of received attachments to store; further messages wait",
         in_range(1, 1 << 20),
     )
 
 
 @record(kw_only=True)
 class CheckSettings:
-    """What a peer looks for in itself at each tick, to tell the others of it."""
+    """The `[checks]` settings for the health checks that a peer runs on itself at each tick."""
 
     command: str = define_setting(
         "",
-        "program with arguments that prints own troubles, a line each; empty: none",
+        "health check command that prints one issue per line; empty disables it",
         _check_command,
     )
-    timeout_s: int = define_setting(10, "seconds that it may take", in_range(1, 60))
+    timeout_s: int = define_setting(
+        10, "timeout in seconds for the health check command", in_range(1, 60)
+    )
     disk_warn_percent: int = define_setting(
         90,
-        "a disk this full, of home or shared folder, is a trouble; 0: no disk is looked at",
+        "warn when the disk of the home or shared folder is this full; 0 disables disk checks",
         in_range(0, 100),
     )
     disk_critical_percent: int = define_setting(
-        97, "and this full a critical one", in_range(1, 100)
+        97, "report a critical issue when a disk is this full", in_range(1, 100)
     )
     disk_free_mib: int = define_setting(
-        100, "so is one that warns and has fewer MiB free", in_range(0, 1 << 20)
+        100,
+        "treat a disk warning as critical if fewer MiB than this are free",
+        in_range(0, 1 << 20),
     )
     missed_ticks: int = define_setting(
-        4, "so many missed ticks are a trouble; 0: none are", in_range(0, 1000)
+        4,
+        "report a health issue after this many missed ticks; 0 disables the check",
+        in_range(0, 1000),
     )
 
 
 @record(kw_only=True)
 class MentorSettings:
-    """Newcomers, and who guides them."""
+    """The `[mentor]` settings for requesting a mentor and for mentoring new peers."""
 
     wanted: str = define_setting(
         "auto",
-        "auto: while this home is new, ask somebody to be my mentor; no: never by itself",
+        "auto: request a mentor while this peer is new; no: never request one automatically",
         one_of("auto", "no"),
     )
     mentees_max: int = define_setting(
-        3, "how many newcomers this peer guides at a time; 0: none", in_range(0, 100)
+        3, "maximum number of new peers to mentor at a time; 0 disables mentoring", in_range(0, 100)
     )
 
 
 @record(kw_only=True)
 class WorkSettings:
-    """What workers do with tasks. The engines of a level stand in their order, cheapest first."""
+    """The `[work]` settings, which determine how workers run tasks."""
 
-    slots: int = define_setting(2, "how many tasks are done at a time", in_range(1, 64))
+    slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
     light: str = define_setting(
-        "claude:haiku codex", "agents for light tasks, the cheapest first", _check_engine_list
+        "claude:haiku codex", "agents for light tasks, cheapest first", _check_engine_list
     )
-    normal: str = define_setting("claude:sonnet codex", "and for normal ones", _check_engine_list)
-    hard: str = define_setting("claude:opus codex", "and for hard ones", _check_engine_list)
+    normal: str = define_setting(
+        "claude:sonnet codex", "agents for normal tasks, cheapest first", _check_engine_list
+    )
+    hard: str = define_setting(
+        "claude:opus codex", "agents for hard tasks, cheapest first", _check_engine_list
+    )
     tools: str = define_setting(
         "Bash Edit Write WebFetch WebSearch",
-        "what Claude Code may do in your own tasks without asking, beside reading",
+        "tools that Claude Code may use without asking in your own tasks, besides reading",
     )
     shell: str = define_setting(
-        "no", "yes: `peer do --method shell COMMAND` runs what you type", one_of("yes", "no")
+        "no", "yes enables shell tasks: `peer do --method shell COMMAND`", one_of("yes", "no")
     )
     labels: str = define_setting(
         "",
-        "of a squad's tasks with labels this peer takes those with one of these; empty: all",
+        "accept labelled squad tasks only if they have one of these labels; empty accepts all",
         _check_labels,
     )
     full: str = define_setting(
-        "", "squads whose tasks may send messages and add tasks, as yours may"
+        "", "squads whose tasks may send messages and add tasks, like your own tasks"
     )
     sandbox: str = define_setting(
-        "on", "off: tasks run unconfined, other peers' too", one_of("on", "off")
+        "on",
+        "off runs all tasks without a sandbox, including those from other peers",
+        one_of("on", "off"),
     )
-    read: str = define_setting("", "further paths that a sandbox may read", _check_absolute_paths)
-    hosts: str = define_setting("", "further hosts that a sandbox may connect to", _HOST_NAMES)
+    read: str = define_setting(
+        "", "additional paths that sandboxed tasks may read", _check_absolute_paths
+    )
+    hosts: str = define_setting(
+        "", "additional hosts that sandboxed tasks may connect to", _HOST_NAMES
+    )
     env: str = define_setting(
-        "", "further variables that a task's commands may see", _VARIABLE_NAMES
+        "", "additional environment variables that a task's commands may see", _VARIABLE_NAMES
     )
-    secrets: str = define_setting("", "further variables for an agent's login", _VARIABLE_NAMES)
+    secrets: str = define_setting(
+        "", "additional environment variables that hold an agent's credentials", _VARIABLE_NAMES
+    )
     wrap: str = define_setting(
         "",
-        "command to put before every agent and command, such as your own sandbox",
+        "command that wraps every agent and command, such as your own sandbox",
         _check_command,
     )
     keep_days: int = define_setting(
-        90, "days after which tasks that are over are deleted with their files", in_range(1, 3650)
+        90, "days after which finished tasks and their files are deleted", in_range(1, 3650)
     )
 
 
 @record(kw_only=True)
 class AnswerSettings:
-    """Questions that an agent answers while nobody does."""
+    """The `[answer]` settings for letting an agent answer unread questions automatically."""
 
     with_: str = define_setting(
         "",
-        "the agent that answers questions to this peer, such as claude; empty: none does",
+        "agent that answers questions sent to this peer, such as claude; empty disables it",
         _check_engine_list,
     )
     after: int = define_setting(
-        10, "minutes for which a question waits for somebody to read it first", in_range(0, 10_080)
+        10,
+        "minutes that a question must stay unread before the agent answers it",
+        in_range(0, 10_080),
     )
-    daily: int = define_setting(20, "questions that it answers in a day", in_range(0, 10_000))
+    daily: int = define_setting(
+        20, "maximum number of questions that the agent answers per day", in_range(0, 10_000)
+    )
 
 
 @record(kw_only=True)
 class BrainSettings:
-    """What a peer does of its own accord."""
+    """The `[brain]` settings for the agent that periodically plans this peer's own work."""
 
     every: int = define_setting(
         0,
-        "minutes between two cycles of the brain, at least; 0: it thinks when asked",
+        "minimum minutes between brain cycles; 0 runs the brain only on request",
         in_range(0, 10_080),
     )
 
 
 @record(kw_only=True)
 class ReportSettings:
-    """Where the reports go that are made by a schedule."""
+    """The `[report]` settings, which determine where scheduled reports are sent."""
 
     url: str = define_setting(
-        "", "address that gets each as JSON with the member `text`", _check_url
+        "", "URL that receives each scheduled report as JSON with a `text` field", _check_url
     )
 
 
 @record(kw_only=True)
 class ApiSettings:
-    """The agent `api`: a model that is paid by the token."""
+    """The `[api]` settings for the built-in agent that calls a pay-per-token model API."""
 
-    paid: str = define_setting("no", "yes: tasks may cost money by the token", one_of("yes", "no"))
+    paid: str = define_setting(
+        "no", "yes allows tasks to use an API that charges per token", one_of("yes", "no")
+    )
     shape: str = define_setting(
         "anthropic",
-        "how its address speaks: openai is also Ollama's, vLLM's and OpenRouter's",
+        "API format: anthropic, or openai (also for Ollama, vLLM and OpenRouter)",
         one_of("anthropic", "openai"),
     )
-    url: str = define_setting("https://api.anthropic.com", "its address", _check_url)
+    url: str = define_setting("https://api.anthropic.com", "base URL of the model API", _check_url)
     key: str = define_setting(
-        "ANTHROPIC_API_KEY", "environment variable, or file, that holds the key"
+        "ANTHROPIC_API_KEY", "environment variable or file that holds the API key"
     )
-    model: str = define_setting("claude-sonnet-5", "which of its models")
-    price: str = define_setting("3/15", "dollars for a million tokens in, and out", _check_price)
+    model: str = define_setting("claude-sonnet-5", "name of the model to call")
+    price: str = define_setting(
+        "3/15", "dollars per million input tokens and per million output tokens", _check_price
+    )
 
 
 @record(kw_only=True)
 class TelegramSettings:
-    """A chat in which the owner types tasks, and hears what comes of them."""
+    """The `[telegram]` settings for submitting tasks and receiving results in a Telegram chat."""
 
-    chat: str = define_setting("", "id of the one chat that is heard; empty: none")
-    token: str = define_setting(
-        "TELEGRAM_TOKEN", "environment variable, or file, with the bot's token"
+    chat: str = define_setting(
+        "", "id of the only chat that the bot accepts; empty disables the bot"
     )
-    url: str = define_setting("https://api.telegram.org", "where it is", _check_url)
+    token: str = define_setting(
+        "TELEGRAM_TOKEN", "environment variable or file that holds the bot's token"
+    )
+    url: str = define_setting(
+        "https://api.telegram.org", "base URL of the Telegram API", _check_url
+    )
 
 
 @record(kw_only=True)
 class Settings:
-    """All of them, by section; `methods` and `engines` are programs with names of the owner's."""
+    """All settings of one peer, grouped by section.
+
+    Attributes:
+        methods: The commands of user-defined task methods, by name.
+        engines: The commands of user-defined agent engines, by name.
+    """
 
     schedule: ScheduleSettings = ScheduleSettings()
     run: RunSettings = RunSettings()
@@ -466,7 +521,15 @@ _DEFAULT_ORIGIN: Origin = "default"
 
 
 class ResolvedSetting(NamedTuple):
-    """One setting: its dotted name, value and where that came from, its default and meaning."""
+    """A setting's effective value, together with its origin and definition.
+
+    Attributes:
+        name: The dotted name, such as `run.poll_s`.
+        value: The effective value.
+        origin: Where the value comes from.
+        default: The default value.
+        means: The description. The field name is part of the JSON output.
+    """
 
     name: str
     value: SettingValue
@@ -476,12 +539,12 @@ class ResolvedSetting(NamedTuple):
 
 
 def environment_name(name: str) -> str:
-    """The environment variable of a setting: `PEER_RUN_POLL_S` for `run.poll_s`."""
+    """Return a setting's environment variable, such as `PEER_RUN_POLL_S` for `run.poll_s`."""
     return "PEER_" + name.upper().replace(".", "_")
 
 
 def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """An environment without the settings that say what runs, at what cost, and who is told."""
+    """Remove the variables for settings that control commands, costs and notifications."""
     return {
         name: value
         for name, value in environment.items()
@@ -490,180 +553,239 @@ def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]
 
 
 def effective_environment(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """What counts of an environment: an agent writes its own, and gains no rights by that."""
-    return (
-        strip_privileged_variables(environment)
-        if any(map(environment.get, AGENT_MARKERS))
-        else environment
-    )
+    """Return the environment, without privileged settings if it belongs to an agent's shell.
+
+    An agent controls its own environment and must not gain permissions through it.
+    """
+    if any(map(environment.get, AGENT_MARKERS)):
+        return strip_privileged_variables(environment)
+    return environment
 
 
 def list_setting_names() -> list[str]:
-    """Every setting, by section and in the order of their definition."""
+    """Return the dotted names of all built-in settings, in definition order."""
     return [name for name, _ in _iter_definitions()]
 
 
 def load_settings(folder: str | None, environment: Mapping[str, str]) -> Settings:
-    """The settings of an identity's directory; None has only defaults and environment.
+    """Load a peer's settings from `settings.toml` and the environment.
 
-    UsageError where the file or the environment cannot be understood; it says what to change. That
-    a schedule never beats is no error here: most of what a peer does needs none.
+    A schedule that never runs is not an error here, because most commands do not need one.
+
+    Args:
+        folder: The peer's directory. None uses only the defaults and the environment.
+        environment: The environment variables.
+
+    Raises:
+        UsageError: The file or a variable is invalid.
     """
-    return build_settings({one.name: one.value for one in resolve_settings(folder, environment)})
+    return build_settings(
+        {setting.name: setting.value for setting in resolve_settings(folder, environment)}
+    )
 
 
 def build_settings(values: Mapping[str, SettingValue]) -> Settings:
-    """The settings that have these values, by dotted name, and else their defaults."""
+    """Build `Settings` from values by dotted name, using the defaults for all others."""
     sections: dict[str, dict[str, SettingValue]] = {name: {} for name in field_names(Settings)}
     for name, value in values.items():
         section, _, key = name.partition(".")
         sections[section][key] = value
-    parts: dict[str, Any] = {
-        name: said
-        if name in CUSTOM_SECTIONS
-        else type(getattr(_DEFAULTS, name))(
-            **{_field_name(key): value for key, value in said.items()}
-        )
-        for name, said in sections.items()
-    }
-    return Settings(**parts)
+    arguments: dict[str, Any] = dict(sections)
+    for section, section_values in sections.items():
+        if section not in CUSTOM_SECTIONS:
+            fields = {_field_name(key): value for key, value in section_values.items()}
+            arguments[section] = type(getattr(_DEFAULTS, section))(**fields)
+    return Settings(**arguments)
 
 
 def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list[ResolvedSetting]:
-    """Every setting with its value and where that came from; UsageError as in `load`."""
+    """Return every setting with its effective value and the origin of that value.
+
+    Raises:
+        UsageError: The file or an environment variable is invalid.
+    """
     path = None if folder is None else os.path.join(folder, SETTINGS_FILE)
-    written = {} if path is None else parse_settings_text(path, read_settings_text(path))
-    found = []
+    file_values = {} if path is None else parse_settings_text(path, read_settings_text(path))
+    resolved = []
     environment = effective_environment(environment)
-    for name, known in _iter_definitions():
+    for name, definition in _iter_definitions():
         variable = environment_name(name)
-        value = known.default
+        value = definition.default
         origin = _DEFAULT_ORIGIN
-        if name in written:
-            value = validate_setting(name, written[name], f"{path}: {name}")
+        if name in file_values:
+            value = validate_setting(name, file_values[name], f"{path}: {name}")
             origin = "file"
         if environment.get(variable):
             value = parse_setting(name, environment[variable], variable)
             origin = "environment"
-        found.append(ResolvedSetting(name, value, origin, known.default, known.metadata["means"]))
-    own = [
+        resolved.append(
+            ResolvedSetting(name, value, origin, definition.default, definition.metadata["means"])
+        )
+    custom = [
         (name, get_definition(name), value)
-        for name, value in written.items()
+        for name, value in file_values.items()
         if _is_custom_setting(name)
     ]
-    return found + [
-        ResolvedSetting(name, value, "file", "", known.metadata["means"])
-        for name, known, value in own
+    return resolved + [
+        ResolvedSetting(name, value, "file", "", definition.metadata["means"])
+        for name, definition, value in custom
     ]
 
 
 def parse_setting(name: str, text: str, source: str | None = None) -> SettingValue:
-    """The value that a text says for a setting; UsageError where it is none, or `name` unknown."""
-    known = get_definition(name)
+    """Convert a text to a valid value of the named setting.
+
+    Args:
+        name: The dotted name of the setting.
+        text: The value as the user typed it.
+        source: The origin to name in error messages. The default is `name`.
+
+    Raises:
+        UsageError: The setting is unknown or the value is invalid.
+    """
+    definition = get_definition(name)
     value: SettingValue = text
-    if isinstance(known.default, int):
+    if isinstance(definition.default, int):
         try:
             value = int(text)
         except ValueError as error:
-            raise UsageError(f"{source or name} is {text!r}, which is no whole number") from error
+            raise UsageError(f"{source or name} must be a whole number, not {text!r}") from error
     return validate_setting(name, value, source or name)
 
 
 def _iter_definitions() -> Iterator[tuple[str, Any]]:
-    for section, part in declared_defaults(Settings).items():
+    for section, defaults in declared_defaults(Settings).items():
         if section not in CUSTOM_SECTIONS:
-            for name, one in declared_defaults(part).items():
-                yield f"{section}.{name.rstrip('_')}", one
+            for name, definition in declared_defaults(defaults).items():
+                yield f"{section}.{name.rstrip('_')}", definition
 
 
 def _field_name(key: str) -> str:
-    """The field of a setting: `with` is a word of Python."""
+    """Return the attribute name of a key. Python keywords such as `with` get an underscore."""
     return f"{key}_" if iskeyword(key) else key
 
 
 def _is_custom_setting(name: str) -> bool:
-    """Whether a setting has a name of its owner's."""
+    """Return whether a name is a valid key in a section whose keys the user chooses."""
     section, _, key = name.partition(".")
     return section in CUSTOM_SECTIONS and bool(_is_custom_name(key))
 
 
 def get_definition(name: str) -> Any:
-    """What is known of a setting; UsageError where there is none of that name."""
-    found = (
-        CUSTOM_SECTIONS[name.partition(".")[0]]
-        if _is_custom_setting(name)
-        else dict(_iter_definitions()).get(name)
-    )
-    if found is None:
+    """Return the dataclass field that holds a setting's default, description and validator.
+
+    Raises:
+        UsageError: There is no such setting.
+    """
+    if _is_custom_setting(name):
+        return CUSTOM_SECTIONS[name.partition(".")[0]]
+    definition = dict(_iter_definitions()).get(name)
+    if definition is None:
         raise UsageError(_describe_unknown_setting(name))
-    return found
+    return definition
 
 
 def read_settings_text(path: str) -> str:
-    """What a file says; nothing where there is none."""
+    """Read a settings file, or return "" if it does not exist.
+
+    Raises:
+        UsageError: The file is unreadable or is not UTF-8.
+    """
     try:
-        # Some editors put a mark before the first line; and how lines end is theirs to say.
+        # Accept a byte order mark, and keep the editor's line endings.
         with open(path, encoding="utf-8-sig", newline="") as file:
             return file.read()
     except FileNotFoundError:
         return ""
     except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8; save it as that, or move it away") from error
+        raise UsageError(f"{path} is not UTF-8; save it as UTF-8 or remove it") from error
     except OSError as error:
-        raise UsageError(f"{path} cannot be read ({error}); mend it, or move it away") from error
+        raise UsageError(f"cannot read {path} ({error}); fix or remove it") from error
 
 
 def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
-    """The settings that a text makes, by dotted name."""
+    """Parse and validate the text of a settings file, and return its values by dotted name.
+
+    Raises:
+        UsageError: The text is not TOML, or has an unknown key or an invalid value. The message
+            names `path` and the line.
+    """
     if not text:
         return {}
     import tomllib
 
-    from peer.core.settings_editor import describe_line
-
     try:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path} is no TOML: {error}; mend it, or move it away") from error
-    known = dict(_iter_definitions())
-    found = dict[str, SettingValue]()
+        raise UsageError(f"{path} is not valid TOML: {error}; fix or remove it") from error
+    definitions = dict(_iter_definitions())
+    parsed = dict[str, SettingValue]()
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
-                f"{path}{describe_line(text, '', section)}: {section} stands in no section;"
-                " write it below [schedule] or another one, or take it out"
+                f"{path}{_describe_line(text, '', section)}: {section} is outside any section; "
+                "move it below a header such as [schedule], or remove it"
             )
         for key, value in values.items():
             name = f"{section}.{key}"
-            where = f"{path}{describe_line(text, section, key)}"
-            if name not in known and not _is_custom_setting(name):
-                raise UsageError(f"{where}: {_describe_unknown_setting(name)}")
-            found[name] = validate_setting(name, value, f"{where}: {name}")
-    return found
+            location = f"{path}{_describe_line(text, section, key)}"
+            if name not in definitions and not _is_custom_setting(name):
+                raise UsageError(f"{location}: {_describe_unknown_setting(name)}")
+            parsed[name] = validate_setting(name, value, f"{location}: {name}")
+    return parsed
 
 
 def validate_setting(name: str, value: Any, source: str) -> SettingValue:
-    """A value that a setting may have; UsageError, which begins with `where`, for any other."""
-    known = get_definition(name)
-    if type(value) is not type(known.default):
-        kind = "a whole number" if isinstance(known.default, int) else 'a text in "quotes"'
-        raise UsageError(f"{source} must be {kind}, and is {value!r}")
+    """Check a value's type and range for the named setting, and return the value.
+
+    Args:
+        name: The dotted name of the setting.
+        value: The value to check.
+        source: The origin of the value, which starts the error message.
+
+    Raises:
+        UsageError: The setting is unknown or the value is invalid.
+    """
+    definition = get_definition(name)
+    if type(value) is not type(definition.default):
+        expected = (
+            "a whole number" if isinstance(definition.default, int) else 'a string in "quotes"'
+        )
+        raise UsageError(f"{source} must be {expected}, not {value!r}")
     try:
-        if known.metadata["check"] is not None:
-            known.metadata["check"](value)
+        if definition.metadata["check"] is not None:
+            definition.metadata["check"](value)
     except ValueError as error:
-        raise UsageError(f"{source} is {value!r}: {error}") from error
-    checked: SettingValue = value
-    return checked
+        raise UsageError(f"{source} has the invalid value {value!r}: {error}") from error
+    validated: SettingValue = value
+    return validated
+
+
+def _describe_line(text: str, section: str, key: str) -> str:
+    """Return ` line 3` for an error message, or "" if the key has no line of its own.
+
+    The section "" stands for the lines before the first header.
+    """
+    current_section = ""
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.lstrip().startswith("["):
+            current_section = line.partition("]")[0].strip("[ \t")
+        elif current_section == section and line.partition("=")[0].strip() == key:
+            return f" line {number}"
+    return ""
 
 
 def _describe_unknown_setting(name: str) -> str:
     from difflib import get_close_matches
 
-    by_key = {one.partition(".")[2]: one for one in list_setting_names()}
-    # By the key alone: the name of a section is so long that all in it would seem near.
-    near = get_close_matches(name, list_setting_names(), 1, 0.85) or [
+    by_key = {known_name.partition(".")[2]: known_name for known_name in list_setting_names()}
+    # Fall back to comparing keys, because a long section name makes all its settings look similar.
+    similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [
         by_key[key] for key in get_close_matches(name.rpartition(".")[2], by_key, 1, 0.65)
     ]
-    meant = f"; did you mean {near[0]}?" if near else "; `peer config show` lists all"
-    return f"no setting is called {name}{meant}"
+    advice = (
+        f"; did you mean {similar[0]}?"
+        if similar
+        else "; run `peer config show` to list all settings"
+    )
+    return f"unknown setting {name}{advice}"

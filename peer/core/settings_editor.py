@@ -17,12 +17,18 @@ from soma_protocol.errors import UsageError
 
 
 def save_setting(folder: str, name: str, value: SettingValue) -> str:
-    """Write one setting into `settings.toml`; see `change`."""
+    """Write one setting to `settings.toml` and return the file's path.
+
+    Args:
+        folder: The peer's directory.
+        name: The dotted name of the setting.
+        value: The new value.
+    """
     return update_settings(folder, {name: value})
 
 
 def unset_setting(folder: str, name: str) -> str:
-    """Take one setting out of `settings.toml`, so that its default holds; see `change`."""
+    """Remove a setting from `settings.toml`, restoring its default, and return the file's path."""
     return update_settings(folder, {name: None})
 
 
@@ -31,7 +37,7 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
 
     Args:
         folder: The peer's directory.
-        wanted: The new values by setting name. None removes a setting.
+        changes: The new values by setting name. None removes a setting.
 
     Raises:
         UsageError: The file or a new value is invalid, or the new schedule would never run.
@@ -39,11 +45,10 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
     for name, value in changes.items():
         settings.get_definition(name)
         if isinstance(value, str) and re.search(r"[\x00-\x1f\x7f]", value):
-            raise UsageError("a setting is one line, without control characters")
+            raise UsageError("a setting must be a single line without control characters")
     path = os.path.join(folder, settings.SETTINGS_FILE)
-    with wait_for_lock(
-        folder, settings.SETTINGS_LOCK, lambda: None
-    ):  # or of two at once one would undo the other
+    # Without the lock, one of two concurrent edits would be lost.
+    with wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         old_text = settings.read_settings_text(path)
         settings.parse_settings_text(path, old_text)
         new_text = _apply_changes(path, old_text, changes)
@@ -71,23 +76,3 @@ def _apply_changes(path: str, text: str, changes: Mapping[str, SettingValue | No
         return update_toml(text, sections)
     except TomlError as error:
         raise UsageError(f"{path} was not changed: {error}; edit it by hand") from error
-
-
-def describe_line(text: str, section: str, key: str) -> str:
-    """Return ` line 3` for an error message, or "" if the key has no line of its own."""
-    number = find_line_number(text, section, key)
-    return "" if number is None else f" line {number}"
-
-
-def find_line_number(text: str, section: str, key: str) -> int | None:
-    """Return the number of the line that sets a key, from 1, or None if there is no such line.
-
-    The section "" stands for the lines before the first header.
-    """
-    current_section = ""
-    for number, line in enumerate(text.split("\n"), 1):
-        if line.lstrip().startswith("["):
-            current_section = line.partition("]")[0].strip("[ \t")
-        elif current_section == section and line.partition("=")[0].strip() == key:
-            return number
-    return None

@@ -1,7 +1,8 @@
-"""What can be made of settings that are not as they should be.
+"""Best-effort handling of invalid settings.
 
-A beat that damaged settings end has to be told by those that can still be read; and a variable of
-the environment that is called almost like a setting is a typing mistake that nothing else finds.
+If invalid settings abort a tick, the failure must still be logged and reported with whichever
+settings remain readable. This module also detects misspelled `PEER_*` environment variables, which
+nothing else would notice.
 """
 
 from __future__ import annotations
@@ -14,31 +15,31 @@ from peer.core import settings
 from peer.core.settings import Settings, SettingValue
 from soma_protocol.errors import UsageError
 
-MIN_SIMILARITY = 0.85  # of `difflib`: a letter or two in a name
+MIN_SIMILARITY = 0.85  # A `difflib` ratio that allows one or two wrong letters.
 
 
 def load_settings_leniently(folder: str, environment: Mapping[str, str]) -> Settings:
-    """The settings of a directory as far as they can be understood, and else the defaults."""
-    found: dict[str, SettingValue] = {}
-    file = _parse_toml_leniently(os.path.join(folder, settings.SETTINGS_FILE))
+    """Load a peer's settings, using the default in place of each invalid value."""
+    valid_values: dict[str, SettingValue] = {}
+    sections = _parse_toml_leniently(os.path.join(folder, settings.SETTINGS_FILE))
     for name in settings.list_setting_names():
         section, _, key = name.partition(".")
-        values = file.get(section)
+        values = sections.get(section)
         try:
             if isinstance(values, dict) and key in values:
-                found[name] = settings.validate_setting(name, values[key], name)
+                valid_values[name] = settings.validate_setting(name, values[key], name)
         except UsageError:
-            pass  # the environment may have a better one
+            pass  # The environment may supply a valid value.
         try:
             if (text := environment.get(settings.environment_name(name))) is not None:
-                found[name] = settings.parse_setting(name, text)
+                valid_values[name] = settings.parse_setting(name, text)
         except UsageError:
             continue
-    return settings.build_settings(found)
+    return settings.build_settings(valid_values)
 
 
 def _parse_toml_leniently(path: str) -> dict[str, Any]:
-    """What a file says; where it is no TOML, what those of its lines say that are by themselves."""
+    """Parse a TOML file. If it is invalid, parse only the lines that are valid on their own."""
     import tomllib
 
     try:
@@ -46,10 +47,10 @@ def _parse_toml_leniently(path: str) -> dict[str, Any]:
             text = file.read()
     except OSError:
         return {}
-    whole = [line for line in text.split("\n") if _is_toml(line)]
-    for some in (text, "\n".join(whole)):
+    valid_lines = [line for line in text.split("\n") if _is_toml(line)]
+    for candidate in (text, "\n".join(valid_lines)):
         try:
-            return tomllib.loads(some)
+            return tomllib.loads(candidate)
         except tomllib.TOMLDecodeError:
             continue
     return {}
@@ -66,12 +67,15 @@ def _is_toml(line: str) -> bool:
 
 
 def find_mistyped_variables(environment: Mapping[str, str]) -> list[tuple[str, str]]:
-    """Variables that no setting has but that are called almost like one, each with that one."""
+    """Return (variable, suggestion) for each `PEER_*` variable that looks like a typo."""
     from difflib import get_close_matches
 
-    known = [settings.environment_name(name) for name in settings.list_setting_names()]
-    found = []
+    valid_names = [settings.environment_name(name) for name in settings.list_setting_names()]
+    typos = []
     for name in sorted(environment):
-        if name.startswith("PEER_") and name not in known:
-            found += [(name, near) for near in get_close_matches(name, known, 1, MIN_SIMILARITY)]
-    return found
+        if name.startswith("PEER_") and name not in valid_names:
+            typos += [
+                (name, similar)
+                for similar in get_close_matches(name, valid_names, 1, MIN_SIMILARITY)
+            ]
+    return typos

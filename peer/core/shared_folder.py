@@ -1,11 +1,12 @@
-"""Opening a shared folder, and never waiting for one that is frozen.
+"""Open the shared folder with the right backend, and guard against a hung drive.
 
-Here alone is said which adapter of the port is meant. A process inside a dead network mount cannot
-be interrupted, only ended. So a short look, by a command that would rather say less than wait, runs
-in a thread that is left behind after `quick_look_seconds`; it reads, and at most makes a missing
-folder anew. For all other work `watch` starts a thread that ends the process (exit 5) when one
-operation in the shared folder has not returned in time; whatever was committed stays, and the next
-tick goes on from there.
+A thread that is blocked in a dead network mount cannot be interrupted. There are two defences:
+
+- `call_with_timeout` runs a short operation in a thread that is abandoned on timeout. It suits
+  commands that would rather report less than wait. The operation should only read, or at most
+  recreate a missing folder.
+- `start_watchdog` ends the process with exit code 5 if an operation makes no progress in time.
+  Committed work is kept, and the next tick resumes from there.
 """
 
 from __future__ import annotations
@@ -34,26 +35,41 @@ DEFAULT_TIMEOUT_S = 5.0
 
 
 def call_with_timeout(operation: Callable[[], T], timeout_s: float | None = None) -> T:
-    """What `look` returns; the ShareError that it raises, or ShareUnavailableError in the end."""
-    found: list[T] = []
-    faults: list[ShareError] = []
+    """Run a shared-folder operation in a thread, and abandon it if it does not finish in time.
+
+    Args:
+        operation: The operation to run.
+        timeout_s: The timeout. The default is `DEFAULT_TIMEOUT_S`.
+
+    Raises:
+        ShareUnavailableError: The operation timed out.
+        ShareError: The operation raised it.
+    """
+    results: list[T] = []
+    errors: list[ShareError] = []
 
     def work() -> None:
         try:
-            found.append(operation())
+            results.append(operation())
         except ShareError as error:
-            faults.append(error)
+            errors.append(error)
 
-    thread = threading.Thread(target=work, name="quick look", daemon=True)
+    thread = threading.Thread(target=work, name="share-timeout", daemon=True)
     thread.start()
     thread.join(DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s)
-    if found:
-        return found[0]
-    raise faults[0] if faults else ShareUnavailableError("the shared folder does not answer")
+    if results:
+        return results[0]
+    raise errors[0] if errors else ShareUnavailableError("the shared folder is not responding")
 
 
 def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
-    """The shared folder at a path; nothing is touched before it is used."""
+    """Return the backend for a shared folder, without accessing it yet.
+
+    Args:
+        path: A directory or a NATS URL.
+        writer: The local peer's name, which is used in the names of temporary files.
+        entropy: The source of those names' random part. The default is the operating system.
+    """
     if is_nats_url(path):
         return _import_nats_backend()(path)
     source = entropy or SystemEntropy()
@@ -61,7 +77,13 @@ def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
 
 
 def create_share(path: str, writer: str, entropy: Entropy) -> Share:
-    """A folder to become a shared folder; it is made where only itself is missing."""
+    """Create the shared folder's root directory or NATS stream if needed, and open it.
+
+    Args:
+        path: A NATS URL, or a directory whose parent exists.
+        writer: The local peer's name, which is used in the names of temporary files.
+        entropy: The source of those names' random part.
+    """
     if is_nats_url(path):
         return _import_nats_backend().create(path)
     return FolderShare.create(
@@ -70,69 +92,84 @@ def create_share(path: str, writer: str, entropy: Entropy) -> Share:
 
 
 def watch_stream(path: str, on_change: Callable[[], None]) -> StreamWatcher:
-    """Who calls `hint` when something is written to a stream."""
+    """Return a watcher that calls `on_change` when the NATS stream at `path` is written to."""
     from soma_registry.nats import StreamWatcher
 
     return StreamWatcher(path, on_change)
 
 
 def get_stream_info(path: str) -> dict[str, Any]:
-    """See `NatsShare.info`."""
+    """Return the configuration, state and servers of the NATS stream at the URL `path`."""
     return _import_nats_backend()(path).info()
 
 
 def _import_nats_backend() -> type[NatsShare]:
-    """The adapter, with asyncio, which no folder needs; UsageError without its package."""
+    """Import the NATS backend, which loads asyncio. Raise UsageError if `nats-py` is missing."""
     from importlib.util import find_spec
 
     from peer.core.version import format_install_command
     from soma_registry.nats import NatsShare
 
     if find_spec("nats") is None:
-        raise UsageError(f"NATS needs one more package; run `{format_install_command('nats')}`")
+        raise UsageError(f"NATS support is not installed; run `{format_install_command('nats')}`")
     return NatsShare
 
 
 def fetch_marker(path: str) -> bytes:
-    """NETWORK.json of the shared folder at a path; ShareError where it cannot be had soon."""
+    """Read `NETWORK.json` from the shared folder at `path`.
+
+    Raises:
+        ShareError: The file cannot be read within the default timeout.
+    """
     return call_with_timeout(partial(steward_documents.fetch_marker, open_share(path, "reader")))
 
 
 MAX_STALL_MS = 60_000
-DEFAULT_STALL_HINT = "the next tick goes on from here"  # what is true of most work
-FAST_BATCH_MS = 1_000
-MAX_BATCH_FILES = 32  # what took less may be asked for twice as much at one go
+DEFAULT_STALL_HINT = "the next tick resumes the work"
+FAST_BATCH_MS = 1_000  # After a faster batch of reads, the batch size doubles.
+MAX_BATCH_FILES = 32
 
 
 def _ignore_message(text: str) -> None:
-    """Nobody wants to hear it."""
+    """Discard a message."""
 
 
 class WatchdogShare:
-    """A shared folder whose operations leave a trace of progress."""
+    """A `Share` wrapper that tracks progress, so that a watchdog can detect a hung drive.
+
+    Attributes:
+        completed_operations: The number of operations that have returned or raised.
+        stall_hint: The advice to print if the watchdog ends the process.
+        current_operation: A description of the latest operation.
+        on_fatal_stall: Called with the error message just before the watchdog ends the process.
+    """
 
     def __init__(self, inner: Share, clock: Clock) -> None:
         self._clock = clock
         self._started_ms: int | None = None
-        self.completed_operations = 0  # operations that returned, in whatever way
+        self.completed_operations = 0
         self.stall_hint = DEFAULT_STALL_HINT
-        self.current_operation = ""  # the newest operation, for whoever asks what it waits for
-        self.on_fatal_stall: Callable[[str], None] = (
-            _ignore_message  # called with what happened before the process ends itself
-        )
+        self.current_operation = ""
+        self.on_fatal_stall: Callable[[str], None] = _ignore_message
         self.switch_backend(inner)
 
     def stalled_ms(self) -> int:
-        """How long the operation under way has been going on; 0 where there is none."""
-        began = self._started_ms
-        return 0 if began is None else self._clock.monotonic_ms() - began
+        """Return the time since the running operation last made progress, or 0 if idle."""
+        started_ms = self._started_ms
+        return 0 if started_ms is None else self._clock.monotonic_ms() - started_ms
 
     def set_stall_hint(self, text: str) -> None:
-        """What is true, should the process be ended from now on."""
+        """Set the advice that is printed if the watchdog ends the process."""
         self.stall_hint = text
 
     def run_operation(self, verb: str, path: str, operation: Callable[[], T]) -> T:
-        """Do something that may hang in the drive; that it returned is progress."""
+        """Run a shared-folder operation that may hang, and track its duration.
+
+        Args:
+            verb: The kind of operation, such as `read`, for error messages.
+            path: The path that it accesses, for error messages.
+            operation: The operation to run.
+        """
         self.current_operation = f"{verb} {path}".rstrip()
         self._started_ms = self._clock.monotonic_ms()
         try:
@@ -142,31 +179,36 @@ class WatchdogShare:
             self.completed_operations += 1
 
     def switch_backend(self, inner: Share) -> None:
-        """Go on with another shared folder, for whoever holds or watches this one."""
+        """Replace the wrapped shared folder, keeping this wrapper and its watchdog in place."""
         self._inner = inner
         if isinstance(inner, ReportsProgress):
             inner.on_progress = self.on_progress
 
     def read(self, path: str, bytes_max: int) -> bytes:
-        """See `Share.read`."""
+        """Read a file under the watchdog; see `Share.read`."""
         return self.run_operation("read", path, lambda: self._inner.read(path, bytes_max))
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """See `Share.read_many`: in parts, because a drive that answers slowly is not frozen."""
+        """Read files in batches, so that a slow drive is not taken for a hung one.
+
+        See `Share.read_many`.
+        """
         results: list[bytes | ShareError | None] = []
-        size = 1
+        batch_size = 1
         while len(results) < len(paths):
-            part = slice(len(results), len(results) + size)
-            some = paths[part]
-            knew = None if known is None else known[part]
-            began = self._clock.monotonic_ms()
+            batch = slice(len(results), len(results) + batch_size)
+            batch_paths = paths[batch]
+            batch_digests = None if known is None else known[batch]
+            started_ms = self._clock.monotonic_ms()
             results += self.run_operation(
-                "read", some[0], partial(self._read_batch, some, bytes_max, knew)
+                "read",
+                batch_paths[0],
+                partial(self._read_batch, batch_paths, bytes_max, batch_digests),
             )
-            quick = self._clock.monotonic_ms() - began < FAST_BATCH_MS
-            size = min(2 * size, MAX_BATCH_FILES) if quick else 1
+            was_fast = self._clock.monotonic_ms() - started_ms < FAST_BATCH_MS
+            batch_size = min(2 * batch_size, MAX_BATCH_FILES) if was_fast else 1
         return results
 
     def _read_batch(
@@ -175,36 +217,35 @@ class WatchdogShare:
         return self._inner.read_many(paths, bytes_max, known)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
-        """See `Share.read_part`."""
+        """Read a byte range of a file under the watchdog; see `Share.read_range`."""
         return self.run_operation(
             "read", path, lambda: self._inner.read_range(path, offset, bytes_max)
         )
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
-        """See `Share.entries`."""
+        """List a folder with file sizes under the watchdog; see `Share.list_entries`."""
         return self.run_operation(
             "list", folder, lambda: self._inner.list_entries(folder, names_max, rank)
         )
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
-        """See `Share.names`."""
+        """List the names in a folder under the watchdog; see `Share.list_names`."""
         return self.run_operation(
             "list", folder, lambda: self._inner.list_names(folder, names_max, rank)
         )
 
     def on_progress(self) -> None:
-        """The operation under way goes on: every name of a listing is progress."""
-        if (
-            self._started_ms is not None
-        ):  # the shared folder may also be used by somebody else than me
+        """Reset the stall timer, because the current operation has made progress."""
+        # The backend also reports operations that did not go through this wrapper.
+        if self._started_ms is not None:
             self._started_ms = self._clock.monotonic_ms()
 
     def write(self, path: str, data: bytes) -> None:
-        """See `Share.place`."""
+        """Write a file atomically under the watchdog; see `Share.write`."""
         self.run_operation("write", path, lambda: self._inner.write(path, data))
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
-        """See `Share.place_file`: every part is progress."""
+        """Write a large file, counting each chunk as progress; see `Share.write_chunks`."""
         self.run_operation(
             "write", path, lambda: self._inner.write_chunks(path, self._report_each_chunk(parts))
         )
@@ -215,55 +256,58 @@ class WatchdogShare:
             yield part
 
     def remove(self, path: str) -> None:
-        """See `Share.remove`."""
+        """Remove a file or folder under the watchdog; see `Share.remove`."""
         self.run_operation("remove", path, lambda: self._inner.remove(path))
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        """See `Share.clear`."""
+        """Remove several entries of a folder under the watchdog; see `Share.remove_many`."""
         return self.run_operation("clear", folder, lambda: self._inner.remove_many(folder, names))
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        """See `Share.make_folder`."""
+        """Create a folder under the watchdog; see `Share.make_folder`."""
         self.run_operation("make", path, lambda: self._inner.make_folder(path, shared))
 
 
 class DeadlineShare(WatchdogShare):
-    """A shared folder for somebody who waits: from `until_ms` of the clock on it counts as away."""
+    """A `Share` wrapper that raises `ShareUnavailableError` after a monotonic deadline."""
 
     def __init__(self, inner: Share, clock: Clock, deadline_ms: int) -> None:
         super().__init__(inner, clock)
         self._deadline_ms = deadline_ms
 
     def run_operation(self, verb: str, path: str, operation: Callable[[], T]) -> T:
-        """As above, for as long as there is time; a write that is left behind is as one killed."""
-        left_ms = self._deadline_ms - self._clock.monotonic_ms()
+        """Run a shared-folder operation in a thread, and abandon it at the deadline.
+
+        An abandoned write has the same effect as one that was interrupted by a crash.
+        """
+        remaining_ms = self._deadline_ms - self._clock.monotonic_ms()
         return call_with_timeout(
             lambda: super(DeadlineShare, self).run_operation(verb, path, operation),
-            max(left_ms, 0) / 1000,
+            max(remaining_ms, 0) / 1000,
         )
 
 
 def start_watchdog(share: Share, clock: Clock) -> WatchdogShare:
-    """The same share, in a process that ends itself when the shared folder freezes."""
-    watched = WatchdogShare(share, clock)
+    """Wrap a shared folder, and start a thread that ends the process if the folder hangs."""
+    watchdog_share = WatchdogShare(share, clock)
     thread = threading.Thread(
-        target=_exit_when_stalled, args=(watched,), name="share-deadline", daemon=True
+        target=_exit_when_stalled, args=(watchdog_share,), name="share-deadline", daemon=True
     )
     thread.start()
-    return watched
+    return watchdog_share
 
 
 def _exit_when_stalled(share: WatchdogShare) -> None:
-    pause = threading.Event()
+    timer = threading.Event()
     while share.stalled_ms() < MAX_STALL_MS:
-        pause.wait(1.0)
+        timer.wait(1.0)
     waited = f"{MAX_STALL_MS // 1000} s ({share.current_operation})"
-    text = f"the shared folder has not answered for {waited}; {share.stall_hint}"
-    stderr: TextIO | None = sys.stderr  # None where no console is, as under pythonw
+    text = f"the shared folder has not responded for {waited}; {share.stall_hint}"
+    stderr: TextIO | None = sys.stderr  # It is None without a console, as under pythonw.
     if stderr is not None:
-        with suppress(OSError, ValueError):  # a full disk, a closed stream: it ends all the same
+        with suppress(OSError, ValueError):  # Exit even if the message cannot be written.
             stderr.write(f"peer: {text}\n")
             stderr.flush()
     share.on_fatal_stall(text)
-    # Nothing gentler works: a thread inside a frozen mount never returns.
+    # A normal exit would hang, because a thread inside a dead mount never returns.
     os._exit(5)

@@ -1,7 +1,7 @@
-"""A program of the owner's, run within bounds: of time, and of what it may print.
+"""Run a user-configured command with a timeout and an output limit.
 
-Rules: no shell, nothing on its stdin, its stderr is nobody's; when its time is over, or it has
-printed too much, it ends together with whatever it started.
+The command runs without a shell or standard input, and its standard error is discarded. If it
+exceeds a limit, it is killed together with its child processes.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from peer.core.programs import require_program, restrict_search_path
 from soma_protocol.records import record
 
 MAX_OUTPUT_BYTES = 16 * 1024
-_KILL_GRACE_MS = 1_000  # for whoever is dying to do so
+_KILL_GRACE_MS = 1_000  # How long to wait for a killed process to exit.
 
 
 @record
 class CommandResult:
-    """What became of a program: what it printed, and in words what went wrong, "" where nothing."""
+    """The outcome of a command: its standard output, and an error message or "" on success."""
 
     output: str
     error: str = ""
@@ -37,8 +37,16 @@ def run_command(
     folder: str | None,
     environment: Mapping[str, str],
 ) -> CommandResult:
-    """Run a program to its end; nothing that it does raises."""
-    end = clock.monotonic_ms() + timeout_ms
+    """Run a command to completion, reporting any failure in the result instead of raising.
+
+    Args:
+        command: The executable and its arguments.
+        timeout_ms: The time after which the command is killed.
+        clock: The clock that measures the timeout.
+        folder: The working directory, or None for the current one.
+        environment: The command's environment variables.
+    """
+    deadline_ms = clock.monotonic_ms() + timeout_ms
     try:
         process = subprocess.Popen(
             _resolve_command(command, environment),
@@ -49,31 +57,31 @@ def run_command(
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-    except (OSError, ValueError) as error:  # a NUL in it is a ValueError
-        why = error.strerror if isinstance(error, OSError) else None
-        return CommandResult("", f"cannot be run ({why or 'it is no program'})")
+    except (OSError, ValueError) as error:  # A NUL character in the command raises ValueError.
+        reason = error.strerror if isinstance(error, OSError) else None
+        return CommandResult("", f"could not be started ({reason or 'invalid command'})")
     assert process.stdout is not None
     reader = _OutputReader(process.stdout)
     reader.start()
     reader.join(timeout_ms / 1000)
-    fault = ""
+    failure = ""
     if reader.is_alive():
-        fault = f"did not end within {timeout_ms // 1000} s"
+        failure = f"did not finish within {timeout_ms // 1000} s"
     elif reader.overflowed:
-        fault = f"printed more than {MAX_OUTPUT_BYTES} bytes"
+        failure = f"printed more than {MAX_OUTPUT_BYTES} bytes"
     else:
         with suppress(subprocess.TimeoutExpired):
-            process.wait(max(end - clock.monotonic_ms(), 0) / 1000)
+            process.wait(max(deadline_ms - clock.monotonic_ms(), 0) / 1000)
         if process.returncode is None:
-            fault = f"did not end within {timeout_ms // 1000} s"
+            failure = f"did not finish within {timeout_ms // 1000} s"
         elif process.returncode:
-            fault = f"ended with {process.returncode}"
+            failure = f"exited with code {process.returncode}"
     if process.returncode is None:
         _kill_process_group(process)
         reader.join(_KILL_GRACE_MS / 1000)
     if not reader.is_alive():
         process.stdout.close()
-    return CommandResult(bytes(reader.data).decode(errors="replace"), fault)
+    return CommandResult(bytes(reader.data).decode(errors="replace"), failure)
 
 
 def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
@@ -87,7 +95,7 @@ def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> 
 
 
 def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
-    """End it, and all that it started and that did not leave its session."""
+    """Kill a process and all its descendants that are still in its process group."""
     with suppress(OSError):
         if os.name == "posix":
             os.killpg(process.pid, signal.SIGKILL)
@@ -98,19 +106,20 @@ def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
 
 
 class _OutputReader(Thread):
-    """Reads what a program prints, until it closes that or it is too much."""
+    """A thread that reads a pipe until it closes or exceeds `MAX_OUTPUT_BYTES`."""
 
     def __init__(self, pipe: IO[bytes]) -> None:
-        super().__init__(daemon=True)  # what left the session may hold the pipe for ever
+        # A descendant that left the session can keep the pipe open forever.
+        super().__init__(daemon=True)
         self._pipe = pipe
         self.data = bytearray()
         self.overflowed = False
 
     def run(self) -> None:
-        """See `Thread.run`."""
-        while part := os.read(self._pipe.fileno(), 4096):
-            room = MAX_OUTPUT_BYTES - len(self.data)
-            self.data += part[:room]
-            if len(part) > room:
+        """Collect the output in `data`, and set `overflowed` if there is too much."""
+        while chunk := os.read(self._pipe.fileno(), 4096):
+            remaining = MAX_OUTPUT_BYTES - len(self.data)
+            self.data += chunk[:remaining]
+            if len(chunk) > remaining:
                 self.overflowed = True
                 return

@@ -1,6 +1,6 @@
-"""What all answers have in common: their JSON, times, addresses, texts on one line.
+"""Text formatting helpers and the base class of JSON results.
 
-Start-up counts: every command that shows something imports this.
+Every command that prints something imports this module, so it must stay cheap to import.
 """
 
 from __future__ import annotations
@@ -8,38 +8,85 @@ from __future__ import annotations
 import time
 from typing import Any, ClassVar, Self
 
+from soma_protocol import DAY_MS, HOUR_MS
+
 Row = dict[str, Any]
-_MAX_TIMESTAMP_MS = 253_402_300_799_000  # the last second of the year 9999
+UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
+_MAX_TIMESTAMP_MS = 253_402_300_799_000  # The last second of the year 9999.
 
 
 def format_timestamp(timestamp_ms: int) -> str:
-    """A time as JSON has it, `2026-11-21T09:00:00Z`; whatever somebody claims, in this form."""
+    """Format milliseconds since the Unix epoch as UTC, such as `2026-11-21T09:00:00Z`.
+
+    Times after the year 9999 are clamped, because other peers can claim any timestamp.
+    """
     return time.strftime(
         "%Y-%m-%dT%H:%M:%SZ", time.gmtime(min(timestamp_ms, _MAX_TIMESTAMP_MS) // 1000)
     )
 
 
 def format_minute(timestamp: str) -> str:
-    """Such a time as people read it, `2026-11-21 09:00`."""
+    """Shorten an ISO 8601 timestamp for display, such as `2026-11-21 09:00`."""
     return timestamp[:16].replace("T", " ")
 
 
+def format_duration(seconds: float, *, round_up: bool = False) -> str:
+    """Format an approximate duration in one unit, such as `90 s`, `5 min` or `3 d`.
+
+    Args:
+        seconds: The duration. Negative values count as zero.
+        round_up: Never understate the duration, as a waiting time requires. Exactly one minute,
+            hour or day is then shown in that unit, and the minimum is `1 s`.
+    """
+    for unit, unit_s in (("d", 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= 2 * unit_s or (round_up and seconds == unit_s):
+            return f"{int(-(-seconds // unit_s) if round_up else seconds // unit_s)} {unit}"
+    return f"{max(int(-(-seconds // 1)), 1) if round_up else max(int(seconds), 0)} s"
+
+
+def format_exact_duration(duration_ms: int) -> str:
+    """Format a duration without rounding, in the syntax of TOML files: `1h`, `90m`, `1500ms`."""
+    for unit, unit_ms in reversed(UNITS_MS.items()):
+        if duration_ms and duration_ms % unit_ms == 0:
+            return f"{duration_ms // unit_ms}{unit}"
+    return f"{duration_ms}ms"
+
+
+def format_count(
+    number: int, singular: str, plural: str | None = None, *, group_digits: bool = False
+) -> str:
+    """Format a number with the matching form of a noun, such as `1 message` or `2 messages`.
+
+    Args:
+        number: The count.
+        singular: The noun for a count of one.
+        plural: The noun for any other count. The default is `singular` plus "s".
+        group_digits: Separate thousands with commas.
+    """
+    noun = singular if number == 1 else plural or f"{singular}s"
+    return f"{number:,} {noun}" if group_digits else f"{number} {noun}"
+
+
+def collapse_whitespace(text: str) -> str:
+    """Replace each run of whitespace, including line breaks, with one space, and trim the ends."""
+    return " ".join(text.split())
+
+
 def one_line(text: str, max_chars: int) -> str:
-    """The beginning of a text, on one line, with nothing in it that could not be seen."""
-    line = "".join(c if c.isprintable() else "?" for c in " ".join(text.split()))
+    """Return the start of a text as one line, with unprintable characters replaced by `?`."""
+    line = "".join(char if char.isprintable() else "?" for char in collapse_whitespace(text))
     return truncate(line, max_chars)
 
 
 def truncate(text: str, max_chars: int) -> str:
-    """At most so many characters, of which the last shows that there were more."""
+    """Shorten a text to at most `max_chars` characters, ending in `…` if anything was cut."""
     return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
 
 
 class JsonModel:
-    """The base of all that the API returns and commands show: a dataclass that knows its JSON.
+    """Base class of API results: a dataclass that converts itself to and from JSON.
 
-    A member of the JSON has the name of its field; only `sender` is `from` there, which is no name
-    in Python.
+    JSON keys equal the field names, except that `sender` is written as `from`, a Python keyword.
     """
 
     __slots__ = ()
@@ -47,11 +94,11 @@ class JsonModel:
 
     @classmethod
     def from_row(cls, row: Row) -> Self:
-        """The record of a row of JSON that has its members, all of them and no others."""
+        """Build an instance from a JSON object whose keys are exactly this class's fields."""
         return cls(**{"sender" if name == "from" else name: row[name] for name in row})
 
     def to_json(self) -> Row:
-        """What the command line prints of it with `--json`."""
+        """Return the JSON object that the command line prints with `--json`."""
         return {
             "from" if name == "sender" else name: _to_json_value(getattr(self, name))
             for name in self.__match_args__
@@ -61,4 +108,4 @@ class JsonModel:
 def _to_json_value(value: Any) -> Any:
     if isinstance(value, JsonModel):
         return value.to_json()
-    return [_to_json_value(one) for one in value] if isinstance(value, tuple) else value
+    return [_to_json_value(element) for element in value] if isinstance(value, tuple) else value

@@ -1,4 +1,4 @@
-"""What a tick did, in numbers and words: what `peer tick` prints and the home keeps."""
+"""The result of one tick, which `peer tick` prints and the home stores."""
 
 from __future__ import annotations
 
@@ -13,10 +13,24 @@ MAX_PROBLEMS = 1_000
 
 @record(frozen=False)
 class TickReport:
-    """Counts of one tick, the `tick`th of its home; `problems` are lines for a person.
+    """The counters and problems of one tick.
 
-    `fetched` are bytes of attachments, `fetching` messages that still wait for theirs. `health`
-    makes the health table, which most ticks make for nobody.
+    Attributes:
+        peer: The peer that ran the tick.
+        tick: The number of the tick in this home.
+        seq: The sequence number of the heartbeat that the tick wrote.
+        received: The number of items received.
+        processed: The number of items passed to handlers.
+        quarantined: The number of invalid inputs that were quarantined.
+        delivered: The number of outgoing messages delivered.
+        published: The number of items published to the feed.
+        fetched: The bytes of attachments downloaded.
+        fetching: The number of messages that still wait for attachments.
+        state: The peer's state after the tick.
+        problems: Problem descriptions for the user, one line each.
+        human: A problem that only a person can resolve, if there is one.
+        health: Builds the table of other members' health on demand, since most ticks do not need
+            it.
     """
 
     peer: str
@@ -36,26 +50,26 @@ class TickReport:
 
     @property
     def peers(self) -> list[dict[str, Any]]:
-        """The health table as of this tick: a row for each other member; empty before a look."""
+        """The health of each other member as of this tick; empty if no heartbeats were read."""
         return self.health()
 
     def truncate_problems(self) -> None:
-        """Keep so many problems as a person may read; the quarantine has the rest."""
-        more = len(self.problems) - MAX_PROBLEMS
-        if more > 0:
-            self.problems[MAX_PROBLEMS:] = [f"and {more} more; see `peer quarantine list`"]
+        """Limit `problems` to `MAX_PROBLEMS` lines, and add a line that counts the omitted ones."""
+        excess = len(self.problems) - MAX_PROBLEMS
+        if excess > 0:
+            self.problems[MAX_PROBLEMS:] = [f"and {excess} more; see `peer quarantine list`"]
 
     def to_json(self) -> dict[str, Any]:
-        """The shape that `peer tick --json` promises."""
+        """Return the JSON object that `peer tick --json` prints."""
         return self.to_stored_json() | {"peers": self.peers}
 
     @classmethod
     def from_json(cls, data: dict[str, Any]) -> TickReport:
-        """The report that `as_json` said."""
-        rest = dict(data)
-        peers = rest.pop("peers")
-        return cls(**rest, health=lambda: peers)
+        """Rebuild a tick report from the output of `to_json`."""
+        fields = dict(data)
+        peers = fields.pop("peers")
+        return cls(**fields, health=lambda: peers)
 
     def to_stored_json(self) -> dict[str, Any]:
-        """The same without the health table, which has a table of its own."""
+        """Return the report as JSON without the health table, which is stored separately."""
         return {name: getattr(self, name) for name in field_names(self) if name != "health"}

@@ -1,6 +1,6 @@
-"""What a caller gave, made sure of before anything is opened: texts, topics, probabilities, times.
+"""Validate user input, such as texts, topics and durations, before anything is opened.
 
-Everything here raises UsageError (exit 2) with what would have been right.
+Every function raises `UsageError` (exit code 2) with a message that describes the valid form.
 """
 
 from __future__ import annotations
@@ -8,51 +8,63 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from soma_protocol import DAY_MS, HOUR_MS, limits
+from peer.core.text import UNITS_MS
+from soma_protocol import limits
 from soma_protocol.errors import UsageError
 
 MAX_TIMEOUT_S = 30 * 86_400
 MAX_DURATION_DAYS = 365
-UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
+
 _WORD = r"[a-z0-9][a-z0-9._/-]*"
 
 
 def validate_text(text: str) -> str:
-    """The text of a message or publication."""
+    """Return a message text, or raise UsageError if it is empty, too long or not UTF-8."""
     check_utf8(text, "the text")
     if not text.strip():
-        raise UsageError("the text is empty; say something")
+        raise UsageError("the text is empty; provide some text")
     if len(text) > limits.text_chars_max or len(text.encode()) > limits.item_bytes_max:
         raise UsageError(
-            f"the text has {len(text)} characters in {len(text.encode())} bytes, more than"
-            f" {limits.text_chars_max} in {limits.item_bytes_max}; send it in parts"
+            f"the text is too long ({len(text)} characters, {len(text.encode())} bytes; the "
+            f"limits are {limits.text_chars_max} and {limits.item_bytes_max}); send it in parts"
         )
     return text
 
 
 def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
-    """Topics, each once; a text is one."""
+    """Return the topics without duplicates, or raise UsageError if they are invalid or too many.
+
+    A single string counts as one topic.
+    """
     distinct = tuple(dict.fromkeys([topics] if isinstance(topics, str) else topics))
     for topic in distinct:
         if len(topic) > limits.word_chars_max or not re.fullmatch(_WORD, topic):
             raise UsageError(
-                f"{topic[:80]!r} is no topic: use a-z, digits and . _ / -, beginning with a"
-                f" letter or digit; at most {limits.word_chars_max} of them"
+                f"invalid topic {topic[:80]!r}; use up to {limits.word_chars_max} characters from "
+                "a-z, 0-9 and . _ / -, starting with a letter or digit"
             )
     if len(distinct) > limits.topics_max:
-        raise UsageError(f"{len(distinct)} topics; name at most {limits.topics_max}")
+        raise UsageError(f"too many topics ({len(distinct)}); give at most {limits.topics_max}")
     return distinct
 
 
 def validate_evidence(lines: Iterable[str]) -> tuple[str, ...]:
-    """Lines of evidence, each once; a text is one."""
+    """Return an insight's evidence lines without duplicates, or raise UsageError if invalid.
+
+    A single string counts as one line.
+    """
     distinct = tuple(dict.fromkeys([lines] if isinstance(lines, str) else lines))
-    for one in distinct:
-        check_utf8(one, "the evidence")
-        if not one.strip() or len(one) > limits.line_chars_max or not _is_single_line(one):
-            raise UsageError(f"evidence is one line of 1 to {limits.line_chars_max} characters")
+    for line in distinct:
+        check_utf8(line, "the evidence")
+        if not line.strip() or len(line) > limits.line_chars_max or not _is_single_line(line):
+            raise UsageError(
+                f"each piece of evidence must be one line of 1 to {limits.line_chars_max} "
+                "characters"
+            )
     if len(distinct) > limits.evidence_max:
-        raise UsageError(f"{len(distinct)} pieces of evidence; name at most {limits.evidence_max}")
+        raise UsageError(
+            f"too many pieces of evidence ({len(distinct)}); give at most {limits.evidence_max}"
+        )
     return distinct
 
 
@@ -61,60 +73,74 @@ def _is_single_line(text: str) -> bool:
 
 
 def validate_goal_ids(goals: Iterable[str]) -> tuple[str, ...]:
-    """The ids of goals, each once; a text is one. Whether there are such is not asked here."""
+    """Return goal ids without duplicates, or raise UsageError if they are malformed or too many.
+
+    A single string counts as one id. This does not check that the goals exist.
+    """
     distinct = tuple(dict.fromkeys([goals] if isinstance(goals, str) else goals))
     if len(distinct) > limits.serves_max:
-        raise UsageError(f"{len(distinct)} goals; name at most {limits.serves_max}")
+        raise UsageError(f"too many goals ({len(distinct)}); give at most {limits.serves_max}")
     return tuple(map(validate_goal_id, distinct))
 
 
 def validate_goal_id(text: str) -> str:
-    """The id of a goal."""
+    """Return the id of a charter goal, or raise UsageError if it is malformed."""
     if len(text) > limits.word_chars_max or not re.fullmatch(_WORD, text):
         raise UsageError(
-            f"{text[:80]!r} can be no id of a goal: use a-z, digits and . _ / -, beginning with a"
-            f" letter or digit; at most {limits.word_chars_max} of them"
+            f"invalid goal id {text[:80]!r}; use up to {limits.word_chars_max} characters from "
+            "a-z, 0-9 and . _ / -, starting with a letter or digit"
         )
     return text
 
 
 def validate_check_name(text: str) -> str:
-    """The name of a check, which begins the keys of its troubles; no part of it is a slash."""
+    """Return the name of a health check, or raise UsageError if it is malformed.
+
+    The name is the prefix of the check's issue keys, so it cannot contain a slash.
+    """
     if len(text) > limits.name_chars_max or not re.fullmatch(r"[a-z0-9][a-z0-9._-]*", text):
         raise UsageError(
-            f"{text[:80]!r} names no check: use a-z, digits and . _ -, beginning with a letter or"
-            f" digit; at most {limits.name_chars_max} of them"
+            f"invalid check name {text[:80]!r}; use up to {limits.name_chars_max} characters from "
+            "a-z, 0-9 and . _ -, starting with a letter or digit"
         )
     return text
 
 
 def to_permille(confidence: float) -> int:
-    """A probability from 0 to 1 as the wire says it."""
-    if not 0 <= confidence <= 1:  # also true of "not a number"
-        raise UsageError(f"confidence is a number from 0 to 1, not {confidence:g}")
+    """Convert a probability from 0 to 1 to thousandths, or raise UsageError if out of range."""
+    if not 0 <= confidence <= 1:  # NaN fails this test too.
+        raise UsageError(f"confidence must be a number from 0 to 1, not {confidence:g}")
     return round(confidence * 1000)
 
 
 def validate_timeout(timeout_s: float) -> float:
-    """How long somebody is ready to wait."""
-    if not 0 <= timeout_s <= MAX_TIMEOUT_S:  # also true of "not a number"
-        raise UsageError(f"a time to wait is 0 to {MAX_TIMEOUT_S} seconds, not {timeout_s:g}")
+    """Return a timeout in seconds, or raise UsageError if it is negative or over 30 days."""
+    if not 0 <= timeout_s <= MAX_TIMEOUT_S:  # NaN fails this test too.
+        raise UsageError(
+            f"the timeout must be from 0 to {MAX_TIMEOUT_S} seconds, not {timeout_s:g}"
+        )
     return timeout_s
 
 
 def parse_duration_ms(text: str, label: str) -> int:
-    """A time such as 30d, 12h or 90m, ms."""
-    found = re.fullmatch(r"([0-9]{1,6})([dhm])", text.strip().lower())
-    time = int(found[1]) * UNITS_MS[found[2]] if found else 0
-    if not UNITS_MS["m"] <= time <= MAX_DURATION_DAYS * UNITS_MS["d"]:
+    """Parse a duration such as `30d`, `12h` or `90m` into milliseconds.
+
+    Raises:
+        UsageError: The text is malformed, or is not between one minute and 365 days. The message
+            calls the value `label`.
+    """
+    match = re.fullmatch(r"([0-9]{1,6})([dhm])", text.strip().lower())
+    duration_ms = int(match[1]) * UNITS_MS[match[2]] if match else 0
+    if not UNITS_MS["m"] <= duration_ms <= MAX_DURATION_DAYS * UNITS_MS["d"]:
         raise UsageError(
-            f"{label} is {text[:80]!r}; write 30d, 12h or 90m, at most {MAX_DURATION_DAYS}d"
+            f"{label} has the invalid duration {text[:80]!r}; use a value such as 30d, 12h or "
+            f"90m, at most {MAX_DURATION_DAYS}d"
         )
-    return time
+    return duration_ms
 
 
 def check_utf8(text: str, label: str) -> None:
-    """`what` can be written as UTF-8: it has no half of a surrogate pair."""
+    """Raise UsageError, naming the text as `label`, if it cannot be encoded as UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError as error:

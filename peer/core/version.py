@@ -1,4 +1,4 @@
-"""The name and version of this software; how this installation is run, and gets an extra."""
+"""The software's name and version, and the commands that run or extend this installation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ PEER_COMMAND = python_command("peer")
 
 
 def format_install_command(extra: str) -> str:
-    """The command that adds an extra where this runs; what uv has made holds no pip."""
+    """Return the shell command that installs an optional extra into this Python environment.
+
+    Environments created by uv have no pip, so the command uses `uv pip` there.
+    """
     python = quote(sys.executable)
     package = f"'soma-network[{extra}]'"
     if find_spec("pip") is None:
