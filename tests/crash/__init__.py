@@ -1,7 +1,8 @@
-"""Kills and power cuts, over and over: `python -m tests.crash` (`make crash`).
+"""Crash tests with real processes: `python -m tests.crash` (`make crash`).
 
-A *scene* says what is under way and who acts then; a *means* says how that act is struck: SIGKILL
-at a random instant, at every call of the share, at every system call; a call that fails, lies or
-writes less than it should; the power of a whole machine. After it some calm rounds, and then a look
-from outside the code under test, see `ledger`.
+A *scene* is a prepared network state with operations to run in it. A *method* injects a failure
+into an operation: SIGKILL at a random time, at each shared-folder call or at each system call; a
+call that fails, falsely succeeds or writes too little; or a power cut of a whole machine.
+Fault-free recovery rounds follow, and `ledger` then verifies the homes independently of the code
+under test.
 """

@@ -1,7 +1,7 @@
-"""A campaign: trials by name, and the table of what came of them.
+"""Selection, execution and bookkeeping of crash trials.
 
-A trial's name is a path, `means/scene/act/point` or `instant/life`. With the seed it says
-everything that can be said again: `--only NAME` plays that trial alone.
+A trial's name is a path: `method/scene/operation/point`, or `instant/number`. The name and the seed
+determine the trial, so `--only NAME` repeats it.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from tests.crash.scenes import SCENES
 from tests.crash.world import Operation, ShareWrapper, World, unwrapped_share
 
 MAX_SAVED_FAILURES = 5
-MAX_FAILURE_LINES = 12  # of each failure
+MAX_FAILURE_LINES = 12  # Per failure.
 
 
 @dataclass
 class TrialCounts:
-    """One cell of the table."""
+    """The totals of one row in the results table."""
 
     trials: int = 0
     injected: int = 0
@@ -39,20 +39,26 @@ class TrialCounts:
     unhealthy: int = 0
 
     def add(self, other: TrialCounts) -> None:
-        """Sum up."""
+        """Add the counts of another row to this one."""
         for name, value in vars(other).items():
             setattr(self, name, getattr(self, name) + value)
 
 
 @dataclass
 class Campaign:
-    """What is asked for, where it happens, and what was found so far."""
+    """The options, working directory and results of a crash campaign.
+
+    Attributes:
+        only: A prefix of the names of the trials to run.
+        stride: Use only every Nth injection point of an operation.
+        keep: The folder to which the files of failed trials are copied.
+    """
 
     base: Path
     seed: int = 1
     only: str = ""
-    stride: int = 1  # of the points of an act every so manieth is struck
-    keep: Path | None = None  # where the worlds of failures are copied
+    stride: int = 1
+    keep: Path | None = None
     table: dict[tuple[str, str], TrialCounts] = field(default_factory=dict)
     failures: list[str] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
@@ -64,71 +70,73 @@ class Campaign:
 
     @property
     def injected_count(self) -> int:
-        """How many processes were killed, or calls struck, so far."""
-        return sum(tally.injected for tally in self.table.values())
+        """The number of failures injected so far."""
+        return sum(counts.injected for counts in self.table.values())
 
     def is_selected(self, name: str) -> bool:
-        """Whether a trial is among those asked for; also for the beginning of its name."""
+        """Return whether a trial name, or a prefix of one, matches `--only`."""
         return name.startswith(self.only) or self.only.startswith(name)
 
     def derive_seed(self, name: str) -> int:
-        """A number that belongs to this name and seed."""
+        """Derive a seed from the campaign's seed and a trial name."""
         return zlib.crc32(f"{self.seed} {name}".encode())
 
     def iter_operations(self, method: str) -> Iterator[tuple[str, Operation]]:
-        """Every act of every scene that is asked for; its stage is set when it is handed out."""
-        for scene, parts in SCENES.items():
-            for part, (setting, acts) in enumerate(parts):
-                for act in acts:
-                    name = f"{method}/{scene}/{setting.__name__.strip('_')}: {act.kind} {act.peer_name}"
+        """Yield the name and operation of each selected trial group, after loading its scene."""
+        for scene, variants in SCENES.items():
+            for index, (label, _, operations) in enumerate(variants):
+                for operation in operations:
+                    name = f"{method}/{scene}/{label}: {operation.kind} {operation.peer_name}"
                     if self.is_selected(name):
-                        self.load_scene(scene, part)
-                        yield name, act
+                        self.load_scene(scene, index)
+                        yield name, operation
 
-    def load_scene(self, scene: str, part: int = 0) -> None:
-        """Set the stage of a scene; it is made once."""
-        name = f"{scene}-{part}"
+    def load_scene(self, scene: str, variant: int = 0) -> None:
+        """Reset the world to a scene, building and caching the scene on first use."""
+        name = f"{scene}-{variant}"
         if name not in self._snapshots:
             shutil.rmtree(self.world.base, ignore_errors=True)
-            SCENES[scene][part].set_up(self.world)
+            SCENES[scene][variant].set_up(self.world)
             self._snapshots[name] = self.base / f"stage {name}"
             self.world.copy_to(self._snapshots[name])
         self._snapshot = World(self._snapshots[name])
         self.reset()
 
     def reset(self) -> None:
-        """The stage at hand, untouched."""
+        """Restore the world to the initial state of the current scene."""
         self._snapshot.copy_to(self.world.base)
         self._retry_counter = itertools.count()
 
     def make_job(
         self, operation: Operation, seed: object, wrap_share: ShareWrapper = unwrapped_share
     ) -> Job:
-        """An act as the work of a process."""
-        return lambda say: self.world.run(operation, seed=seed, report=say, wrap_share=wrap_share)
+        """Wrap an operation as a job for a forked process."""
+        return lambda report: self.world.run(
+            operation, seed=seed, report=report, wrap_share=wrap_share
+        )
 
     def finish_operation(
         self, operation: Operation, result: ProcessResult, seed: int, *, force_retry: bool = False
     ) -> list[str]:
-        """What a person does next; the faults in how it went.
+        """Record an operation's result, retry it as a user would, and return any problems.
 
-        `again`: he sees that it came to nothing, though it was said to be done.
+        With `force_retry`, the user notices that an operation which reported success had no effect.
         """
         if result.output is not None:
             self.world.record_success(operation, result.output)
-        odd = [f"{operation}: {result.trace}"] if result.code == TRACEBACK_EXIT_CODE else []
+        problems = [f"{operation}: {result.trace}"] if result.code == TRACEBACK_EXIT_CODE else []
         if (force_retry and operation.is_retried) or self._should_retry(operation, result, seed):
-            once_more = run_in_fork(
+            retry = run_in_fork(
                 self.make_job(operation, f"again {seed} {next(self._retry_counter)}")
             )
-            if once_more.output is not None:
-                self.world.record_success(operation, once_more.output)
+            if retry.output is not None:
+                self.world.record_success(operation, retry.output)
             else:
-                odd.append(f"{operation} again ended with {once_more.code}: {once_more.trace}")
-        return odd
+                problems.append(f"the retry of {operation} exited with {retry.code}: {retry.trace}")
+        return problems
 
     def _should_retry(self, operation: Operation, result: ProcessResult, seed: int) -> bool:
-        """A person does again what did not end well; of a repair he may see that it was done."""
+        """Return whether a user would retry; a failed repair may visibly have taken effect."""
         if not operation.is_retried or result.output is not None:
             return False
         return (
@@ -138,81 +146,85 @@ class Campaign:
         )
 
     def recover_and_verify(self, problems: Sequence[str], *, strict: bool = True) -> Findings:
-        """Some calm rounds in a process of their own, and the verdict."""
+        """Run fault-free rounds in a forked process, then verify all homes."""
 
-        def after(report):
+        def recover(report):
             self.world.run_recovery_rounds()
-            report(unwell=self.world.list_doctor_problems())
+            report(problems=self.world.list_doctor_problems())
 
-        healed = run_in_fork(after)
-        verdict = self.world.verify(strict=strict)
-        verdict.unhealthy += problems
-        if healed.output is None:
-            verdict.unhealthy.append(f"calm rounds ended with {healed.code}: {healed.trace}")
+        recovery = run_in_fork(recover)
+        findings = self.world.verify(strict=strict)
+        findings.unhealthy += problems
+        if recovery.output is None:
+            findings.unhealthy.append(
+                f"the recovery rounds exited with {recovery.code}: {recovery.trace}"
+            )
         else:
-            verdict.unhealthy += healed.output["unwell"]
-        return verdict
+            findings.unhealthy += recovery.output["problems"]
+        return findings
 
     def record_trial(
-        self, method: str, name: str, counts: dict[str, int], verdict: Findings
+        self, method: str, name: str, counts: dict[str, int], findings: Findings
     ) -> None:
-        """Enter a trial in the table; `counts` is how often what scene was struck."""
+        """Add a trial to the table; `counts` gives the injected failures per scene."""
         first = True
-        for scene, struck in counts.items():
-            found = TrialCounts(trials=1, injected=struck)
+        for scene, injected in counts.items():
+            row = TrialCounts(trials=1, injected=injected)
             if first:
-                found.lost = len(verdict.lost)
-                found.duplicated = len(verdict.duplicated)
-                found.corrupt = len(verdict.corrupt)
-                found.unhealthy = len(verdict.unhealthy)
+                row.lost = len(findings.lost)
+                row.duplicated = len(findings.duplicated)
+                row.corrupt = len(findings.corrupt)
+                row.unhealthy = len(findings.unhealthy)
             first = False
-            self.table.setdefault((method, scene), TrialCounts()).add(found)
-        if verdict:
-            self._record_failure(name, verdict)
+            self.table.setdefault((method, scene), TrialCounts()).add(row)
+        if findings:
+            self._record_failure(name, findings)
         self._print_progress(name)
 
-    def _record_failure(self, name: str, verdict: Findings) -> None:
-        kept = ""
+    def _record_failure(self, name: str, findings: Findings) -> None:
+        location = ""
         if self.keep and len(self.failures) < MAX_SAVED_FAILURES and self.world.base.exists():
-            aside = self.keep / f"failure-{len(self.failures) + 1}"
-            self.world.copy_to(aside)
-            kept = f"\n  kept in {aside}"
-        lines = "\n  ".join(verdict.lines()[:MAX_FAILURE_LINES])
+            target = self.keep / f"failure-{len(self.failures) + 1}"
+            self.world.copy_to(target)
+            location = f"\n  saved in {target}"
+        lines = "\n  ".join(findings.lines()[:MAX_FAILURE_LINES])
         replay = f"replay: python -m tests.crash --seed {self.seed} --only '{name}'"
-        self.failures.append(f"{name}\n  {lines}{kept}\n  {replay}")
+        self.failures.append(f"{name}\n  {lines}{location}\n  {replay}")
         print(f"\nFAILED {self.failures[-1]}", flush=True)
 
     def _print_progress(self, name: str) -> None:
         if sys.stderr.isatty() and time.monotonic() - self._last_progress_s > 0.2:
             self._last_progress_s = time.monotonic()
             print(
-                f"\r{self.injected_count:7} struck  {name[:80]:80}",
+                f"\r{self.injected_count:7} injected  {name[:80]:80}",
                 end="",
                 file=sys.stderr,
                 flush=True,
             )
 
     def format_table(self) -> str:
-        """The table, in words."""
-        head = f"{'means':<12}{'scene':<12}" + "".join(f"{w:>10}" for w in vars(TrialCounts()))
-        lines = [head, "-" * len(head)]
+        """Format the results as a table with one row per method and scene."""
+        header = f"{'method':<12}{'scene':<12}" + "".join(
+            f"{column:>11}" for column in vars(TrialCounts())
+        )
+        lines = [header, "-" * len(header)]
         total = TrialCounts()
-        for (means, scene), tally in sorted(self.table.items()):
-            total.add(tally)
-            lines.append(_format_row(means, scene, tally))
-        lines += ["-" * len(head), _format_row("all", "", total)]
-        lines += [f"skipped: {why}" for why in self.skipped]
+        for (method, scene), counts in sorted(self.table.items()):
+            total.add(counts)
+            lines.append(_format_row(method, scene, counts))
+        lines += ["-" * len(header), _format_row("all", "", total)]
+        lines += [f"skipped: {reason}" for reason in self.skipped]
         return "\n".join(lines)
 
 
 def _format_row(method: str, scene: str, counts: TrialCounts) -> str:
-    return f"{method:<12}{scene:<12}" + "".join(f"{n:>10,}" for n in vars(counts).values())
+    return f"{method:<12}{scene:<12}" + "".join(f"{count:>11,}" for count in vars(counts).values())
 
 
 @contextmanager
 def temporary_workspace() -> Iterator[Path]:
-    """A folder in memory where there is one: the death of a process needs no disk."""
+    """Create a temporary folder, in memory if possible, since process kills need no disk."""
     memory = Path("/dev/shm")
-    where = memory if os.access(memory, os.W_OK) else None
-    with tempfile.TemporaryDirectory(prefix="crash-", dir=where) as folder:
+    parent = memory if os.access(memory, os.W_OK) else None
+    with tempfile.TemporaryDirectory(prefix="crash-", dir=parent) as folder:
         yield Path(folder)

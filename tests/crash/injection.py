@@ -1,11 +1,11 @@
-"""The ways to strike an act: each is a function that plays all its trials.
+"""The failure injection methods; each function runs all trials of one method.
 
-share      SIGKILL before, after and amid each call of the share (the `faulty` share)
-call       SIGKILL at each system call on home and share, those of SQLite included
-error      a system call fails: EIO, ENOSPC, EACCES, ESTALE; once, or from then on
-lie        a rename, write, unlink or mkdir on the share that says it worked and did nothing
-short      writes beyond a limit are short, and then fail, in home and share
-instant    SIGKILL at random instants, several processes at once, again and again in one world
+- share: SIGKILL before, after and during each shared-folder call, using `FaultyShare`.
+- call: SIGKILL at each system call on the home and shared folder, including SQLite's.
+- error: a system call fails with EIO, ENOSPC, EACCES or ESTALE, once or from then on.
+- lie: a rename, write, unlink or mkdir on the shared folder reports success but does nothing.
+- short: writes beyond a size limit are cut short and then fail.
+- instant: SIGKILL at random times, repeatedly, with several concurrent processes.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from tests.crash.processes import (
 from tests.crash.world import PEERS, QUARTER_DAY_MS, Operation
 
 RANDOM_RUN_STEPS = 40
-MAX_RUN_DAYS = 110  # of a long life: what is told of messages that expire stays for 90 days
+MAX_RUN_DAYS = 110  # Notices about expired messages are kept for only 90 days.
 LATE_JOINERS = ("late", "later")
 
 
@@ -47,85 +47,89 @@ def _kill_self() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-# ------------------------------------------------------------------------------ calls of the share
+# ----------------------------------------------------------------------------shared-folder calls
 
 
 def kill_at_share_calls(campaign: Campaign) -> None:
-    """See above."""
-    for name, act in campaign.iter_operations("share"):
-        if act.kind in ("repair", "join"):
-            continue  # they open their share themselves, and `call` strikes them
-        for fault in _list_kill_faults(campaign, act, name):
-            where = fault.op or "any"
-            trial = f"{name}/{fault.name} {where} {fault.at}"
+    """Kill each operation before, after and during each of its shared-folder calls."""
+    for name, operation in campaign.iter_operations("share"):
+        if operation.kind in ("repair", "join"):
+            continue  # These open the shared folder themselves; the `call` method covers them.
+        for fault in _list_kill_faults(campaign, operation, name):
+            op = fault.op or "any"
+            trial = f"{name}/{fault.name} {op} {fault.at}"
             if not campaign.is_selected(trial):
                 continue
             campaign.reset()
-            campaign.world.record_attempt(act)
+            campaign.world.record_attempt(operation)
 
-            def through(inner: Share, fault: Fault = fault) -> Share:
+            def wrap_share(inner: Share, fault: Fault = fault) -> Share:
                 return FaultyShare(inner, [fault], kill=_kill_self)
 
-            end = run_in_fork(campaign.make_job(act, trial, through))
-            odd = campaign.finish_operation(act, end, campaign.derive_seed(trial))
-            struck = {act.scene: int(end.killed)}
-            torn = fault.name == "kill_torn"  # which nobody takes for a document
+            result = run_in_fork(campaign.make_job(operation, trial, wrap_share))
+            problems = campaign.finish_operation(operation, result, campaign.derive_seed(trial))
+            injected = {operation.scene: int(result.killed)}
+            torn = fault.name == "kill_torn"  # A torn file is expected to be quarantined.
             campaign.record_trial(
-                "share", trial, struck, campaign.recover_and_verify(odd, strict=not torn)
+                "share", trial, injected, campaign.recover_and_verify(problems, strict=not torn)
             )
 
 
 def _list_share_calls(campaign: Campaign, operation: Operation, name: str) -> list[str]:
-    """The calls of the share that an act makes undisturbed."""
+    """Return the shared-folder calls that an operation makes without faults."""
     campaign.reset()
-    seen: list[FaultyShare] = []
+    shares: list[FaultyShare] = []
 
-    def through(inner: Share) -> Share:
-        seen.append(FaultyShare(inner))
-        return seen[0]
+    def wrap_share(inner: Share) -> Share:
+        shares.append(FaultyShare(inner))
+        return shares[0]
 
     def count(report):
-        campaign.world.run(operation, seed=name, wrap_share=through)
-        report(ops=[call.op for call in seen[0].calls])
+        campaign.world.run(operation, seed=name, wrap_share=wrap_share)
+        report(ops=[call.op for call in shares[0].calls])
 
-    said = run_in_fork(count).output
-    assert said is not None, f"{operation} fails undisturbed"
-    operations: list[str] = said["ops"]
+    output = run_in_fork(count).output
+    assert output is not None, f"{operation} fails even without faults"
+    operations: list[str] = output["ops"]
     return operations
 
 
 def _list_kill_faults(campaign: Campaign, operation: Operation, name: str) -> list[Fault]:
-    """Every kill that can happen to the calls of an act."""
+    """Return a kill fault for each point in an operation's shared-folder calls."""
     operations = _list_share_calls(campaign, operation, name)
-    faults = [Fault(name="kill_before", at=at) for at in range(1, len(operations) + 1)]
+    faults = [Fault(name="kill_before", at=position) for position in range(1, len(operations) + 1)]
     for op, times in Counter(operations).items():
         if op in ("place", "remove", "make_folder"):
             kinds = ("kill_after", "kill_torn") if op == "place" else ("kill_after",)
-            faults += [Fault(name=k, op=op, at=at) for k in kinds for at in range(1, times + 1)]
+            faults += [
+                Fault(name=kind, op=op, at=position)
+                for kind in kinds
+                for position in range(1, times + 1)
+            ]
     return faults[:: campaign.stride]
 
 
 class ShortWriteShare:
-    """A share whose n-th placing writes half of the bytes and then has no room: by the kernel."""
+    """A shared folder whose Nth write is cut off halfway by the kernel's file size limit."""
 
     def __init__(self, inner: Share, at: int) -> None:
         self._inner = inner
-        self._left = at
+        self._writes_left = at
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._inner, name)
 
-    def place(self, path: str, data: bytes) -> None:
-        self._left -= 1
-        if self._left:
+    def write(self, path: str, data: bytes) -> None:
+        self._writes_left -= 1
+        if self._writes_left:
             self._inner.write(path, data)
             return
-        before = resource.getrlimit(resource.RLIMIT_FSIZE)
-        resource.setrlimit(resource.RLIMIT_FSIZE, (len(data) // 2, before[1]))
+        limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (len(data) // 2, limits[1]))
         try:
             self._inner.write(path, data)
         finally:
-            resource.setrlimit(resource.RLIMIT_FSIZE, before)
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
         raise AssertionError("a short write went unnoticed")
 
 
@@ -133,12 +137,12 @@ class ShortWriteShare:
 
 
 def kill_at_syscalls(campaign: Campaign) -> None:
-    """See above."""
+    """Kill each operation at each of its system calls that can change a file."""
 
-    def injections(point: Syscall) -> list[str]:
-        if point.name in READ_SYSCALLS:
+    def injections(syscall: Syscall) -> list[str]:
+        if syscall.name in READ_SYSCALLS:
             return []
-        return [f"{point.name}:signal=SIGKILL:when={point.occurrence}"]
+        return [f"{syscall.name}:signal=SIGKILL:when={syscall.occurrence}"]
 
     _inject_at_each_syscall(campaign, "call", injections)
 
@@ -156,27 +160,27 @@ ERRORS = {
 
 
 def fail_syscalls(campaign: Campaign) -> None:
-    """See above."""
+    """Make each system call of each operation fail, once or from then on."""
 
-    def injections(point: Syscall) -> list[str]:
-        found = []
-        for what in ERRORS.get(point.name, ("EIO", "EACCES", "ENOSPC")):
-            once = f"{point.name}:error={what}:when={point.occurrence}"
-            # From then on also Python could read none of its own files.
-            found += [once] if point.name in READ_SYSCALLS else [once, once + "+"]
-        return found
+    def injections(syscall: Syscall) -> list[str]:
+        specs = []
+        for errno in ERRORS.get(syscall.name, ("EIO", "EACCES", "ENOSPC")):
+            once = f"{syscall.name}:error={errno}:when={syscall.occurrence}"
+            # If all later reads failed, Python could not load its own modules.
+            specs += [once] if syscall.name in READ_SYSCALLS else [once, once + "+"]
+        return specs
 
     _inject_at_each_syscall(campaign, "error", injections)
 
 
 def fake_syscall_success(campaign: Campaign) -> None:
-    """See above."""
+    """Make each modifying system call on the shared folder report success without effect."""
 
-    def injections(point: Syscall) -> list[str]:
-        harmless = ("openat", "ftruncate", *READ_SYSCALLS)
-        if point.location != "share" or point.name in harmless or point.result < 0:
+    def injections(syscall: Syscall) -> list[str]:
+        excluded = ("openat", "ftruncate", *READ_SYSCALLS)
+        if syscall.location != "share" or syscall.name in excluded or syscall.result < 0:
             return []
-        return [f"{point.name}:retval={point.result}:when={point.occurrence}"]
+        return [f"{syscall.name}:retval={syscall.result}:when={syscall.occurrence}"]
 
     _inject_at_each_syscall(campaign, "lie", injections)
 
@@ -189,130 +193,136 @@ def _inject_at_each_syscall(
     if strace.unavailable_reason:
         campaign.skipped.append(f"{method}: {strace.unavailable_reason}")
         return
-    for name, act in campaign.iter_operations(method):
-        work = _make_repeatable_job(campaign, act, name.partition("/")[2])
-        points = strace.list_syscalls(work)
-        assert points, f"{act} makes no calls"
-        trials = [inject for point in points for inject in injections(point)]
-        skip = campaign.derive_seed(name) % campaign.stride
-        # Most trials leave the very bytes that another has left, and healing costs the most.
-        well: set[object] = set()
-        for inject in trials[skip :: campaign.stride]:
-            trial = f"{name}/{inject}"
+    for name, operation in campaign.iter_operations(method):
+        job = _make_repeatable_job(campaign, operation, name.partition("/")[2])
+        syscalls = strace.list_syscalls(job)
+        assert syscalls, f"{operation} makes no calls"
+        trials = [spec for syscall in syscalls for spec in injections(syscall)]
+        offset = campaign.derive_seed(name) % campaign.stride
+        # Most trials leave the same bytes as an earlier one, so skip the expensive recovery.
+        verified_states: set[object] = set()
+        for spec in trials[offset :: campaign.stride]:
+            trial = f"{name}/{spec}"
             if not campaign.is_selected(trial):
                 continue
             campaign.reset()
-            world.record_attempt(act)
-            end = strace.run(work, inject)
+            world.record_attempt(operation)
+            result = strace.run(job, spec)
             seed = campaign.derive_seed(trial)
-            outcome = (
+            state = (
                 world.digest(),
-                str(end.output),
-                end.trace,
-                act.kind == "repair" and seed % 2,
+                str(result.output),
+                result.trace,
+                operation.kind == "repair" and seed % 2,
             )
-            verdict = Findings()
-            if outcome not in well:
-                odd = campaign.finish_operation(act, end, seed, force_retry=method == "lie")
-                verdict = campaign.recover_and_verify(odd, strict=method != "lie")
-            if not verdict:
-                well.add(outcome)
-            struck = int(end.killed if method == "call" else strace.has_injected())
-            campaign.record_trial(method, trial, {act.scene: struck}, verdict)
+            findings = Findings()
+            if state not in verified_states:
+                problems = campaign.finish_operation(
+                    operation, result, seed, force_retry=method == "lie"
+                )
+                findings = campaign.recover_and_verify(problems, strict=method != "lie")
+            if not findings:
+                verified_states.add(state)
+            injected = int(result.killed if method == "call" else strace.has_injected())
+            campaign.record_trial(method, trial, {operation.scene: injected}, findings)
 
 
 def _make_repeatable_job(campaign: Campaign, operation: Operation, seed: str) -> Job:
-    """An act with the same chance and time whenever it is done: the same calls, the same bytes."""
+    """Return a job with fixed randomness and time, so that it always makes the same calls."""
     start = clock.read_clock(campaign.world.clock())
 
-    def work(report):
+    def job(report):
         campaign.world.make_repeatable(start)
         campaign.world.run(operation, seed=seed, report=report)
 
-    return work
+    return job
 
 
 def inject_short_writes(campaign: Campaign) -> None:
-    """See above."""
-    for name, act in campaign.iter_operations("short"):
-        dice = random.Random(campaign.derive_seed(name))
+    """Run each operation under file size limits that cut its writes short."""
+    for name, operation in campaign.iter_operations("short"):
+        rng = random.Random(campaign.derive_seed(name))
         limits = sorted(
-            dice.randrange(34_000, 160_000) for _ in range(max(1, 40 // campaign.stride))
+            rng.randrange(34_000, 160_000) for _ in range(max(1, 40 // campaign.stride))
         )
         for trial, limit in [(f"{name}/home {limit}", limit) for limit in limits]:
             if campaign.is_selected(trial):
                 campaign.reset()
-                work = campaign.make_job(campaign.world.record_attempt(act), trial)
-                end = ForkedProcess(work, max_file_bytes=limit).wait()
-                _finish_short_write_trial(campaign, trial, act, end, int(end.code != 0))
-        if act.kind in ("repair", "join"):
+                job = campaign.make_job(campaign.world.record_attempt(operation), trial)
+                result = ForkedProcess(job, max_file_bytes=limit).wait()
+                _finish_short_write_trial(campaign, trial, operation, result, int(result.code != 0))
+        if operation.kind in ("repair", "join"):
             continue
         for at in range(
-            1, _list_share_calls(campaign, act, name).count("place") + 1, campaign.stride
+            1, _list_share_calls(campaign, operation, name).count("place") + 1, campaign.stride
         ):
             trial = f"{name}/share {at}"
             if not campaign.is_selected(trial):
                 continue
             campaign.reset()
-            work = campaign.make_job(
-                campaign.world.record_attempt(act), trial, partial(ShortWriteShare, at=at)
+            job = campaign.make_job(
+                campaign.world.record_attempt(operation), trial, partial(ShortWriteShare, at=at)
             )
-            end = run_in_fork(work)
-            _finish_short_write_trial(campaign, trial, act, end, 1)
+            result = run_in_fork(job)
+            _finish_short_write_trial(campaign, trial, operation, result, 1)
 
 
 def _finish_short_write_trial(
     campaign: Campaign, trial: str, operation: Operation, result: ProcessResult, injected: int
 ) -> None:
-    odd = campaign.finish_operation(operation, result, campaign.derive_seed(trial))
+    problems = campaign.finish_operation(operation, result, campaign.derive_seed(trial))
     campaign.record_trial(
-        "short", trial, {operation.scene: injected}, campaign.recover_and_verify(odd)
+        "short", trial, {operation.scene: injected}, campaign.recover_and_verify(problems)
     )
 
 
-# ------------------------------------------------------------------------------ random instants
+# ------------------------------------------------------------------------------ random times
 
 
 def kill_at_random_times(campaign: Campaign, kills: int) -> None:
-    """Lives, one after the other, until so many processes were killed."""
-    seconds: dict[str, float] = {}
+    """Run random workloads until the given number of processes have been killed."""
+    durations_s: dict[str, float] = {}
     if campaign.only.startswith("instant/"):
-        _run_random_trial(campaign, campaign.only, seconds)
+        _run_random_trial(campaign, campaign.only, durations_s)
         return
     killed = 0
     number = 0
     while killed < kills:
         number += 1
-        killed += _run_random_trial(campaign, f"instant/{number}", seconds)
+        killed += _run_random_trial(campaign, f"instant/{number}", durations_s)
 
 
 def _run_random_trial(campaign: Campaign, trial: str, durations_s: dict[str, float]) -> int:
-    """Many steps in one world, then calm; how many were killed."""
-    life = RandomWorkload(campaign, random.Random(campaign.derive_seed(trial)))
-    struck: Counter[str] = Counter()
-    odd: list[str] = []
+    """Run one random workload with kills, verify it and return the number of kills."""
+    workload = RandomWorkload(campaign, random.Random(campaign.derive_seed(trial)))
+    injected: Counter[str] = Counter()
+    problems: list[str] = []
     for step in range(RANDOM_RUN_STEPS):
-        acts = life.draw_operations(step)
-        works = [
-            campaign.make_job(campaign.world.record_attempt(act), f"{trial} {step} {n}")
-            for n, act in enumerate(acts)
+        operations = workload.draw_operations(step)
+        jobs = [
+            campaign.make_job(campaign.world.record_attempt(operation), f"{trial} {step} {index}")
+            for index, operation in enumerate(operations)
         ]
-        delays = life.draw_kill_delays([durations_s.get(act.kind, 0.02) for act in acts])
-        for act, end in zip(acts, run_and_kill(works, delays), strict=True):
-            struck[act.scene] += end.killed
-            if end.seconds is not None:
-                durations_s[act.kind] = 0.9 * durations_s.get(act.kind, 0.02) + 0.1 * end.seconds
-            odd += campaign.finish_operation(act, end, life.rng.randrange(2))
-    odd += life.admit_late_joiners()
-    campaign.record_trial("instant", trial, dict(struck), campaign.recover_and_verify(odd))
-    return struck.total()
+        delays = workload.draw_kill_delays(
+            [durations_s.get(operation.kind, 0.02) for operation in operations]
+        )
+        for operation, result in zip(operations, run_and_kill(jobs, delays), strict=True):
+            injected[operation.scene] += result.killed
+            if result.seconds is not None:
+                durations_s[operation.kind] = (
+                    0.9 * durations_s.get(operation.kind, 0.02) + 0.1 * result.seconds
+                )
+            problems += campaign.finish_operation(operation, result, workload.rng.randrange(2))
+    problems += workload.admit_late_joiners()
+    campaign.record_trial("instant", trial, dict(injected), campaign.recover_and_verify(problems))
+    return injected.total()
 
 
 class RandomWorkload:
-    """What happens in one world, by the dice.
+    """A random sequence of concurrent operations in one world.
 
-    In a long one months go by, and nothing is published: a feed keeps 90 days only, and who slept
-    longer has not lost what he was never promised.
+    Some workloads span months. Those publish nothing, because a feed keeps items for only 90 days
+    and a peer that was offline for longer is not guaranteed to receive them.
     """
 
     def __init__(self, campaign: Campaign, rng: random.Random) -> None:
@@ -320,60 +330,63 @@ class RandomWorkload:
         self.campaign = campaign
         self.world = campaign.world
         self.rng = rng
-        self.days_left = MAX_RUN_DAYS if rng.random() < 0.3 else 0
-        if self.days_left:
+        self.days_writes_left = MAX_RUN_DAYS if rng.random() < 0.3 else 0
+        if self.days_writes_left:
             for _ in range(2):
                 self.world.run_all(*(Operation("", "tick", name) for name in PEERS))
 
     def draw_kill_delays(self, durations_s: list[float]) -> list[float | None]:
-        """When each process of a step is killed; one in ten lives."""
-        dice = self.rng
+        """Draw a kill delay in seconds for each process; one in ten is not killed."""
+        rng = self.rng
         return [
-            None if dice.random() < 0.1 else dice.uniform(0, 1.3 * took) for took in durations_s
+            None if rng.random() < 0.1 else rng.uniform(0, 1.3 * duration_s)
+            for duration_s in durations_s
         ]
 
     def draw_operations(self, number: int) -> list[Operation]:
-        """Who does what at once."""
-        dice = self.rng
+        """Draw the operations that run concurrently in one step."""
+        rng = self.rng
         world = self.world
         install_audit_triggers(world.home)
         names = sorted(find_databases(world.home))
-        who = dice.choice(names)
-        match dice.choices(["send", "tick", "admit", "repair", "days"], [40, 45, 8, 6, 8])[0]:
+        peer_name = rng.choice(names)
+        match rng.choices(["send", "tick", "admit", "repair", "days"], [40, 45, 8, 6, 8])[0]:
             case "send":
-                first = self._draw_send(who, f"first of {number}")
+                first = self._draw_send(peer_name, f"first of {number}")
             case "admit":
-                late = dice.choice(LATE_JOINERS)
+                late = rng.choice(LATE_JOINERS)
                 first = Operation("admit", "admit" if world.has_peer(late) else "join", late)
             case "repair":
-                first = Operation("repair", "repair", who)
-            case "days" if self.days_left:
-                days = min(self.days_left, dice.choice([1, 8, 35, 70]))
-                self.days_left -= days
+                first = Operation("repair", "repair", peer_name)
+            case "days" if self.days_writes_left:
+                days = min(self.days_writes_left, rng.choice([1, 8, 35, 70]))
+                self.days_writes_left -= days
                 world.advance_time(days * DAY_MS)
-                first = Operation("retention", "tick", who)
+                first = Operation("retention", "tick", peer_name)
             case _:
-                world.advance_time(dice.choice([1_000, 60_000, QUARTER_DAY_MS]))
-                first = Operation("tick", "tick", who)
-        acts = [first]
-        acts += [
-            Operation("tick", "tick", dice.choice(names)) for _ in range(dice.choice([0, 0, 1, 2]))
+                world.advance_time(rng.choice([1_000, 60_000, QUARTER_DAY_MS]))
+                first = Operation("tick", "tick", peer_name)
+        operations = [first]
+        operations += [
+            Operation("tick", "tick", rng.choice(names)) for _ in range(rng.choice([0, 0, 1, 2]))
         ]
-        if dice.random() < 0.3:
-            acts.append(self._draw_send(dice.choice(names), f"beside {number}"))
-        return acts
+        if rng.random() < 0.3:
+            operations.append(self._draw_send(rng.choice(names), f"beside {number}"))
+        return operations
 
     def _draw_send(self, sender: str, text: str) -> Operation:
         others = [name for name in PEERS if name != sender]
-        what = self.rng.choices(["send", "ask", "share"], [5, 1, 0 if self.days_left else 2])[0]
-        to = [ALL] if what == "share" else self.rng.sample(others, self.rng.choice([1, 2]))
-        return Operation("send", what, sender, tuple(to), text)
+        kind = self.rng.choices(
+            ["send", "ask", "share"], [5, 1, 0 if self.days_writes_left else 2]
+        )[0]
+        to = [ALL] if kind == "share" else self.rng.sample(others, self.rng.choice([1, 2]))
+        return Operation("send", kind, sender, tuple(to), text)
 
     def admit_late_joiners(self) -> list[str]:
-        """Whoever asked to join is admitted; what does not work."""
-        odd = []
+        """Admit every peer that asked to join, and return any failures."""
+        problems = []
         for late in filter(self.world.has_peer, LATE_JOINERS):
-            end = run_in_fork(self.campaign.make_job(Operation("", "admit", late), late))
-            if end.output is None:
-                odd.append(f"{late} cannot be admitted: {end.code} {end.trace}")
-        return odd
+            result = run_in_fork(self.campaign.make_job(Operation("", "admit", late), late))
+            if result.output is None:
+                problems.append(f"{late} cannot be admitted: {result.code} {result.trace}")
+        return problems

@@ -1,7 +1,10 @@
-"""What the lab machine plays: calm after the last cut, a verdict, and traffic until the next one.
+"""The program that runs inside the virtual machine during power-cut tests.
 
-python -m tests.crash.inside A B PATIENCE, with LEDGER (a file of the host), CUT, SEED and FRAIL.
-It tells the host on the console, one line of JSON each: what is about to be written, what was told.
+After each boot it runs recovery rounds, verifies the homes and then generates traffic until the
+next cut. Usage: `python -m tests.crash.inside MOUNT_A MOUNT_B CACHE_DELAY_S`, with LEDGER (a file
+on the host), CUT, SEED and FRAIL in the environment.
+
+It reports attempted and successful sends to the host as JSON lines on the console.
 """
 
 from __future__ import annotations
@@ -16,12 +19,14 @@ from pathlib import Path
 from typing import Any
 
 from peer.core.clock import Clock, SystemClock
+from peer.stewards.create_network import create_network
 from soma_protocol.errors import SomaError
 from soma_protocol.page import ALL
 from tests.crash.ledger import Ledger, find_databases, install_audit_triggers
 from tests.crash.processes import ForkedProcess
 from tests.crash.world import PEERS, Operation, World
 from tests.support import homes
+from tests.support.network import SeededEntropy
 
 CONSOLE_PREFIX = "CRASH "
 LATE_JOINERS = ("late", "later")
@@ -29,21 +34,21 @@ MAX_RECOVERY_ROUNDS = 30
 
 
 class ConsoleLedger(Ledger):
-    """Notes go to the host; what was noted is read from its file."""
+    """A ledger that sends new entries to the host and reads old ones from the host's file."""
 
     def append(self, kind: str, **fields: Any) -> None:
         write_to_host(kind, **fields)
 
 
 def write_to_host(kind: str, **fields: Any) -> None:
-    """A line on the console, in one go."""
-    words = f"\n{CONSOLE_PREFIX}{json.dumps({'what': kind, **fields})}\n".encode()
-    while words:
-        words = words[os.write(1, words) :]
+    """Write one JSON event to the console without buffering."""
+    data = f"\n{CONSOLE_PREFIX}{json.dumps({'kind': kind, **fields})}\n".encode()
+    while data:
+        data = data[os.write(1, data) :]
 
 
 class GuestWorld(World):
-    """The world of this machine, as seen from one of its mounts; time is what it is."""
+    """The virtual machine's world as seen through one of its mounts, in real time."""
 
     def __init__(self, mount: Path) -> None:
         super().__init__(Path("/run"))
@@ -55,14 +60,12 @@ class GuestWorld(World):
         return SystemClock()
 
     def advance_time(self, ms: int) -> None:
-        """It goes by itself."""
+        """Do nothing, because the guest uses the real clock."""
 
 
 def set_up_network(mounts: list[Path]) -> None:
-    """The network, once."""
+    """Create the network and admit the initial peers on first boot."""
     worlds = [GuestWorld(mount) for mount in mounts]
-    from peer.stewards.create_network import create_network
-    from tests.support.network import SeededEntropy
 
     home = str(worlds[0].home)
     share = str(mounts[0])
@@ -78,88 +81,85 @@ def set_up_network(mounts: list[Path]) -> None:
 
 
 def run_recovery_rounds(world: GuestWorld, cache_delay_s: float) -> list[str]:
-    """Rounds until nothing waits; what did not work."""
-    odd = []
+    """Tick all peers until no message is pending, and return any errors."""
+    problems = []
     for late in filter(world.has_peer, LATE_JOINERS):
-        for what in ("join", "admit"):  # again: the first may have died half-way
-            run_and_report(world, Operation("", what, late))
-    install_audit_triggers(
-        world.home
-    )  # only now: a home that a cut left half made had no tables to watch
+        for kind in ("join", "admit"):  # The cut may have interrupted these, so repeat them.
+            run_and_report(world, Operation("", kind, late))
+    # This must follow the joins, because a half-created home has no tables yet.
+    install_audit_triggers(world.home)
     for number in range(MAX_RECOVERY_ROUNDS):
-        waits = []
+        pending = []
         for name in find_databases(world.home):
             peer = world.open_context(name)
             try:
                 world.run(Operation("", "tick", name), seed=time.time_ns())
-                waits += homes.list_pending_audiences(peer)
+                pending += homes.list_pending_audiences(peer)
             except SomaError as error:
-                odd.append(f"tick of {name}: {error}")
+                problems.append(f"tick of {name}: {error}")
             finally:
                 peer.home.close()
-        if number >= 3 and not waits:
+        if number >= 3 and not pending:
             break
         time.sleep(cache_delay_s / 4)
-    return odd
+    return problems
 
 
 def generate_traffic(
     world: GuestWorld, name: str, rng: random.Random, cut: str, report: object
 ) -> None:
-    """Traffic without end."""
+    """Run random sends, ticks and repairs as one peer until the power is cut."""
     others = [other for other in PEERS if other != name]
     for number in range(1_000_000):
-        what = rng.choices(["send", "share", "tick", "repair"], [40, 10, 48, 2])[0]
-        to = (ALL,) if what == "share" else tuple(rng.sample(others, rng.choice([1, 2])))
-        text = f"{name} {number} before cut {cut}" if what in ("send", "share") else ""
-        run_and_report(world, Operation("", what, name, to if text else (), text))
+        kind = rng.choices(["send", "share", "tick", "repair"], [40, 10, 48, 2])[0]
+        to = (ALL,) if kind == "share" else tuple(rng.sample(others, rng.choice([1, 2])))
+        text = f"{name} {number} before cut {cut}" if kind in ("send", "share") else ""
+        run_and_report(world, Operation("", kind, name, to if text else (), text))
 
 
 def run_and_report(world: GuestWorld, operation: Operation) -> None:
-    """Do it, and tell the host what a command would have printed."""
-    said: dict[str, Any] = {}
+    """Run an operation and report its attempt and result to the host."""
+    output: dict[str, Any] = {}
     world.record_attempt(operation)
     try:
-        world.run(operation, seed=time.time_ns(), report=said.update)
+        world.run(operation, seed=time.time_ns(), report=output.update)
     except SomaError as error:
-        write_to_host("problem", act=str(operation), text=str(error))
+        write_to_host("problem", operation=str(operation), text=str(error))
     else:
-        world.record_success(operation, said)
+        world.record_success(operation, output)
 
 
 def main() -> None:
-    """Calm, verdict, traffic."""
-    mounts = [Path(word) for word in sys.argv[1:3]]
-    patience = float(sys.argv[3])
+    """Recover from the last cut, report the findings, then generate traffic."""
+    mounts = [Path(argument) for argument in sys.argv[1:3]]
+    cache_delay_s = float(sys.argv[3])
     world = GuestWorld(mounts[0])
     cut = os.environ["CUT"]
     seed = os.environ["SEED"]
-    odd: list[str] = []
+    problems: list[str] = []
     if not (world.home / "founded").exists():
         set_up_network(mounts)
     else:
-        odd = run_recovery_rounds(world, patience)
-        frail = os.environ["FRAIL"] == "1"
-        verdict = world.verify(strict=not frail)
-        verdict.unhealthy += [] if frail else world.list_doctor_problems()
-        told = len(world.ledger.read("told"))
-        write_to_host("verdict", found=vars(verdict), odd=odd, told=told)
+        problems = run_recovery_rounds(world, cache_delay_s)
+        needs_fsck = os.environ["FRAIL"] == "1"
+        findings = world.verify(strict=not needs_fsck)
+        findings.unhealthy += [] if needs_fsck else world.list_doctor_problems()
+        confirmed = len(world.ledger.read("confirmed"))
+        write_to_host("verdict", findings=vars(findings), problems=problems, confirmed=confirmed)
     if cut == "none":
         return
-    lives = []
+    processes = []
     for number, name in enumerate(PEERS):
-        dice = random.Random(f"{seed} {cut} {name}")
-        lives.append(
-            ForkedProcess(
-                partial(generate_traffic, GuestWorld(mounts[number % 2]), name, dice, cut)
-            )
+        rng = random.Random(f"{seed} {cut} {name}")
+        processes.append(
+            ForkedProcess(partial(generate_traffic, GuestWorld(mounts[number % 2]), name, rng, cut))
         )
     write_to_host("ready")
     late = LATE_JOINERS[int(cut) % 2]
     run_and_report(world, Operation("", "admit" if world.has_peer(late) else "join", late))
-    for process in lives:
-        end = process.wait()
-        write_to_host("ended", code=end.code, trace=end.trace)
+    for process in processes:
+        result = process.wait()
+        write_to_host("ended", code=result.code, trace=result.trace)
 
 
 if __name__ == "__main__":

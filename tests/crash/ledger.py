@@ -1,15 +1,14 @@
-"""What was promised and what came of it, seen from outside the code under test.
+"""Verification of homes after a crash, independent of the code under test.
 
-A ledger is a file of lines beside the homes: what somebody was about to write ("tried"), and what a
-command said when it ended well ("told"). Triggers in every home's database note whatever turns to
-"processed", and whatever it writes, in the very transaction: logs that the product does not know
-of.
+The ledger is a JSON-lines file next to the homes. It records each message before it is sent
+("attempted") and again if the command reports success ("confirmed"). Triggers in each home's
+database log every item that is written or marked as processed, in the same transaction and unknown
+to the product.
 
-    lost      told, and never processed by a reader (or expired, with no word to a person), or
-    processed
-              on without its files
-    doubled   processed twice, answered twice, or one number of a roster signed twice
-    corrupt   processed, and nobody wrote that, or its bytes are not what its id says
+- lost: a confirmed message was never processed, expired without a notice, or was processed without
+  its attachments.
+- duplicated: an item was processed or answered twice, or a roster version was signed twice.
+- corrupt: a processed item was never written, or its bytes do not match its id.
 """
 
 from __future__ import annotations
@@ -30,42 +29,43 @@ from tests.support import homes
 
 @dataclass
 class Findings:
-    """What was found; each line says who and what."""
+    """The problems found by verifying all homes, one description each."""
 
     lost: list[str] = field(default_factory=list)
     duplicated: list[str] = field(default_factory=list)
     corrupt: list[str] = field(default_factory=list)
-    unhealthy: list[str] = field(default_factory=list)  # not settled, a trace, a sick home
+    # Pending work, a traceback or a damaged home.
+    unhealthy: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
         return bool(self.lost or self.duplicated or self.corrupt or self.unhealthy)
 
     def lines(self) -> list[str]:
-        """Everything, each with its kind."""
-        return [f"{kind}: {line}" for kind, found in vars(self).items() for line in found]
+        """Return all findings, each prefixed with its category."""
+        return [f"{kind}: {line}" for kind, entries in vars(self).items() for line in entries]
 
 
 class Ledger:
-    """Lines of JSON in a file, written by whoever is never killed."""
+    """A JSON-lines file of events, written only by processes that are never killed."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def append(self, kind: str, **fields: Any) -> None:
-        """Add a line."""
+        """Append an event of the given kind."""
         with self.path.open("a", encoding="utf-8") as file:
-            file.write(json.dumps({"what": kind, **fields}) + "\n")
+            file.write(json.dumps({"kind": kind, **fields}) + "\n")
 
     def read(self, kind: str) -> list[dict[str, Any]]:
-        """The lines of one kind."""
+        """Return all events of one kind, oldest first."""
         if not self.path.exists():
             return []
         text = self.path.read_text(encoding="utf-8")
-        return [line for line in map(json.loads, text.splitlines()) if line["what"] == kind]
+        return [line for line in map(json.loads, text.splitlines()) if line["kind"] == kind]
 
 
 def find_databases(home: Path) -> dict[str, Path]:
-    """The database of each peer in a home."""
+    """Return the database path of each peer in a home directory, by peer name."""
     return {
         folder.name.partition(".")[0]: folder / "home.db"
         for folder in sorted((home / "peers").iterdir())
@@ -74,7 +74,7 @@ def find_databases(home: Path) -> dict[str, Path]:
 
 
 def needs_repair(home: Path, name: str) -> bool:
-    """Whether a peer does nothing until a person repairs it."""
+    """Return whether a peer's database is missing, damaged or paused."""
     path = find_databases(home).get(name)
     if path is None:
         return True
@@ -86,7 +86,7 @@ def needs_repair(home: Path, name: str) -> bool:
 
 
 def install_audit_triggers(home: Path) -> None:
-    """Let every home note what it acts on."""
+    """Install triggers that log the written and processed items in every peer's database."""
     for path in find_databases(home).values():
         with homes.open_database(path) as db:
             homes.install_crash_log(db)
@@ -94,7 +94,7 @@ def install_audit_triggers(home: Path) -> None:
 
 @dataclass(frozen=True)
 class LoggedItem:
-    """Something that a home processed."""
+    """An item from a home's audit log; `genuine` is whether its bytes match its id."""
 
     id: str
     author: str
@@ -105,7 +105,7 @@ class LoggedItem:
 
 
 class _HomeSnapshot:
-    """One home, read without any code of the product."""
+    """The state of one home, read without using the product's code."""
 
     def __init__(self, path: Path) -> None:
         with homes.open_database(path) as db:
@@ -113,133 +113,148 @@ class _HomeSnapshot:
             self.processed = [
                 _parse_logged_item(*row) for row in homes.read_crash_log(db, "crash_log")
             ]
-            wrote = dict(homes.read_crash_log(db, "crash_mine"))
-            for aside in path.parent.glob(f"{path.name}.damaged-*[0-9]"):
-                with homes.open_database(aside) as before, suppress(sqlite3.DatabaseError):
+            written = dict(homes.read_crash_log(db, "crash_mine"))
+            for damaged_path in path.parent.glob(f"{path.name}.damaged-*[0-9]"):
+                with (
+                    homes.open_database(damaged_path) as damaged_db,
+                    suppress(sqlite3.DatabaseError),
+                ):
                     self.processed += [
                         _parse_logged_item(*row)
-                        for row in homes.read_crash_log(before, "crash_log")
+                        for row in homes.read_crash_log(damaged_db, "crash_log")
                     ]
-                    wrote |= dict(homes.read_crash_log(before, "crash_mine"))
+                    written |= dict(homes.read_crash_log(damaged_db, "crash_mine"))
             self.answers = [
-                _parse_logged_item(*row) for row in wrote.items() if json.loads(row[1]).get("auto")
+                _parse_logged_item(*row)
+                for row in written.items()
+                if json.loads(row[1]).get("auto")
             ]
             self.files = [
                 (sha256, path.parent / "blobs" / sha256, size)
                 for sha256, size in homes.list_received_files(db)
             ]
             self.own_items: list[dict[str, Any]] = [
-                {"id": one.id, "audience": one.audience, "state": one.state, **json.loads(one.data)}
-                for one in homes.list_written(db)
+                {"id": row.id, "audience": row.audience, "state": row.state, **json.loads(row.data)}
+                for row in homes.list_written(db)
             ]
             self.all_notices = homes.get_notice_history(db)
-            self.open_notices = [key for key, over in self.all_notices.items() if not over]
-            self.quarantine = [f"{one.rule} {one.file}" for one in homes.list_quarantined(db)]
+            self.open_notices = [key for key, resolved in self.all_notices.items() if not resolved]
+            self.quarantine = [f"{row.rule} {row.file}" for row in homes.list_quarantined(db)]
             self.members = _list_newest_members(
-                one.data for one in homes.get_documents(db).values() if "roster" in one.type
+                row.data for row in homes.get_documents(db).values() if "roster" in row.type
             )
             self.paused = homes.get_pause_reason(db)
             self.pending = [
-                *((one.audience, "page", one.seq) for one in homes.list_pages(db) if one.is_open),
+                *((row.audience, "page", row.seq) for row in homes.list_pages(db) if row.is_open),
                 *(
-                    (one.audience, "item", one.n)
-                    for one in homes.list_written(db)
-                    if one.is_waiting
+                    (row.audience, "item", row.n)
+                    for row in homes.list_written(db)
+                    if row.is_waiting
                 ),
                 *(
-                    (one.audience, "a yes", one.n)
-                    for one in homes.list_written(db)
-                    if one.state == "asked"
+                    (row.audience, "approval of item", row.n)
+                    for row in homes.list_written(db)
+                    if row.state == "asked"
                 ),
             ]
 
 
 def _list_newest_members(rosters: Iterator[bytes]) -> set[str]:
     signed: list[dict[str, Any]] = [json.loads(data)["signed"] for data in rosters]
-    nothing: dict[str, Any] = {"members": []}
-    newest = max(signed, key=lambda body: body["version"], default=nothing)
+    empty: dict[str, Any] = {"members": []}
+    newest = max(signed, key=lambda body: body["version"], default=empty)
     return {member["name"] for member in newest["members"]}
 
 
 def _parse_logged_item(item_id: str, data: bytes) -> LoggedItem:
-    said = json.loads(data)
-    body = said["body"]
+    item = json.loads(data)
+    body = item["body"]
     digest = base64.b32encode(hashlib.sha256(bytes(data)).digest()).decode().lower()[:26]
     return LoggedItem(
         id=item_id,
-        author=said["author"].partition("@")[0],
+        author=item["author"].partition("@")[0],
         text=next((body[name] for name in ("text", "because", "value") if body.get(name)), ""),
-        re=said.get("re"),
-        auto=bool(said.get("auto")),
+        re=item.get("re"),
+        auto=bool(item.get("auto")),
         genuine=digest == item_id,
     )
 
 
 def verify_homes(home: Path, share: Path, ledger: Ledger, *, strict: bool = True) -> Findings:
-    """Hold all homes to what was told; `strict`: nobody was to damage or refuse anything."""
-    books: dict[str, _HomeSnapshot] = {}
-    verdict = Findings()
+    """Check all homes against the ledger; `strict` also rejects notices and quarantined files."""
+    snapshots: dict[str, _HomeSnapshot] = {}
+    findings = Findings()
     for name, path in find_databases(home).items():
         try:
-            books[name] = _HomeSnapshot(path)
+            snapshots[name] = _HomeSnapshot(path)
         except sqlite3.DatabaseError as error:
-            verdict.lost.append(f"the database of {name} cannot be read: {error}")
-    if verdict:
-        return verdict
-    verdict.lost += [*_find_lost(books, ledger), *_find_lost_admissions(books, ledger)]
-    verdict.duplicated += _find_duplicates(books)
-    verdict.corrupt += _find_corruption(books, ledger)
-    verdict.duplicated += _find_conflicting_documents(home, share)
-    for name, book in books.items():
-        if not book.intact:
-            verdict.unhealthy.append(f"the database of {name} is damaged")
-        if book.paused is not None:
-            verdict.unhealthy.append(f"{name} is paused: {book.paused}")
-        verdict.unhealthy += [f"{name} waits for {to}: {what} {n}" for to, what, n in book.pending]
+            findings.lost.append(f"the database of {name} cannot be read: {error}")
+    if findings:
+        return findings
+    findings.lost += [*_find_lost(snapshots, ledger), *_find_lost_admissions(snapshots, ledger)]
+    findings.duplicated += _find_duplicates(snapshots)
+    findings.corrupt += _find_corruption(snapshots, ledger)
+    findings.duplicated += _find_conflicting_documents(home, share)
+    for name, snapshot in snapshots.items():
+        if not snapshot.intact:
+            findings.unhealthy.append(f"the database of {name} is damaged")
+        if snapshot.paused is not None:
+            findings.unhealthy.append(f"{name} is paused: {snapshot.paused}")
+        findings.unhealthy += [
+            f"{name} waits for {to}: {label} {number}" for to, label, number in snapshot.pending
+        ]
         if strict:
-            verdict.unhealthy += [
-                f"{name} is told of {key}"
-                for key in book.open_notices
+            findings.unhealthy += [
+                f"{name} has an unexpected notice {key}"
+                for key in snapshot.open_notices
                 if _is_unexpected_notice(key)
             ]
-            verdict.unhealthy += [f"{name} refused {what}" for what in book.quarantine]
-    return verdict
+            findings.unhealthy += [f"{name} quarantined {label}" for label in snapshot.quarantine]
+    return findings
 
 
 def _is_unexpected_notice(key: str) -> bool:
-    """Who is silent for days is taken for dead, and messages to him wait, and expire; no fault.
+    """Return whether a notice indicates a bug, as opposed to a peer being offline for long.
 
-    That they wait for a week is told in lives of months, and until the next day that is lived.
+    A peer that is offline for days is reported dead, and messages to it wait and expire. The notice
+    about messages that have waited for a week stays until the home's next active day.
     """
     return not key.startswith(("expired:", "dead:", "unheard:"))
 
 
 def _find_lost(snapshots: dict[str, _HomeSnapshot], ledger: Ledger) -> Iterator[str]:
-    for told in ledger.read("told"):
-        for id_, to in zip(told["ids"], told["to"], strict=True):
-            readers = [n for n in told["readers"] if n != told["by"]] if to == "all" else [to]
-            for reader in readers:
-                if reader not in snapshots:
+    for entry in ledger.read("confirmed"):
+        for item_id, to in zip(entry["ids"], entry["to"], strict=True):
+            recipients = (
+                [name for name in entry["recipients"] if name != entry["by"]]
+                if to == "all"
+                else [to]
+            )
+            for recipient in recipients:
+                if recipient not in snapshots:
                     continue
                 if not any(
-                    deed.id == id_ for deed in snapshots[reader].processed
-                ) and not _was_reported_expired(snapshots[told["by"]], id_):
-                    yield f"{reader} never processed {told['text']!r} of {told['by']} ({id_})"
-    for name, book in snapshots.items():
-        for sha256, file, size in book.files:
+                    item.id == item_id for item in snapshots[recipient].processed
+                ) and not _was_reported_expired(snapshots[entry["by"]], item_id):
+                    yield (
+                        f"{recipient} never processed {entry['text']!r} of {entry['by']} "
+                        f"({item_id})"
+                    )
+    for name, snapshot in snapshots.items():
+        for sha256, file, size in snapshot.files:
             if not file.exists() or file.stat().st_size != size:
-                yield f"{name} has not got the file {sha256}"
+                yield f"{name} is missing attachment {sha256}"
 
 
 def _find_lost_admissions(snapshots: dict[str, _HomeSnapshot], ledger: Ledger) -> Iterator[str]:
     for line in ledger.read("admitted"):
-        for name, book in snapshots.items():
-            if line["name"] not in book.members:
-                yield f"{name} never heard that {line['name']} is admitted"
+        for name, snapshot in snapshots.items():
+            if line["name"] not in snapshot.members:
+                yield f"{name} never learned that {line['name']} was admitted"
 
 
 def _was_reported_expired(snapshot: _HomeSnapshot, item_id: str) -> bool:
-    """Whether its writer was told that nobody received it in time."""
+    """Return whether a message expired and its author got a notice about that."""
     return any(
         item["id"] == item_id
         and item["state"] == "expired"
@@ -249,44 +264,53 @@ def _was_reported_expired(snapshot: _HomeSnapshot, item_id: str) -> bool:
 
 
 def _find_duplicates(snapshots: dict[str, _HomeSnapshot]) -> Iterator[str]:
-    for name, book in snapshots.items():
-        for what, seen in (
-            ("id", Counter(deed.id for deed in book.processed)),
-            ("text", Counter((d.author, d.text) for d in book.processed if not d.auto)),
-            ("question", Counter(answer.re for answer in book.answers if answer.re)),
+    for name, snapshot in snapshots.items():
+        for label, counts in (
+            ("id", Counter(item.id for item in snapshot.processed)),
+            (
+                "text",
+                Counter((item.author, item.text) for item in snapshot.processed if not item.auto),
+            ),
+            ("question", Counter(answer.re for answer in snapshot.answers if answer.re)),
         ):
-            yield from (f"{name}: {what} {key} {n} times" for key, n in seen.items() if n > 1)
+            yield from (
+                f"{name}: {label} {key} {count} times" for key, count in counts.items() if count > 1
+            )
 
 
 def _find_corruption(snapshots: dict[str, _HomeSnapshot], ledger: Ledger) -> Iterator[str]:
-    tried = {
-        (line["by"], line["text"], to) for line in ledger.read("tried") for to in line["readers"]
+    attempted = {
+        (line["by"], line["text"], to)
+        for line in ledger.read("attempted")
+        for to in line["recipients"]
     }
-    for name, book in snapshots.items():
-        for sha256, file, _ in book.files:
+    for name, snapshot in snapshots.items():
+        for sha256, file, _ in snapshot.files:
             if file.exists() and hashlib.sha256(file.read_bytes()).hexdigest() != sha256:
-                yield f"{name} keeps another file as {sha256}"
-        for deed in book.processed:
-            if not deed.genuine:
-                yield f"{name} processed {deed.id}, whose bytes are others"
-            elif deed.auto:
-                if not any(answer.id == deed.id for answer in snapshots[deed.author].answers):
-                    yield f"{name} processed an answer that {deed.author} never gave: {deed.id}"
-            elif not {(deed.author, deed.text, name), (deed.author, deed.text, "all")} & tried:
-                yield f"{name} processed {deed.text!r}, which {deed.author} did not write to it"
+                yield f"{name} has an attachment whose content does not match {sha256}"
+        for item in snapshot.processed:
+            if not item.genuine:
+                yield f"{name} processed {item.id}, whose bytes do not match its id"
+            elif item.auto:
+                if not any(answer.id == item.id for answer in snapshots[item.author].answers):
+                    yield f"{name} processed an answer that {item.author} never gave: {item.id}"
+            elif not {(item.author, item.text, name), (item.author, item.text, "all")} & attempted:
+                yield f"{name} processed {item.text!r}, which {item.author} did not write to it"
 
 
 def _find_conflicting_documents(home: Path, share: Path) -> Iterator[str]:
-    """One version of a steward document with two contents, on the share and on shelves."""
-    found: dict[str, set[str]] = {}
-    archives = [f for f in home.glob("stewards/*/documents/*") if f.suffix == ".json"]
+    """Yield steward document versions that exist with two contents, published or archived."""
+    contents: dict[str, set[str]] = {}
+    archives = [path for path in home.glob("stewards/*/documents/*") if path.suffix == ".json"]
     for file in [*share.glob("charter/*.json"), *archives]:
         if ".new" in file.name or file.name.startswith("."):
             continue
         number, type_, *_ = file.name.removeprefix("charter.").split(".")
         if not number.isdigit():
-            continue  # orders have no number
-        with suppress(ValueError):  # torn, and nobody takes it for a document
+            continue  # Orders have no version.
+        with suppress(ValueError):  # A torn file is never accepted as a document.
             signed = json.loads(file.read_bytes())["signed"]
-            found.setdefault(f"{type_} {number}", set()).add(json.dumps(signed))
-    yield from (f"{what} was signed twice" for what, those in found.items() if len(those) > 1)
+            contents.setdefault(f"{type_} {number}", set()).add(json.dumps(signed))
+    yield from (
+        f"{label} was signed twice" for label, versions in contents.items() if len(versions) > 1
+    )

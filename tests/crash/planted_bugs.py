@@ -1,7 +1,7 @@
-"""A campaign over a product with a bug: `python -m tests.crash.planted_bugs BUG WORDS…` must fail.
+"""Run the crash campaign with a planted bug, which it must detect.
 
-Each plant breaks one promise as a slip of hand would. The words are those of
-`python -m tests.crash`.
+Usage: `python -m tests.crash.planted_bugs BUG ARGS…`, where ARGS are those of `python -m
+tests.crash`. Each bug breaks one guarantee in the way that a programming mistake would.
 """
 
 from __future__ import annotations
@@ -20,63 +20,65 @@ from tests.crash.__main__ import main
 
 
 def plant_separate_processed_mark() -> None:
-    """The effects of an item and its mark "processed" are two transactions."""
-    settle = ReceivedStore.set_item_state
+    """Commit an item's effects and its "processed" mark in separate transactions."""
+    set_state = ReceivedStore.set_item_state
 
-    def apart(journal: ReceivedStore, ns: list[int], state: str, at: int) -> None:
-        journal._db._connection.execute("COMMIT")
-        journal._db._connection.execute("BEGIN IMMEDIATE")
-        settle(journal, ns, state, at)
+    def set_state_separately(
+        store: ReceivedStore, row_ids: list[int], state: str, now_ms: int
+    ) -> None:
+        store._db._connection.execute("COMMIT")
+        store._db._connection.execute("BEGIN IMMEDIATE")
+        set_state(store, row_ids, state, now_ms)
 
-    ReceivedStore.set_item_state = apart  # type: ignore[method-assign, assignment]
+    ReceivedStore.set_item_state = set_state_separately  # type: ignore[method-assign, assignment]
 
 
 def plant_false_send_success() -> None:
-    """Where the share is in the way, a send is told as done though the home keeps nothing."""
-    send = vars(world)["send"]
+    """Make a failed send report success although the home stored nothing."""
+    send = vars(world)["send_items"]
 
-    def hasty(peer: Any, to: list[str], bodies: list[Any], **more: Any) -> Sent:
+    def send_ignoring_errors(peer: Any, to: list[str], bodies: list[Any], **options: Any) -> Sent:
         try:
-            sent: Sent = send(peer, to, bodies, **more)
+            sent: Sent = send(peer, to, bodies, **options)
             return sent
-        except Exception:  # noqa: BLE001 - the slip of hand itself
+        except Exception:  # noqa: BLE001 - this is the planted bug
             return Sent(tuple("nowhere" for _ in to), tuple(to), "queued")
 
-    vars(world)["send"] = hasty
+    vars(world)["send_items"] = send_ignoring_errors
 
 
 def plant_early_inbox_removal() -> None:
-    """A reader takes messages out of its inbox before the home has them."""
-    receive = vars(phases)["receive"]
+    """Remove messages from the inbox before the home has stored them."""
+    receive = vars(phases)["receive_pages"]
 
-    def eager(peer: Any, *rest: Any) -> Any:
-        for name in peer.share.names(f"peers/{peer.name}/inbox", 100):
+    def remove_then_receive(peer: Any, *args: Any) -> Any:
+        for name in peer.share.list_names(f"peers/{peer.name}/inbox", 100):
             path = f"peers/{peer.name}/inbox/{name}"
             peer.share.remove(path)
-        return receive(peer, *rest)
+        return receive(peer, *args)
 
-    vars(phases)["receive"] = eager
+    vars(phases)["receive_pages"] = remove_then_receive
 
 
 def plant_separate_approval_request() -> None:
-    """What needs a steward's yes is kept, and asked for in another transaction."""
-    ask = vars(approval_requests)["_ask"]
+    """Store an item and its approval request in separate transactions."""
+    request = vars(approval_requests)["_create_request"]
 
-    def apart(peer: Any, *rest: Any) -> None:
+    def request_separately(peer: Any, *args: Any) -> None:
         peer.home.db._connection.execute("COMMIT")
         peer.home.db._connection.execute("BEGIN IMMEDIATE")
-        ask(peer, *rest)
+        request(peer, *args)
 
-    vars(approval_requests)["_ask"] = apart
+    vars(approval_requests)["_create_request"] = request_separately
 
 
 def plant_missing_attachment_check() -> None:
-    """A message is received, and receipted, before its files are here."""
-    vars(verify_pages)["_missing_files"] = lambda peer, page: ()
+    """Accept and acknowledge a message before its attachments have arrived."""
+    vars(verify_pages)["_list_files_if_incomplete"] = lambda peer, page: ()
 
 
 PLANTED_BUGS: dict[str, Callable[[], None]] = {
-    plant.__name__: plant
+    plant.__name__.removeprefix("plant_"): plant
     for plant in (
         plant_separate_processed_mark,
         plant_false_send_success,

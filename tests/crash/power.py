@@ -1,9 +1,9 @@
-"""Power cuts: a whole machine dies amid traffic, and again, over disks and mounts of all kinds.
+"""Power-cut tests: a whole machine is killed repeatedly under load, on several file systems.
 
-The lab machine (user-mode Linux, see `tests/drives/machine.py`) keeps homes and share
-on images of disks. What it had in memory is gone when it is killed. At the next boot everybody
-ticks calmly, and the ledger, which the host keeps from what came over the console, is held against
-the homes. Then there is traffic until the next cut.
+A user-mode Linux machine (see `tests/drives/machine.py`) keeps the homes and the shared folder on
+disk images, and loses its memory when it is killed. After the next boot, all peers tick without
+faults. The homes are then checked against the ledger, which the host builds from console output.
+Traffic then runs until the next cut.
 """
 
 from __future__ import annotations
@@ -33,16 +33,25 @@ TRAFFIC_SECONDS = (0.3, 4.0)
 
 
 class DriveSetup(NamedTuple):
-    """How the share is mounted (a script of the lab), and on what; `alone`: without the homes."""
+    """The file system and mount configuration of one power-cut test.
+
+    Attributes:
+        script: The machine script that mounts the shared folder.
+        mkfs: The formatting command, its package and its arguments.
+        separate_home_disk: Whether the homes are on a different disk than the shared folder.
+        cache_delay_s: How long a mount may show stale data.
+        required_programs: Further (command, package) pairs that must be installed.
+        needs_fsck: Whether a cut can damage existing files, so that fsck must run first.
+    """
 
     script: str
-    mkfs: tuple[str, str, tuple[str, ...]]  # the maker of the file system, its package, words
+    mkfs: tuple[str, str, tuple[str, ...]]
     size_mib: int = 128
     separate_home_disk: bool = False
     cache_delay_s: float = 0
     required_programs: tuple[tuple[str, str], ...] = ()
     environment: tuple[tuple[str, object], ...] = ()
-    needs_fsck: bool = False  # a cut damages what lay on it before; a person has it checked then
+    needs_fsck: bool = False
 
 
 _EXT4 = ("mkfs.ext4", "e2fsprogs", ("-q", "-F"))
@@ -88,22 +97,22 @@ DRIVES = {
 
 
 def run_power_cuts(campaign: Campaign, cuts: int) -> None:
-    """So many cuts on every drive that this machine has."""
+    """Run the given number of power cuts on every drive type that this host supports."""
     for name, drive in DRIVES.items():
         trial = f"power/{name}"
         if not campaign.is_selected(trial):
             continue
         try:
-            # Not where TMPDIR says: under pytest that is below /dev, where the machine has its own
-            # files, and it must see the ledger.
+            # Under pytest, TMPDIR is below /dev, which the guest replaces with its own. The guest
+            # must be able to read the ledger.
             with tempfile.TemporaryDirectory(prefix="crash-", dir="/var/tmp") as base:
                 _PowerCutRig(campaign, trial, drive, Path(base)).run(cuts)
-        except pytest.skip.Exception as why:
-            campaign.skipped.append(f"{trial}: {why}")
+        except pytest.skip.Exception as reason:
+            campaign.skipped.append(f"{trial}: {reason}")
 
 
 class _PowerCutRig:
-    """One drive, and a machine that is cut again and again."""
+    """One drive setup and a virtual machine whose power is cut repeatedly."""
 
     def __init__(self, campaign: Campaign, trial: str, drive: DriveSetup, base: Path) -> None:
         self.campaign = campaign
@@ -120,15 +129,15 @@ class _PowerCutRig:
             self.disks.append(self._create_disk("home", 64, _EXT4))
 
     def _create_disk(self, name: str, mib: int, mkfs: tuple[str, str, tuple[str, ...]]) -> Path:
-        maker, package, words = mkfs
+        command, package, args = mkfs
         image = self.base / name
         with image.open("wb") as file:
             file.truncate(mib << 20)
-        run(program(maker, package), *words, image)
+        run(program(command, package), *args, image)
         return image
 
     def run(self, cuts: int) -> None:
-        """Traffic and cuts; after each of them calm and a verdict."""
+        """Boot and cut the machine repeatedly, verifying the homes after each cut."""
         for number in range(1, cuts + 1):
             self._boot(str(number), after_cut=number > 1)
         self._boot("none", after_cut=True)
@@ -152,36 +161,43 @@ class _PowerCutRig:
                 **dict(self.drive.environment),
             )
         )
-        verdict = self._read_console(console, Findings(unhealthy=["it told no verdict"]))
+        findings = self._read_console(
+            console, Findings(unhealthy=["the guest reported no findings"])
+        )
         if after_cut:
-            if verdict:
-                verdict.unhealthy += console.output[-12:]
+            if findings:
+                findings.unhealthy += console.output[-12:]
             drive = self.trial.rpartition("/")[2]
-            self.campaign.record_trial("power", self.trial, {drive: 1}, verdict)
+            self.campaign.record_trial("power", self.trial, {drive: 1}, findings)
         elif not console.ready:
-            pytest.skip(f"the lab machine does not play: {' / '.join(console.output[-8:])}")
+            pytest.skip(
+                f"the virtual machine did not start the test: {' / '.join(console.output[-8:])}"
+            )
 
     def _read_console(self, console: _Console, findings: Findings) -> Findings:
-        """Until the cut: what comes over the console goes into the ledger."""
+        """Copy the guest's events into the ledger until the cut, and return its findings."""
         for line in console.read_events():
-            match line["what"]:
+            match line["kind"]:
                 case "verdict":
-                    findings = Findings(**line["found"])
-                    findings.unhealthy += line["odd"]
-                    told = len(self.ledger.read("told"))
-                    if line["told"] != told:
-                        findings.unhealthy.append(f"it knows of {line['told']} of {told} messages")
+                    findings = Findings(**line["findings"])
+                    findings.unhealthy += line["problems"]
+                    confirmed = len(self.ledger.read("confirmed"))
+                    if line["confirmed"] != confirmed:
+                        findings.unhealthy.append(
+                            f"the guest saw only {line['confirmed']} of {confirmed} confirmed "
+                            "messages"
+                        )
                 case "ready":
                     console.schedule_power_cut(self.rng.uniform(*TRAFFIC_SECONDS))
-                case "tried" | "told" | "admitted":
+                case "attempted" | "confirmed" | "admitted":
                     self.ledger.append(**line)
                 case "ended":
-                    findings.unhealthy.append(f"a life ended: {line}")
+                    findings.unhealthy.append(f"a traffic process exited: {line}")
         return findings
 
 
 class _Console:
-    """What a machine says, until it is silent or its power is cut."""
+    """The console output of a virtual machine, up to its exit or power cut."""
 
     def __init__(self, machine: subprocess.Popen[bytes]) -> None:
         self.output: list[str] = []
@@ -190,31 +206,31 @@ class _Console:
         self._deadline_s = time.monotonic() + BOOT_TIMEOUT_S
 
     def schedule_power_cut(self, seconds: float) -> None:
-        """It has so many seconds to live."""
+        """Cut the power after the given number of seconds."""
         self.ready = True
         self._deadline_s = time.monotonic() + seconds
 
     def read_events(self) -> Iterator[dict[str, Any]]:
-        """The lines that are meant for us."""
+        """Yield the JSON events in the console output."""
         try:
-            rest = b""
+            partial_line = b""
             while data := self._read():
-                *lines, rest = (rest + data).split(b"\n")
+                *lines, partial_line = (partial_line + data).split(b"\n")
                 for raw in lines:
                     text = raw.decode(errors="replace").strip()
                     self.output.append(text)
                     if text.startswith(CONSOLE_PREFIX):
-                        with suppress(ValueError):  # two spoke at once
+                        with suppress(ValueError):  # Two processes wrote at the same time.
                             yield json.loads(text.removeprefix(CONSOLE_PREFIX))
         finally:
             cut(self._machine)
             self._machine.communicate()
 
     def _read(self) -> bytes:
-        """The next bytes; none at the end. At the time set the power goes."""
+        """Return the next output, or b"" at the end, cutting the power once the deadline passes."""
         out = self._machine.stdout
         assert out is not None
-        left = max(0.0, self._deadline_s - time.monotonic())
-        if not select.select([out], [], [], left)[0]:
+        remaining_s = max(0.0, self._deadline_s - time.monotonic())
+        if not select.select([out], [], [], remaining_s)[0]:
             cut(self._machine)
         return os.read(out.fileno(), 1 << 16)

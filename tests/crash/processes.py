@@ -1,8 +1,8 @@
-"""One act in a process of its own, and the ways to strike it.
+"""Forked processes for crash tests, and ways to kill them or fail their system calls.
 
-A process is a fork of this one, so nothing is imported anew; what it prints at its end comes back
-over a pipe, and is believed even if the process dies right after it. `strace` follows a process
-from before its first step: its calls can be listed, killed at, and made to fail.
+A job runs in a fork, so it imports nothing. Its reported output returns over a socket and counts
+even if the process dies immediately afterwards. `strace` attaches before the job starts and can
+list, kill at or fail each system call.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 from soma_protocol.errors import SomaError
 from tests.support.fork_server import import_all
 
-import_all()  # a process is struck at its own files, not at those of its program
+import_all()  # Failures must hit the peer's files, not imports.
 
 TRACEBACK_EXIT_CODE = 70
 STRACE_TIMEOUT_S = 60
@@ -53,10 +53,8 @@ TRACED_SYSCALLS = (
     "read",
     "pread64",
 )
-READ_SYSCALLS = (
-    "read",
-    "pread64",
-)  # they change nothing, so dying there is dying before the next call
+# Reads change nothing, so a kill there is equivalent to a kill before the next call.
+READ_SYSCALLS = ("read", "pread64")
 _PR_SET_PTRACER = 0x59616D61
 _ANY = -1
 
@@ -65,7 +63,14 @@ Job = Callable[[Callable[..., None]], object]
 
 @dataclass(frozen=True)
 class ProcessResult:
-    """How a process ended: by a signal or with a code; `said` is what it had printed by then."""
+    """How a forked job ended.
+
+    Attributes:
+        signal: The signal that killed it, or 0.
+        output: The result that it reported before ending, if any.
+        trace: The traceback of an unexpected exception.
+        seconds: Its duration, if it completed.
+    """
 
     signal: int
     code: int
@@ -79,10 +84,10 @@ class ProcessResult:
 
 
 class ForkedProcess:
-    """A fork that does `work(say)`; where `held`, only once it is told to `go`."""
+    """A child process that runs `job(report)`; if `held`, it waits for `release` first."""
 
     def __init__(self, job: Job, *, held: bool = False, max_file_bytes: int | None = None):
-        # Sockets: no call that `strace` counts, or makes fail, says what a process has to say.
+        # Socket calls are not traced, so reporting is unaffected by injected failures.
         self._out, out = socket.socketpair()
         gate, self._gate = socket.socketpair()
         sys.stdout.flush()
@@ -95,40 +100,40 @@ class ForkedProcess:
         gate.close()
 
     def release(self) -> None:
-        """Let it begin."""
+        """Let a held process start its job."""
         with suppress(BrokenPipeError):
             self._gate.send(b"!")
 
     def kill(self) -> None:
-        """SIGKILL; nothing where it has ended."""
+        """Send SIGKILL, which has no effect if the process has already exited."""
         os.kill(self.pid, signal.SIGKILL)
 
     def wait(self) -> ProcessResult:
-        """Wait for it."""
+        """Wait for the process to end and collect what it reported."""
         _, status = os.waitpid(self.pid, 0)
         self._gate.close()
         with self._out, self._out.makefile("rb") as out:
             lines = out.read().decode().splitlines()
-        died = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
-        code = 0 if died else os.waitstatus_to_exitcode(status)
-        said = None
+        signal_number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+        code = 0 if signal_number else os.waitstatus_to_exitcode(status)
+        output = None
         trace = ""
         seconds = None
         for line in lines:
-            with suppress(json.JSONDecodeError):  # the last line may be half a line
-                what = json.loads(line)
-                said = what.get("said", said)
-                trace = what.get("trace", trace)
-                seconds = what.get("seconds", seconds)
-        return ProcessResult(died, code, said, trace, seconds)
+            with suppress(json.JSONDecodeError):  # The last line may be incomplete.
+                event = json.loads(line)
+                output = event.get("output", output)
+                trace = event.get("trace", trace)
+                seconds = event.get("seconds", seconds)
+        return ProcessResult(signal_number, code, output, trace, seconds)
 
 
 def _run_child(
     job: Job, gate: socket.socket | None, out: socket.socket, max_file_bytes: int | None
 ) -> None:
-    """The child's whole life."""
+    """Run a job in the child process, report its result and exit."""
 
-    def tell(**line: Any) -> None:
+    def send_event(**line: Any) -> None:
         out.sendall((json.dumps(line) + "\n").encode())
 
     code = 0
@@ -137,17 +142,17 @@ def _run_child(
             _allow_ptrace()
             gate.recv(1)
         if max_file_bytes is not None:
-            # Writes beyond it are short, and then fail: real ones, by the kernel.
+            # The kernel cuts writes beyond this limit short and then fails them.
             resource.setrlimit(resource.RLIMIT_FSIZE, (max_file_bytes, max_file_bytes))
-        began = time.monotonic()
-        job(lambda **said: tell(said=said))  # noqa: PLW0108 - the words are its value
-        tell(seconds=time.monotonic() - began)
+        started = time.monotonic()
+        job(lambda **output: send_event(output=output))  # noqa: PLW0108 - the arguments are the value
+        send_event(seconds=time.monotonic() - started)
     except SomaError as error:
         code = error.exit_code
-        tell(error=str(error))
-    except BaseException:  # noqa: BLE001 - a forked child must end here, whatever happened
+        send_event(error=str(error))
+    except BaseException:  # noqa: BLE001 - the child must never return into the parent's code
         code = TRACEBACK_EXIT_CODE
-        tell(trace=traceback.format_exc())
+        send_event(trace=traceback.format_exc())
     finally:
         os._exit(code)
 
@@ -158,14 +163,17 @@ def _allow_ptrace() -> None:
 
 
 def run_in_fork(job: Job) -> ProcessResult:
-    """The same undisturbed."""
+    """Run a job in a forked process without faults and wait for its result."""
     return ForkedProcess(job).wait()
 
 
 class Syscall(NamedTuple):
-    """A system call of an act: which, the how-manieth of its name (as strace counts), its result.
+    """One system call made by an operation.
 
-    `where` is home or share. `makes`: it may create a file.
+    Attributes:
+        occurrence: Its position among the calls of that name, as strace counts them.
+        location: "home" or "share".
+        may_create: Whether the call may create a file.
     """
 
     name: str
@@ -179,62 +187,63 @@ class Syscall(NamedTuple):
 
 
 class Strace:
-    """Processes under `strace`. `missing` says why there is none, or is empty."""
+    """Runs jobs under `strace`; `unavailable_reason` is empty if that works on this host."""
 
     def __init__(self, base: Path, home: Path, share: Path) -> None:
         self._log = base / "strace.log"
         self._locations = ((str(home), "home"), (str(share), "share"))
         self._program = shutil.which("strace") or ""
         self.unavailable_reason = "" if self._program else "needs strace: apt install strace"
-        if not self.unavailable_reason and self.run(lambda say: say(fine=1)).output is None:
+        if not self.unavailable_reason and self.run(lambda report: report(fine=1)).output is None:
             self.unavailable_reason = "strace may not trace here (ptrace is forbidden)"
 
     def list_syscalls(self, job: Job) -> list[Syscall]:
-        """The calls that an act makes in home and share, in order."""
+        """Return a job's system calls on the home and the shared folder, in order."""
         self.run(job)
-        found: list[Syscall] = []
-        seen: dict[str, int] = {}
+        syscalls: list[Syscall] = []
+        counts: dict[str, int] = {}
         for line in self._log.read_text(errors="replace").splitlines():
             match = re.match(r"(\w+)\((.*)\)\s+= (-?\d+)", line)
             if match is None:
                 continue
-            call, words, result = match.groups()
-            seen[call] = seen.get(call, 0) + 1
-            for path, where in self._locations:
-                if path in words:
-                    makes = "O_CREAT" in words
-                    found.append(Syscall(call, seen[call], where, int(result), makes))
+            call, arguments, result = match.groups()
+            counts[call] = counts.get(call, 0) + 1
+            for path, location in self._locations:
+                if path in arguments:
+                    may_create = "O_CREAT" in arguments
+                    syscalls.append(Syscall(call, counts[call], location, int(result), may_create))
                     break
-        return found
+        return syscalls
 
     def has_injected(self) -> bool:
-        """Whether a call of the last act was really made to fail, or to lie."""
+        """Return whether strace actually injected a failure in the last run."""
         return b"(INJECTED)" in self._log.read_bytes()
 
     def run(self, job: Job, *inject: str) -> ProcessResult:
-        """An act under strace, with these injections."""
+        """Run a job under strace with the given injection specifications."""
         child = ForkedProcess(job, held=True)
-        words = [self._program, "-p", str(child.pid), "-s0", "-o", str(self._log)]
-        calls = [one.partition(":")[0] for one in inject] or TRACED_SYSCALLS
-        words += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
-        words += [] if inject else ["-y"]
-        words += [word for one in inject for word in ("-e", f"inject={one}")]
-        with subprocess.Popen(words, stderr=subprocess.PIPE) as tracer:
-            # The kernel names the tracer a moment earlier, and calls of that moment go uncounted.
+        argv = [self._program, "-p", str(child.pid), "-s0", "-o", str(self._log)]
+        calls = [spec.partition(":")[0] for spec in inject] or TRACED_SYSCALLS
+        argv += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
+        argv += [] if inject else ["-y"]
+        argv += [argument for spec in inject for argument in ("-e", f"inject={spec}")]
+        with subprocess.Popen(argv, stderr=subprocess.PIPE) as tracer:
+            # Wait for strace's own message. The kernel reports the tracer slightly earlier, and
+            # calls in between would not be counted.
             if not any(line.endswith(b" attached\n") for line in tracer.stderr or ()):
                 child.kill()
             child.release()
-            end = child.wait()
+            result = child.wait()
             tracer.communicate(timeout=STRACE_TIMEOUT_S)
-        return end
+        return result
 
 
 def run_and_kill(jobs: Sequence[Job], delays_s: Sequence[float | None]) -> list[ProcessResult]:
-    """Processes at once, each killed after so many seconds (None: never)."""
-    running = [ForkedProcess(work) for work in jobs]
-    began = time.monotonic()
-    due = sorted((delay, n) for n, delay in enumerate(delays_s) if delay is not None)
-    for delay, n in due:
-        time.sleep(max(0.0, began + delay - time.monotonic()))
-        running[n].kill()
+    """Run jobs concurrently and kill each after its delay in seconds (None means never)."""
+    running = [ForkedProcess(job) for job in jobs]
+    started = time.monotonic()
+    due = sorted((delay, index) for index, delay in enumerate(delays_s) if delay is not None)
+    for delay, index in due:
+        time.sleep(max(0.0, started + delay - time.monotonic()))
+        running[index].kill()
     return [process.wait() for process in running]

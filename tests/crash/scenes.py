@@ -1,7 +1,7 @@
-"""The scenes: what is under way, and who acts then.
+"""The scenes of the crash campaign: prepared network states and the operations to crash.
 
-`SCENES` names them as the table does. Each entry is (how the stage is set, the acts), and every act
-of it is struck from the same stage.
+`SCENES` is keyed by the names in the results table. Every operation of a scene starts from the same
+state.
 """
 
 from __future__ import annotations
@@ -20,8 +20,12 @@ LATE_JOINER = "late"
 
 
 class Scene(NamedTuple):
-    """`set_up` turns a new world into the moment; then each of `acts` is struck, one at a time."""
+    """A function that prepares a world, and the operations to crash in it one at a time.
 
+    `name` is part of each trial's name, from which the trial's seed is derived.
+    """
+
+    name: str
     set_up: Callable[[World], None]
     operations: tuple[Operation, ...]
 
@@ -32,7 +36,7 @@ def _run_round(world: World, names: tuple[str, ...] = PEERS) -> None:
 
 
 def _set_up_traffic(world: World) -> None:
-    """Messages, knowledge, a question, receipts: everything is under way."""
+    """Create a network with messages, insights, questions and receipts in transit."""
     world.set_up_network()
     _run_round(world)
     world.run_all(Operation("", "share", "scout", (ALL,), "copper conducts"))
@@ -60,18 +64,18 @@ def _set_up_admitted_peer(world: World) -> None:
 
 
 def _set_up_restored_home(world: World) -> None:
-    """The home of core goes back to what it was before others heard more from it; it pauses."""
+    """Restore core from an outdated backup, so that it pauses itself."""
     _set_up_traffic(world)
     [folder] = (world.home / "peers").glob("core.*")
-    aside = world.base / "backup"
-    shutil.copytree(folder, aside)
+    backup = world.base / "backup"
+    shutil.copytree(folder, backup)
     world.run_all(
         Operation("", "tick", "core"),
         Operation("", "send", "core", ("scout",), "of a life that will be lost"),
         *(Operation("", "tick", name) for name in ("scout", "smith", "core", "scout")),
     )
     shutil.rmtree(folder)
-    shutil.move(aside, folder)
+    shutil.move(backup, folder)
     world.run_all(Operation("", "tick", "core"))
 
 
@@ -81,16 +85,16 @@ def _set_up_repaired_home(world: World) -> None:
 
 
 def _set_up_damaged_database(world: World) -> None:
-    """An index in core's database is other bytes now; all of its rows can still be read."""
+    """Corrupt an index in core's database while leaving all rows readable."""
     _set_up_traffic(world)
     [file] = (world.home / "peers").glob("core.*/home.db")
     homes.corrupt_btree(file)
 
 
 def _set_up_expiring_data(world: World) -> None:
-    """Messages, their pages, a feed's and the first items all end on one day, the 366th.
+    """Prepare messages, pages, feed pages and items that all expire on day 366.
 
-    smith has slept for three months by then.
+    By then smith has been offline for three months.
     """
     _set_up_traffic(world)
     for _ in range(3):
@@ -114,7 +118,7 @@ def _set_up_expiring_data(world: World) -> None:
 
 
 def _set_up_governance(world: World) -> None:
-    """One thing is known to all; the next needs a steward's yes, and may be voted on."""
+    """Publish one insight, then require approval for further ones and enable voting."""
     world.set_up_network()
     _run_round(world)
     world.run_all(Operation("", "share", "core", (ALL,), "copper conducts"))
@@ -139,6 +143,7 @@ def _set_up_open_vote(world: World) -> None:
 SCENES: dict[str, tuple[Scene, ...]] = {
     "send": (
         Scene(
+            "busy",
             _set_up_traffic,
             (
                 Operation("send", "send", "core", ("scout", "smith"), "struck"),
@@ -148,32 +153,38 @@ SCENES: dict[str, tuple[Scene, ...]] = {
             ),
         ),
     ),
-    "tick": (Scene(_set_up_traffic, tuple(Operation("tick", "tick", name) for name in PEERS)),),
+    "tick": (
+        Scene("busy", _set_up_traffic, tuple(Operation("tick", "tick", name) for name in PEERS)),
+    ),
     "admit": (
-        Scene(_set_up_traffic, (Operation("admit", "join", LATE_JOINER),)),
-        Scene(_set_up_pending_join, (Operation("admit", "admit", LATE_JOINER),)),
+        Scene("busy", _set_up_traffic, (Operation("admit", "join", LATE_JOINER),)),
+        Scene("invited", _set_up_pending_join, (Operation("admit", "admit", LATE_JOINER),)),
         Scene(
+            "admitted",
             _set_up_admitted_peer,
             (Operation("admit", "tick", LATE_JOINER), Operation("admit", "tick", "core")),
         ),
     ),
     "repair": (
-        Scene(_set_up_restored_home, (Operation("repair", "repair", "core"),)),
-        Scene(_set_up_damaged_database, (Operation("repair", "repair", "core"),)),
+        Scene("restored", _set_up_restored_home, (Operation("repair", "repair", "core"),)),
+        Scene("damaged", _set_up_damaged_database, (Operation("repair", "repair", "core"),)),
         Scene(
+            "repaired",
             _set_up_repaired_home,
             (Operation("repair", "tick", "core"), Operation("repair", "tick", "scout")),
         ),
     ),
     "requests": (
         Scene(
+            "governed",
             _set_up_governance,
             (Operation("requests", "share", "core", (ALL,), "struck, with a request"),),
         ),
-        Scene(_set_up_approval_request, (Operation("requests", "approve", MAILBOX),)),
+        Scene("asked", _set_up_approval_request, (Operation("requests", "approve", MAILBOX),)),
     ),
     "votes": (
         Scene(
+            "proposed",
             _set_up_open_vote,
             (
                 Operation("votes", "vote", "core", (ALL,), "slow"),
@@ -183,6 +194,7 @@ SCENES: dict[str, tuple[Scene, ...]] = {
     ),
     "knowledge": (
         Scene(
+            "governed",
             _set_up_governance,
             (
                 Operation("knowledge", "dispute", "scout", (ALL,), "struck: it does not"),
@@ -192,6 +204,7 @@ SCENES: dict[str, tuple[Scene, ...]] = {
     ),
     "retention": (
         Scene(
+            "old",
             _set_up_expiring_data,
             (Operation("retention", "tick", "core"), Operation("retention", "tick", "scout")),
         ),

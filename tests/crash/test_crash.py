@@ -1,6 +1,7 @@
-"""A short form of `make crash`, and that it can fail.
+"""A short version of `make crash`, and tests that the campaign detects failures.
 
-Each campaign is a program of its own, for it forks. What this machine lacks skips with a word.
+Each campaign runs as a separate program because it forks. Methods that this host does not support
+are skipped with a reason.
 """
 
 from __future__ import annotations
@@ -22,86 +23,91 @@ ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.slow
 
 
-def _run(module: str, *words: str) -> subprocess.CompletedProcess[str]:
+def _run_module(module: str, *args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", module, *words], capture_output=True, text=True, cwd=ROOT
+        [sys.executable, "-m", module, *args], capture_output=True, text=True, cwd=ROOT
     )
 
 
-def test_a_few_of_every_means() -> None:
-    """TICK-2, TICK-3, SEND-1, SEND-2, SEND-10, EPOCH-4, SHARE-10: nothing lost, doubled, corrupt.
+def test_short_crash_campaign_loses_duplicates_and_corrupts_nothing() -> None:
+    """Real processes are killed and calls fail in every scene, from sending to voting.
 
-    Real processes die and calls fail in all scenes, from sending to votes.
+    See TICK-2, TICK-3, SEND-1, SEND-2, SEND-10, EPOCH-4.
     """
-    done = _run("tests.crash", "--short")
-    assert done.returncode == 0, done.stdout + done.stderr
-    rows = {line.partition(" ")[0] for line in done.stdout.splitlines()}
+    result = _run_module("tests.crash", "--short")
+    assert result.returncode == 0, result.stdout + result.stderr
+    rows = {line.partition(" ")[0] for line in result.stdout.splitlines()}
     assert rows >= {"share", "short", "instant"}
-    _struck(done.stdout, 60)
+    _require_injections(result.stdout, 60)
     assert rows >= {"call", "error", "lie"}
 
 
-def test_one_power_cut() -> None:
-    """SEND-1, SHARE-10: what was told on the console before is there afterwards."""
-    done = _run("tests.crash", "--only", "power/ext4", "--cuts", "1")
-    assert done.returncode == 0, done.stdout + done.stderr
-    _struck(done.stdout, 1)
+def test_confirmed_messages_survive_a_power_cut() -> None:
+    """SEND-1."""
+    result = _run_module("tests.crash", "--only", "power/ext4", "--cuts", "1")
+    assert result.returncode == 0, result.stdout + result.stderr
+    _require_injections(result.stdout, 1)
 
 
-def _struck(told: str, at_least: int) -> None:
-    if found := re.search("^skipped: (.*)", told, re.MULTILINE):
-        pytest.skip(found[1])
-    row = re.search(r"^all +([\d,]+) +([\d,]+)", told, re.MULTILINE)
-    assert row is not None, told
-    assert int(row[2].replace(",", "")) >= at_least, told
+def _require_injections(output: str, at_least: int) -> None:
+    if skipped := re.search("^skipped: (.*)", output, re.MULTILINE):
+        pytest.skip(skipped[1])
+    row = re.search(r"^all +([\d,]+) +([\d,]+)", output, re.MULTILINE)
+    assert row is not None, output
+    assert int(row[2].replace(",", "")) >= at_least, output
 
 
 @pytest.mark.parametrize(
     ("bug", "kind", "only", "thin"),
     [
-        ("marked_apart", "doubled", "call/tick/busy: tick scout/pwrite64", "3"),
-        ("told_too_soon", "lost", "error/send/busy: send core/pwrite64", "24"),
-        ("discarded_first", "lost", "share/tick/busy: tick scout", "100"),
-        ("without_files", "lost", "share/tick/busy: tick scout", "100"),
-        ("asked_apart", "unwell", "call/requests/governed: share core/pwrite64", "8"),
+        ("separate_processed_mark", "duplicated", "call/tick/busy: tick scout/pwrite64", "3"),
+        ("false_send_success", "lost", "error/send/busy: send core/pwrite64", "24"),
+        ("early_inbox_removal", "lost", "share/tick/busy: tick scout", "100"),
+        ("missing_attachment_check", "lost", "share/tick/busy: tick scout", "100"),
+        (
+            "separate_approval_request",
+            "unhealthy",
+            "call/requests/governed: share core/pwrite64",
+            "8",
+        ),
     ],
 )
-def test_a_planted_bug_is_caught_and_can_be_replayed(
+def test_crash_campaign_catches_planted_bug_and_prints_working_replay_command(
     bug: str, kind: str, only: str, thin: str
 ) -> None:
-    """The line that a failure ends with plays that trial alone, and it fails again."""
-    done = _run("tests.crash.planted_bugs", bug, "--only", only, "--thin", thin)
-    if "skipped: " in done.stdout:
-        _struck(done.stdout, 0)
-    assert done.returncode == 1, done.stdout + done.stderr
-    assert f"{kind}: " in done.stdout
-    again = re.search("replay: python -m tests.crash (--seed 1) --only '(.*)'", done.stdout)
-    assert again is not None, done.stdout
-    once = _run("tests.crash.planted_bugs", bug, "--seed", "1", "--only", again[2])
-    assert once.returncode == 1, once.stdout + once.stderr
-    assert f"{kind}: " in once.stdout
+
+    result = _run_module("tests.crash.planted_bugs", bug, "--only", only, "--thin", thin)
+    if "skipped: " in result.stdout:
+        _require_injections(result.stdout, 0)
+    assert result.returncode == 1, result.stdout + result.stderr
+    assert f"{kind}: " in result.stdout
+    replay = re.search("replay: python -m tests.crash (--seed 1) --only '(.*)'", result.stdout)
+    assert replay is not None, result.stdout
+    replayed = _run_module("tests.crash.planted_bugs", bug, "--seed", "1", "--only", replay[2])
+    assert replayed.returncode == 1, replayed.stdout + replayed.stderr
+    assert f"{kind}: " in replayed.stdout
 
 
-# ------------------------------------------------------------------------------ the judge
+# ------------------------------------------------------------------------------ the verifier
 
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A network that is well."""
-    made = World(tmp_path)
-    made.set_up_network()
-    made.run_all(Operation("", "send", "core", ("scout",), "one"))
-    made.run_recovery_rounds()
-    assert made.verify().lines() == []
-    return made
+    """Create a healthy network in which one message has been delivered."""
+    healthy = World(tmp_path)
+    healthy.set_up_network()
+    healthy.run_all(Operation("", "send", "core", ("scout",), "one"))
+    healthy.run_recovery_rounds()
+    assert healthy.verify().lines() == []
+    return healthy
 
 
-def test_the_judge_misses_what_never_came(world: World) -> None:
-    world.ledger.append("told", by="core", text="two", readers=[], ids=["x"], to=["scout"])
+def test_verifier_reports_confirmed_but_undelivered_message_as_lost(world: World) -> None:
+    world.ledger.append("confirmed", by="core", text="two", recipients=[], ids=["x"], to=["scout"])
     assert [line[:4] for line in world.verify().lines()] == ["lost"]
 
 
-def test_the_judge_takes_expired_for_kept_only_with_a_word(world: World) -> None:
+def test_verifier_accepts_expired_message_only_if_author_has_a_notice(world: World) -> None:
     world.run_all(Operation("", "send", "core", ("scout",), "two"))
     core = find_databases(world.home)["core"]
     homes.expire_all(core)
@@ -111,13 +117,13 @@ def test_the_judge_takes_expired_for_kept_only_with_a_word(world: World) -> None
     assert world.verify().lines() == []
 
 
-def test_the_judge_sees_what_was_processed_twice(world: World) -> None:
+def test_verifier_reports_item_processed_twice_as_duplicated(world: World) -> None:
     with homes.open_database(find_databases(world.home)["scout"]) as db:
         homes.duplicate_crash_log(db)
-    assert {line[:7] for line in world.verify().lines()} == {"doubled"}
+    assert {line.partition(":")[0] for line in world.verify().lines()} == {"duplicated"}
 
 
-def test_the_judge_sees_what_nobody_wrote(world: World) -> None:
+def test_verifier_reports_processed_item_that_was_never_sent_as_corrupt(world: World) -> None:
     with homes.open_database(find_databases(world.home)["scout"]) as db:
         homes.forge_crash_log(db, "one", "two")
     assert {line[:7] for line in world.verify().lines()} == {"corrupt"}
@@ -126,14 +132,14 @@ def test_the_judge_sees_what_nobody_wrote(world: World) -> None:
     assert sum("unannounced" in line for line in world.verify().corrupt) == 1
 
 
-def test_the_judge_sees_an_admission_that_nobody_heard_of(world: World) -> None:
+def test_verifier_reports_admission_missing_from_rosters_as_lost(world: World) -> None:
     world.ledger.append("admitted", name="late")
     assert len(world.verify().lost) == 3
 
 
-def test_worlds_that_differ_in_a_byte_a_mode_or_a_name_are_not_the_same(world: World) -> None:
+def test_world_digest_changes_with_any_file_content_mode_or_name(world: World) -> None:
     file = world.share / ".hidden"
-    seen = [world.digest()]
+    digests = [world.digest()]
     for change in (
         lambda: file.write_bytes(b"a"),
         lambda: file.write_bytes(b"b"),
@@ -142,12 +148,12 @@ def test_worlds_that_differ_in_a_byte_a_mode_or_a_name_are_not_the_same(world: W
         file.mkdir,
     ):
         change()
-        assert world.digest() not in seen
-        seen.append(world.digest())
-    assert world.digest() == seen[-1]
+        assert world.digest() not in digests
+        digests.append(world.digest())
+    assert world.digest() == digests[-1]
 
 
-def test_a_new_home_is_watched_once(world: World) -> None:
+def test_installing_audit_triggers_twice_logs_no_duplicates(world: World) -> None:
     install_audit_triggers(world.home)
     world.run_all(Operation("", "send", "core", ("scout",), "two"))
     world.run_recovery_rounds()

@@ -1,8 +1,8 @@
-"""A network in a real folder with real homes, at a moment; and what one process does then.
+"""A network with a real shared folder and real homes, and the operations to run in it.
 
-`World(base)` has everything below `base`: homes, share, ledger, the time. It is copied by copying
-the folder to the same place, so one is queued once and struck many times. `Act` is the work of one
-process; `World.run` does it in this one, and says on `say` what a command would have printed.
+A `World` keeps everything under one base folder: homes, shared folder, ledger and clock offset. It
+can therefore be prepared once and restored by copying for each trial. An `Operation` is the work of
+one command, and `World.run` performs it in the current process.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ ShareWrapper = Callable[[Share], Share]
 
 
 class OffsetClock(SystemClock):
-    """The machine's clock, and so many ms later."""
+    """The system clock, shifted forward by a fixed number of milliseconds."""
 
     def __init__(self, offset_ms: int) -> None:
         super().__init__()
@@ -87,7 +87,7 @@ class OffsetClock(SystemClock):
 
 
 class CountingClock:
-    """A clock that moves by a ms whenever it is read: the same act sees the same times again."""
+    """A clock that advances 1 ms per reading, so that a repeated operation sees the same times."""
 
     def __init__(self, start: ClockReading) -> None:
         self._start = start
@@ -104,7 +104,7 @@ class CountingClock:
 
 
 def _seed_sqlite() -> None:
-    """SQLite salts its log by chance. Where this cannot be done no two worlds are the same."""
+    """Seed SQLite's random WAL salt, without which no two worlds are byte-identical."""
     with suppress(OSError, AttributeError):
         library = ctypes.CDLL(getattr(_sqlite3, "__file__", None))
         library.sqlite3_test_control(_SQLITE_TESTCTRL_PRNG_SEED, 1, None)
@@ -112,9 +112,11 @@ def _seed_sqlite() -> None:
 
 @dataclass(frozen=True)
 class Operation:
-    """What one process does: `what` is the name of a method of `World`, without the `_`.
+    """One command run by one peer.
 
-    `scene` is the line of the table it counts in. `again`: a person who saw it fail does it again.
+    Attributes:
+        scene: The row of the results table in which it is counted.
+        kind: The name of a `World` method, without the leading underscore.
     """
 
     scene: str
@@ -125,11 +127,12 @@ class Operation:
 
     @property
     def is_retried(self) -> bool:
+        """Whether a user who sees this command fail runs it again."""
         return self.kind in ("repair", "join", "admit", "approve")
 
     def __str__(self) -> str:
-        words = [self.kind, self.peer_name, ",".join(self.to), self.text]
-        return " ".join(word for word in words if word)
+        parts = [self.kind, self.peer_name, ",".join(self.to), self.text]
+        return " ".join(part for part in parts if part)
 
 
 def unwrapped_share(share: Share) -> Share:
@@ -137,7 +140,7 @@ def unwrapped_share(share: Share) -> Share:
 
 
 class World:
-    """See above."""
+    """A network of real homes and a shared folder under one base directory."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -147,10 +150,10 @@ class World:
         self._offset_file = base / "later_ms"
         self._clock: Clock | None = None
 
-    # ------------------------------------------------------------------------------ making
+    # ------------------------------------------------------------------------------ setup
 
     def set_up_network(self) -> None:
-        """Three admitted peers, and nothing said yet."""
+        """Create a network with three admitted peers and no messages."""
         self.base.mkdir(parents=True, exist_ok=True)
         self._offset_file.write_text("0")
         create_network(
@@ -163,53 +166,53 @@ class World:
         install_audit_triggers(self.home)
 
     def enable_governance(self) -> None:
-        """What is shared needs a steward's yes from now on, and peers vote on one key."""
+        """Require steward approval for insights and make one key votable."""
         self.run(Operation("", "join", MAILBOX), seed=MAILBOX)
         signing = self.open_signing("govern")
         roster, _ = admit_peer(
             signing, MAILBOX, None, reuse=False, confirm=lambda shown: False, steward=True
         )
-        says = {
+        sections = {
             "policy": (Rule(effect="publish", kind="insight", verdict="approve"),),
             "votable": (VotableKey(key=VOTE_KEY, cluster="lab", roster=roster.version),),
         }
-        signing.sign(build_next_charter(signing, "*", says, get_base_charter(signing, "*")))
+        signing.sign(build_next_charter(signing, "*", sections, get_base_charter(signing, "*")))
         install_audit_triggers(self.home)
 
     def advance_time(self, ms: int) -> None:
-        """Time goes by for everybody."""
+        """Advance the clock of every process in this world by `ms` milliseconds."""
         self._offset_file.write_text(str(int(self._offset_file.read_text()) + ms))
 
     def clock(self) -> Clock:
-        """What processes of this world take for the time."""
+        """Return the clock that processes in this world use."""
         return self._clock or OffsetClock(int(self._offset_file.read_text()))
 
     def make_repeatable(self, start: ClockReading) -> None:
-        """In this process, from now on, the same act writes the same bytes."""
+        """Fix time, randomness and the pid, so that an operation always writes the same bytes."""
         self._clock = CountingClock(start)
         _seed_sqlite()
-        os.getpid = lambda: _NO_PROCESS  # it stands in the names of temporary files
+        os.getpid = lambda: _NO_PROCESS  # The pid appears in temporary file names.
 
     def digest(self) -> bytes:
-        """SHA-256 of every name, mode and byte in it."""
-        whole = hashlib.sha256()
+        """Return the SHA-256 hash of all file names, modes and contents in the world."""
+        hasher = hashlib.sha256()
         for path in sorted(self.base.rglob("*"), key=str):
             data = path.read_bytes() if path.is_file() else b""
-            whole.update(f"{path}\0{path.lstat().st_mode} {len(data)}\0".encode())
-            whole.update(data)
-        return whole.digest()
+            hasher.update(f"{path}\0{path.lstat().st_mode} {len(data)}\0".encode())
+            hasher.update(data)
+        return hasher.digest()
 
     def copy_to(self, base: Path) -> None:
-        """Everything as it is now, in place of whatever stands at `base`."""
+        """Copy the whole world to another folder, replacing that folder."""
         shutil.rmtree(base, ignore_errors=True)
         shutil.copytree(self.base, base, symlinks=True)
 
-    # ------------------------------------------------------------------------------ acting
+    # ------------------------------------------------------------------------------ operations
 
     def open_context(
         self, name: str, seed: object = None, wrap_share: ShareWrapper = unwrapped_share
     ) -> Context:
-        """A peer as another process opens it."""
+        """Open a peer the way a new process would."""
         folder, identity = select_identity(str(self.home), "peers", name, None)
         entropy = None if seed is None else SeededEntropy("act", name, seed)
         peer = open_peer(folder, identity, clock=self.clock(), entropy=entropy)
@@ -219,7 +222,7 @@ class World:
     def open_signing(
         self, seed: object, wrap_share: ShareWrapper = unwrapped_share
     ) -> SigningSession:
-        """The steward at work."""
+        """Open a signing session for the steward."""
         folder, identity = select_identity(str(self.home), "stewards", None, None)
         return SigningSession(
             home=str(self.home),
@@ -239,36 +242,40 @@ class World:
         report: Reporter | None = None,
         wrap_share: ShareWrapper = unwrapped_share,
     ) -> None:
-        """Do it here; `say` is called once, when a command would have ended with 0."""
-        done = getattr(self, f"_{operation.kind}")(operation, seed, wrap_share)
+        """Run an operation in this process and pass its output to `report` if it succeeds."""
+        output = getattr(self, f"_{operation.kind}")(operation, seed, wrap_share)
         if report is not None:
-            report(**done)
+            report(**output)
 
     def record_attempt(self, operation: Operation) -> Operation:
-        """Write down what may soon be written, before a process begins."""
+        """Record in the ledger that an operation is about to send a message."""
         if operation.text:
             self.ledger.append(
-                "tried", by=operation.peer_name, text=operation.text, readers=operation.to
+                "attempted", by=operation.peer_name, text=operation.text, recipients=operation.to
             )
         return operation
 
     def record_success(self, operation: Operation, output: dict[str, Any]) -> None:
-        """Write down what a process said at its end."""
+        """Record in the ledger what an operation reported as done."""
         if operation.kind == "admit":
             self.ledger.append("admitted", name=operation.peer_name)
         if operation.text:
-            readers = sorted(find_databases(self.home))
+            recipients = sorted(find_databases(self.home))
             self.ledger.append(
-                "told", by=operation.peer_name, text=operation.text, readers=readers, **output
+                "confirmed",
+                by=operation.peer_name,
+                text=operation.text,
+                recipients=recipients,
+                **output,
             )
 
     def run_all(self, *operations: Operation) -> None:
-        """What happens undisturbed."""
-        for number, act in enumerate(operations):
-            said: dict[str, Any] = {}
-            self.record_attempt(act)
-            self.run(act, seed=f"calm {number} {act}", report=said.update)
-            self.record_success(act, said)
+        """Run operations without faults and record them in the ledger."""
+        for number, operation in enumerate(operations):
+            output: dict[str, Any] = {}
+            self.record_attempt(operation)
+            self.run(operation, seed=f"calm {number} {operation}", report=output.update)
+            self.record_success(operation, output)
 
     def _send(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
         return self._write(operation, Note(text=operation.text), seed, wrap_share)
@@ -317,8 +324,9 @@ class World:
     ) -> dict[str, Any]:
         peer = self.open_context(operation.peer_name, seed)
         signing = self.open_signing(seed, wrap_share)
-        for row in list_incoming_request_notices(peer):
-            sign_decision(signing, peer, find_decision_subject(peer, row["id"]), approve=True)
+        for notice in list_incoming_request_notices(peer):
+            assert notice.id is not None
+            sign_decision(signing, peer, find_decision_subject(peer, notice.id), approve=True)
         peer.home.close()
         return {}
 
@@ -350,8 +358,8 @@ class World:
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
         folder, identity = select_identity(str(self.home), "peers", operation.peer_name, None)
-        done = repair.repair_home(folder, identity, self.clock(), SeededEntropy("repair", seed))
-        return {"epoch": done.epoch}
+        result = repair.repair_home(folder, identity, self.clock(), SeededEntropy("repair", seed))
+        return {"epoch": result.epoch}
 
     def _join(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
         entropy = SeededEntropy("join", operation.peer_name, seed)
@@ -367,54 +375,60 @@ class World:
         admit_peer(signing, operation.peer_name, None, reuse=False, confirm=lambda shown: False)
         return {}
 
-    # ------------------------------------------------------------------------------ afterwards
+    # ------------------------------------------------------------------------------ verification
 
-    def run_recovery_rounds(self) -> list[str]:
-        """Calm rounds of everybody until nothing waits; what is not well after them."""
+    def run_recovery_rounds(self) -> None:
+        """Tick all peers without faults until no message is pending."""
         install_audit_triggers(self.home)
         names = [identity.name for _, identity in list_identities(str(self.home), "peers")]
         for number in range(MAX_RECOVERY_ROUNDS):
             self.advance_time(QUARTER_DAY_MS)
-            waits = False
+            has_pending = False
             for name in names:
                 peer = self.open_context(name, f"heal {number} {time.monotonic_ns()}")
                 try:
                     run_tick(peer)
-                    waits |= bool(homes.list_pending_audiences(peer))
+                    has_pending |= bool(homes.list_pending_audiences(peer))
                 finally:
                     peer.home.close()
             if MAILBOX in names:
                 self.run(Operation("", "approve", MAILBOX), seed=f"heal {number}")
-            if number >= 2 and not waits:
+            if number >= 2 and not has_pending:
                 break
-        return []
 
     def list_doctor_problems(self) -> list[str]:
-        """What `peer doctor` finds bad."""
-        mine = list_identities(str(self.home), "peers")
-        found = run_diagnostics(str(self.home), mine, self.clock())
-        bad = [f"doctor: {f.check}: {f.text}" for f in found if f.level == "bad"]
+        """Return the errors that `peer doctor` finds, and any disagreement between the peers."""
+        identities = list_identities(str(self.home), "peers")
+        findings = run_diagnostics(str(self.home), identities, self.clock())
+        problems = [
+            f"doctor: {finding.check}: {finding.text}"
+            for finding in findings
+            if finding.level == "bad"
+        ]
         if self.has_peer(MAILBOX):
-            believed = {name: self.describe_beliefs(name) for name in PEERS}
-            if len(set(believed.values())) > 1:
-                bad.append(f"not all believe the same: {believed}")
-        return bad
+            beliefs = {name: self.describe_beliefs(name) for name in PEERS}
+            if len(set(beliefs.values())) > 1:
+                problems.append(f"the peers' beliefs differ: {beliefs}")
+        return problems
 
     def describe_beliefs(self, name: str) -> str:
-        """What a peer holds to be agreed on, and what it takes for true."""
+        """Summarise a peer's agreed values and its beliefs about insights, for comparison."""
         peer = self.open_context(name)
-        agreed = {key: one.value for key, one in tally.get_agreed_values(peer).items()}
+        agreed = {key: entry.value for key, entry in tally.get_agreed_values(peer).items()}
         nodes = homes.list_nodes(peer, "insight")
         beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(nodes)
         peer.home.close()
-        return f"{agreed} {sorted((id_, one.state, one.doubters) for id_, one in beliefs.items())}"
+        states = sorted(
+            (item_id, entry.state, entry.doubters) for item_id, entry in beliefs.items()
+        )
+        return f"{agreed} {states}"
 
     def verify(self, *, strict: bool = True) -> Findings:
-        """See `ledger.judge`."""
+        """Check all homes against the ledger; see `verify_homes`."""
         return verify_homes(self.home, self.share, self.ledger, strict=strict)
 
     def has_peer(self, name: str) -> bool:
-        """Whether there is such a peer in the home."""
+        """Return whether the home directory contains a peer with this name."""
         try:
             select_identity(str(self.home), "peers", name, None)
         except NotFoundError:

@@ -1,7 +1,7 @@
-"""One case: a living network, files struck in it, ticks, and the account of every struck file.
+"""One fuzz case: mutate files in a running network, tick, and account for every mutation.
 
-A case is a function of its seed. Nobody repairs anything by hand but the marker and what stewards
-signed and no home has read yet: the peers themselves must get over the rest.
+A case depends only on its seed. The harness restores only the marker and steward documents that no
+home has read yet. The peers must recover from everything else themselves.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from tests.fuzz.world import NAMES, UNREADABLE, classify_path, make_world
 from tests.support import homes
 from tests.support.network import get_document_path
 
-MUTATIONS_PER_PHASE = (24, 24)  # files, twice, with messages before and two rounds of ticks after
+# Each phase sends messages, mutates this many files and runs two rounds of ticks.
+MUTATIONS_PER_PHASE = (24, 24)
 MAX_RECOVERY_ROUNDS = 16
 WEIGHTS = {
     "message": 6,
@@ -37,17 +38,17 @@ WEIGHTS = {
     "order": 2,
 }
 STEWARD_KINDS = ("root", "charter", "roster", "delegation", "revocation", "order")
-OWNER_WRITTEN_KINDS = ("heartbeat", "receipt", "feed", "mail")  # what only its owner writes
+OWNER_WRITTEN_KINDS = ("heartbeat", "receipt", "feed", "mail")
 
 QUARANTINED = "quarantined with rule and reason"
-POSSIBLY_INCOMPLETE = "half written? waits for a second look"
-REWRITTEN = "in its owner's place: written anew"
-RESTORED = "over what homes remember: put back"
-GENUINE = "genuine bytes of that place: known"
-REPORTED = "cannot be read: in the report"
-IGNORED_NAME = "no name of ours: nobody's"
-CARD = "card: only `admit` reads it, and refuses"
-UNREAD = "nobody had reason to look"
+POSSIBLY_INCOMPLETE = "possibly incomplete: awaits a second read"
+REWRITTEN = "rewritten by its owner"
+RESTORED = "steward document restored from a home"
+GENUINE = "genuine content for that path"
+REPORTED = "unreadable: listed in the tick report"
+IGNORED_NAME = "not a protocol file name: ignored"
+CARD = "card: read and rejected only by `admit`"
+UNREAD = "never read"
 VERDICTS = (
     QUARANTINED,
     POSSIBLY_INCOMPLETE,
@@ -63,7 +64,7 @@ VERDICTS = (
 
 @dataclass(frozen=True, slots=True)
 class MutatedFile:
-    """A file as it was left: what was done, where, and what stands there; `known`: genuine."""
+    """A mutated path and its new node; `is_genuine` if that content was once really there."""
 
     mutation: str
     path: str
@@ -72,7 +73,7 @@ class MutatedFile:
 
     @property
     def digest(self) -> str:
-        """How the log of reads calls it."""
+        """The key under which reads of this content are recorded."""
         data = self.node
         if not isinstance(data, bytes) or len(data) > limits.steward_bytes_max:
             return UNREADABLE
@@ -81,7 +82,7 @@ class MutatedFile:
 
 @dataclass(slots=True)
 class FuzzStats:
-    """What became of everything, over many cases."""
+    """Totals, verdicts and failures accumulated over many fuzz cases."""
 
     cases: int = 0
     ticks: int = 0
@@ -93,7 +94,7 @@ class FuzzStats:
 
 
 def run_case(seed: int, stats: FuzzStats) -> None:
-    """Play one case and add it to the account; what went wrong stands in `failures`."""
+    """Run one fuzz case and add its results, including any failure, to `stats`."""
     case = _Case(seed, stats)
     try:
         with enable_cache(4_000):
@@ -101,7 +102,7 @@ def run_case(seed: int, stats: FuzzStats) -> None:
     except AssertionError as error:
         stats.failures.append((seed, str(error)))
     except Exception:  # noqa: BLE001
-        # Whatever leaves a tick is what the campaign looks for: it is told with its seed.
+        # An exception that escapes a tick is a finding, so record it with its seed.
         stats.failures.append((seed, traceback.format_exc()))
     stats.cases += 1
     stats.ticks += case.world.tick_count
@@ -117,10 +118,10 @@ class _Case:
         self.initial_paths = set(self.world.network.list_files())
 
     def run(self) -> None:
-        """Traffic, strikes, ticks; then peace, until all has arrived."""
-        for turn, count in enumerate(MUTATIONS_PER_PHASE):
+        """Send messages, mutate files and tick, then recover until everything is delivered."""
+        for phase, count in enumerate(MUTATIONS_PER_PHASE):
             for number in range(self.rng.randint(4, 10)):
-                self.world.send_random_message(self.rng, 1_000 * (turn + 1) + number)
+                self.world.send_random_message(self.rng, 1_000 * (phase + 1) + number)
             if self.rng.random() < 0.2:
                 self._sign_new_roster()
             stewards.approve_requests(self.world, self.rng.randrange(2))
@@ -130,34 +131,36 @@ class _Case:
             self._run_round(reapply=self.rng.random() < 0.8)
             self._run_round(reapply=self.rng.random() < 0.5)
         self._check_invariants()
-        assert not (found := stewards.find_steward_violations(self.world)), "; ".join(found)
+        assert not (violations := stewards.find_steward_violations(self.world)), "; ".join(
+            violations
+        )
         self._recover()
         self._check_invariants()
-        for struck in self.mutated.values():
-            self._record_verdict(struck)
+        for mutated in self.mutated.values():
+            self._record_verdict(mutated)
 
     def _sign_new_roster(self) -> None:
-        """A roster that nobody has read when the strikes begin."""
+        """Sign a roster that no peer has read before the mutations start."""
         document = self.world.network.sign_roster(self.world.network.members())
         self.world.genuine[get_document_path(document)].append(document.data)
 
-    # ------------------------------------------------------------------------------- striking
+    # ------------------------------------------------------------------------------- mutation
 
     def _mutate_files(self, count: int) -> None:
         for _ in range(count):
-            how, puts = self._draw_mutation(self._choose_target())
-            for where, node in puts:
-                if where == layout.MARKER or node == self.world.get_node(where):
+            mutation, changes = self._draw_mutation(self._choose_target())
+            for path, node in changes:
+                if path == layout.MARKER or node == self.world.get_node(path):
                     continue
-                known = node in self.world.genuine[where]
-                self.world.set_node(where, node)
+                is_genuine = node in self.world.genuine[path]
+                self.world.set_node(path, node)
                 if node == {}:
-                    self.mutated.pop(where, None)
+                    self.mutated.pop(path, None)
                 else:
-                    self.mutated[where] = MutatedFile(how, where, node, known)
+                    self.mutated[path] = MutatedFile(mutation, path, node, is_genuine)
 
     def _choose_target(self) -> str:
-        """A file on the share: rather one that somebody waits for."""
+        """Choose a file to mutate, preferring new files that a peer still has to read."""
         by_kind: dict[str, list[str]] = defaultdict(list)
         for path in self.world.network.list_files():
             if (kind := classify_path(path)) not in ("marker", "other"):
@@ -168,91 +171,94 @@ class _Case:
         return self.rng.choice(new if new and self.rng.random() < 0.8 else paths)
 
     def _draw_mutation(self, path: str) -> tuple[str, list[FileChange]]:
-        """(what is done, what then stands where), one of all mutations."""
-        hows = [*BYTE_MUTATIONS, *PATH_MUTATIONS]
-        if classify_path(path) != "attachment":  # which are no documents
-            hows += [*JSON_MUTATIONS, *FORGERIES, *FORGERIES]
-        how = self.rng.choice(hows)
-        if how in PATH_MUTATIONS:
-            return how, PATH_MUTATIONS[how](self.world, path, self.rng)
+        """Choose a random mutation for a file and return its name and its file changes."""
+        names = [*BYTE_MUTATIONS, *PATH_MUTATIONS]
+        if classify_path(path) != "attachment":  # Attachments are not signed JSON documents.
+            names += [*JSON_MUTATIONS, *FORGERIES, *FORGERIES]
+        mutation = self.rng.choice(names)
+        if mutation in PATH_MUTATIONS:
+            return mutation, PATH_MUTATIONS[mutation](self.world, path, self.rng)
         data = self.world.get_node(path)
         if not isinstance(data, bytes):
-            return how, []
-        if how in FORGERIES:
-            return how, [
-                (path, apply_forgery(FORGERIES[how], data, self.rng, self.world.attacker_keys))
+            return mutation, []
+        if mutation in FORGERIES:
+            return mutation, [
+                (path, apply_forgery(FORGERIES[mutation], data, self.rng, self.world.attacker_keys))
             ]
-        return how, [(path, (BYTE_MUTATIONS.get(how) or JSON_MUTATIONS[how])(data, self.rng))]
+        return mutation, [
+            (path, (BYTE_MUTATIONS.get(mutation) or JSON_MUTATIONS[mutation])(data, self.rng))
+        ]
 
     def _check_false_marker(self) -> None:
-        """TICK-4: nobody believes anything in a folder with another marker, or none."""
+        """Check that peers refuse a shared folder whose marker is false or missing.
+
+        See TICK-4.
+        """
         data = self.world.get_node(layout.MARKER)
         assert isinstance(data, bytes)
-        how = self.rng.choice([*BYTE_MUTATIONS, *JSON_MUTATIONS, "of another network"])
+        mutation = self.rng.choice([*BYTE_MUTATIONS, *JSON_MUTATIONS, "of another network"])
         other = self.world.other_network.read_file(layout.MARKER)
         changed = (
             other
-            if how not in BYTE_MUTATIONS | JSON_MUTATIONS
-            else (BYTE_MUTATIONS | JSON_MUTATIONS)[how](data, self.rng)
+            if mutation not in BYTE_MUTATIONS | JSON_MUTATIONS
+            else (BYTE_MUTATIONS | JSON_MUTATIONS)[mutation](data, self.rng)
         )
         self.world.set_node(layout.MARKER, changed)
         before = self.world.network.list_files()
         for name in NAMES:
             try:
                 self.world.tick(name)
-                taken = True
+                accepted = True
             except ShareError:
-                taken = False
-            # The hint beside the root may change, and members that nobody knows.
-            assert not taken or _has_same_root(data, changed), f"{name} ticks under a marker: {how}"
-            if not taken:
+                accepted = False
+            # The hint next to the root and unknown fields may change harmlessly.
+            assert not accepted or _has_same_root(data, changed), (
+                f"{name} accepted a false marker: {mutation}"
+            )
+            if not accepted:
                 assert self.world.network.list_files() == before, (
                     f"{name} wrote under a false marker"
                 )
                 before = self.world.network.list_files()
         self.world.set_node(layout.MARKER, data)
-        self.stats.outcomes["marker: " + how]["exit 5, nothing read or written"] += 1
+        self.stats.outcomes["marker: " + mutation]["exit 5, nothing read or written"] += 1
         self.stats.files += 1
 
-    # ------------------------------------------------------------------------------- ticking
+    # ------------------------------------------------------------------------------- ticks
 
     def _run_round(self, *, reapply: bool = False) -> None:
-        """Everybody ticks; `holds`: what somebody mends meanwhile is struck the same way again."""
+        """Tick every peer; with `reapply`, redo any mutation that a peer has repaired."""
         for name in self.rng.sample(NAMES, len(NAMES)):
-            for struck in self.mutated.values() if reapply else ():
-                if self.world.get_node(struck.path) != struck.node:
-                    self.world.set_node(struck.path, struck.node)
+            for mutated in self.mutated.values() if reapply else ():
+                if self.world.get_node(mutated.path) != mutated.node:
+                    self.world.set_node(mutated.path, mutated.node)
             report = self.world.tick(name)
             assert report.state == "idle", f"{name} is {report.state}: {report.problems}"
-            assert report.seq, f"{name} did not beat"
+            assert report.seq, f"{name} wrote no heartbeat"
 
     def _recover(self) -> None:
-        """The stewards place again what nobody had read; then everything arrives, exactly once.
-
-        What waits for a yes gets it first.
-        """
+        """Approve all requests, restore steward documents and tick until all is delivered once."""
         stewards.approve_requests(self.world, 100)
         for document in self.world.network.signing.archive:
             self.world.set_node(get_document_path(document), document.data)
         for _ in range(MAX_RECOVERY_ROUNDS):
             self._run_round()
-            lacking = invariants.find_delivery_errors(self.world)
-            if not lacking:
+            errors = invariants.find_delivery_errors(self.world)
+            if not errors:
                 break
         else:
             raise AssertionError(
-                f"not all arrived in {MAX_RECOVERY_ROUNDS} rounds of peace: {lacking}"
+                f"delivery is incomplete after {MAX_RECOVERY_ROUNDS} fault-free rounds: {errors}"
             )
-        for _ in NAMES:  # everybody looks at one of its own receipts a tick
+        for _ in NAMES:  # Each peer audits one of its own receipts per tick.
             self._run_round()
 
-    # ------------------------------------------------------------------------------- judging
+    # ------------------------------------------------------------------------------- verification
 
     def _check_invariants(self) -> None:
-        found = invariants.find_violations(self.world) + invariants.find_accepted_forged_cards(
-            self.world
-        )
-        assert not found, "accepted: " + "; ".join(found)
+        violations = invariants.find_violations(self.world)
+        violations += invariants.find_accepted_forged_cards(self.world)
+        assert not violations, "accepted: " + "; ".join(violations)
 
     def _record_verdict(self, mutated: MutatedFile) -> None:
         verdict = self._classify(mutated)
@@ -261,52 +267,56 @@ class _Case:
         self.stats.kinds[classify_path(mutated.path)] += 1
 
     def _classify(self, mutated: MutatedFile) -> str:
+        """Return how the peers handled a mutated file, failing if they ignored it silently."""
         kind = classify_path(mutated.path)
         path = mutated.path
-        met = self.world.reads.get((path, mutated.digest), set())
-        stays = self.world.get_node(path) == mutated.node
-        if rules := self._find_quarantine_rules(mutated, {name for name, _ in met}):
+        reads = self.world.reads.get((path, mutated.digest), set())
+        remains = self.world.get_node(path) == mutated.node
+        if rules := self._find_quarantine_rules(mutated, {name for name, _ in reads}):
             self.stats.rules.update(rules)
             return QUARANTINED
         if mutated.is_genuine:
             return GENUINE
-        if not met:
+        if not reads:
             return {"other": IGNORED_NAME, "card": CARD}.get(kind, UNREAD)
         if kind in STEWARD_KINDS and self.world.genuine.get(path):
-            assert not stays, f"{path} ({mutated.mutation}) is never put back"
+            assert not remains, f"{path} ({mutated.mutation}) was never restored"
             return RESTORED
         if kind in OWNER_WRITTEN_KINDS:
-            met = {(name, turn) for name, turn in met if name != path.split("/")[1]}
-        if kind == "attachment" or not met:  # whether all came, and came whole, is told elsewhere
-            # Nothing of its owner belongs there yet; or, SEND-11, it goes when its owner writes
-            # to that reader again.
-            none_yet = not isinstance(mutated.node, bytes) and not self.world.genuine.get(path)
-            if none_yet or (kind in ("mail", "attachment") and stays):
+            reads = {(name, tick) for name, tick in reads if name != path.split("/")[1]}
+        if kind == "attachment" or not reads:  # Delivery of attachments is checked separately.
+            # Either the owner has not used this path yet, or it clears the path the next time it
+            # writes to that recipient (SEND-11).
+            is_unused = not isinstance(mutated.node, bytes) and not self.world.genuine.get(path)
+            if is_unused or (kind in ("mail", "attachment") and remains):
                 return UNREAD
-            assert not stays, f"{path} ({mutated.mutation}) is never written anew by its owner"
+            assert not remains, f"{path} ({mutated.mutation}) was never rewritten by its owner"
             return REWRITTEN
         if any(path in problem for _, problem in self.world.problems):
             return REPORTED
-        turns = Counter(name for name, _ in met)
+        read_counts = Counter(name for name, _ in reads)
         if isinstance(mutated.node, bytes) and _is_torn(mutated.node):
-            assert max(turns.values()) == 1, f"{path} ({mutated.mutation}) was seen again: {turns}"
+            assert max(read_counts.values()) == 1, (
+                f"{path} ({mutated.mutation}) was seen again: {read_counts}"
+            )
             return POSSIBLY_INCOMPLETE
         raise AssertionError(
-            f"{path} ({mutated.mutation}) was met by {turns}, and nobody says why not"
+            f"{path} ({mutated.mutation}) was read by {read_counts} but neither quarantined nor "
+            "reported"
         )
 
     def _find_quarantine_rules(self, mutated: MutatedFile, names: set[str]) -> list[str]:
-        found = []
+        rules = []
         for name in sorted(names & set(NAMES)):
             rows = [
-                one
-                for one in homes.list_quarantined(self.world.network.peers[name])
-                if one.file == mutated.path
-                and one.digest in (mutated.digest, sha256(b"").hexdigest())
+                entry
+                for entry in homes.list_quarantined(self.world.network.peers[name])
+                if entry.file == mutated.path
+                and entry.digest in (mutated.digest, sha256(b"").hexdigest())
             ]
-            assert all(one.rule and one.reason for one in rows)
-            found += [one.rule for one in rows]
-        return found
+            assert all(entry.rule and entry.reason for entry in rows)
+            rules += [entry.rule for entry in rows]
+        return rules
 
 
 def _is_torn(data: bytes) -> bool:

@@ -1,7 +1,7 @@
-"""Mutations of the bytes of one file: blind ones, and ones that know JSON.
+"""Byte-level and JSON-aware mutations of the content of one file.
 
-Each takes the bytes and chance and returns other bytes (the same ones where nothing could be
-changed). None of them can sign.
+Each mutation takes the bytes and a random generator and returns new bytes, or the same bytes if it
+does not apply. None of them signs anything.
 """
 
 from __future__ import annotations
@@ -19,138 +19,146 @@ Mutation = Callable[[bytes, Random], bytes]
 
 
 def flip_bit(data: bytes, rng: Random) -> bytes:
-    """One bit."""
+    """Flip one random bit."""
     if not data:
         return b"\x01"
-    at = rng.randrange(len(data))
-    return data[:at] + bytes([data[at] ^ (1 << rng.randrange(8))]) + data[at + 1 :]
+    offset = rng.randrange(len(data))
+    return data[:offset] + bytes([data[offset] ^ (1 << rng.randrange(8))]) + data[offset + 1 :]
 
 
 def change_bytes(data: bytes, rng: Random) -> bytes:
-    """A few bytes, some of them to others that a document is made of."""
+    """Overwrite up to eight bytes, often with JSON syntax characters."""
     changed = bytearray(data or b"x")
     for _ in range(rng.randint(1, 8)):
-        at = rng.randrange(len(changed))
-        changed[at] = rng.choice([rng.randrange(256), *b'{}[],:"\\0987truefalsn-eE. '])
+        offset = rng.randrange(len(changed))
+        changed[offset] = rng.choice([rng.randrange(256), *b'{}[],:"\\0987truefalsn-eE. '])
     return bytes(changed)
 
 
 def drop_suffix(data: bytes, rng: Random) -> bytes:
-    """A beginning, as a torn write leaves it."""
+    """Truncate the data at a random position, as a torn write does."""
     return data[: rng.randrange(len(data) + 1)] if data else b""
 
 
 def drop_prefix(data: bytes, rng: Random) -> bytes:
-    """An end."""
+    """Remove a random number of leading bytes."""
     return data[rng.randrange(len(data) + 1) :]
 
 
 def drop_middle(data: bytes, rng: Random) -> bytes:
-    """A part is missing."""
+    """Remove a random range of bytes."""
     low, high = sorted(rng.choices(range(len(data) + 1), k=2))
     return data[:low] + data[high:]
 
 
 def repeat_part(data: bytes, rng: Random) -> bytes:
-    """A part stands there twice."""
+    """Duplicate a random range of bytes in place."""
     low, high = sorted(rng.choices(range(len(data) + 1), k=2))
     return data[:high] + data[low:]
 
 
 def append_junk(data: bytes, rng: Random) -> bytes:
-    """Something behind the end."""
+    """Append whitespace, garbage or a second copy of the data."""
     return data + rng.choice([b"\n", b" ", b"\0", b"{}", b"]", b"garbage", data, b"\r\n" * 3])
 
 
 def prepend_junk(data: bytes, rng: Random) -> bytes:
-    """Something before the beginning, byte order marks among it."""
+    """Prepend a byte order mark or other junk."""
     marks = [b"\xef\xbb\xbf", b"\xff\xfe", b" ", b"\n", b"\0", b"[", b")]}'\n", b"/**/"]
     return rng.choice(marks) + data
 
 
 def change_encoding(data: bytes, rng: Random) -> bytes:
-    """The same text in another encoding."""
+    """Re-encode the text in an encoding other than plain UTF-8."""
     text = data.decode("utf-8", "replace")
     return text.encode(rng.choice(["utf-16", "utf-16-le", "utf-32", "utf-7", "utf-8-sig"]))
 
 
 def insert_invalid_bytes(data: bytes, rng: Random) -> bytes:
-    """Bytes that are no UTF-8, or that do something to a terminal or a C string."""
-    at = rng.randrange(len(data) + 1)
-    odd = [b"\xff", b"\xc0\xaf", b"\xed\xa0\x80", b"\xf4\x90\x80\x80", b"\0", b"\x1b[2J", b"\r"]
-    return data[:at] + rng.choice(odd) + data[at:]
+    """Insert invalid UTF-8, a NUL or a terminal control sequence."""
+    offset = rng.randrange(len(data) + 1)
+    sequences = [
+        b"\xff",
+        b"\xc0\xaf",
+        b"\xed\xa0\x80",
+        b"\xf4\x90\x80\x80",
+        b"\0",
+        b"\x1b[2J",
+        b"\r",
+    ]
+    return data[:offset] + rng.choice(sequences) + data[offset:]
 
 
 def make_empty(data: bytes, rng: Random) -> bytes:
-    """Nothing, as after a power cut."""
+    """Return empty content, as a power cut can leave behind."""
     return b""
 
 
 def fill_with_nuls(data: bytes, rng: Random) -> bytes:
-    """Only NULs, or NULs from somewhere on, as some file systems leave it."""
-    at = rng.choice([0, rng.randrange(len(data) + 1)])
-    return data[:at] + b"\0" * (len(data) - at)
+    """Replace all of the data, or its tail, with NULs, as some file systems do after a crash."""
+    offset = rng.choice([0, rng.randrange(len(data) + 1)])
+    return data[:offset] + b"\0" * (len(data) - offset)
 
 
 def randomize_bytes(data: bytes, rng: Random) -> bytes:
-    """Random bytes of the same length."""
+    """Replace the data with random bytes of the same length."""
     return rng.randbytes(len(data))
 
 
 def make_oversized(data: bytes, rng: Random) -> bytes:
-    """Larger than any document may be."""
+    """Pad the data beyond the size limit of every document type."""
     return data + b" " * (limits.steward_bytes_max + 5_000)
 
 
 def make_parser_bomb(data: bytes, rng: Random) -> bytes:
-    """Small to store, expensive to think about."""
-    deep = rng.choice([17, 500, 60_000])
+    """Return a small input that is expensive to parse, such as deeply nested JSON."""
+    size = rng.choice([17, 500, 60_000])
     return rng.choice(
         [
-            b"[" * deep,
-            b"[" * deep + b"]" * deep,
-            b'{"a":' * deep + b"1" + b"}" * deep,
-            b'{"items":[],"signatures":[],"signed":' + b"9" * deep + b"}",
+            b"[" * size,
+            b"[" * size + b"]" * size,
+            b'{"a":' * size + b"1" + b"}" * size,
+            b'{"items":[],"signatures":[],"signed":' + b"9" * size + b"}",
             b"1e999999",
             b"-0",
-            b'"' + b"\\u0000" * (deep // 8) + b'"',
+            b'"' + b"\\u0000" * (size // 8) + b'"',
             b"NaN",
-            b"[" + b"0," * (deep // 2) + b"0]",
+            b"[" + b"0," * (size // 2) + b"0]",
         ]
     )
 
 
-# ------------------------------------------------------------------------------- what knows JSON
+# ------------------------------------------------------------------------------- JSON mutations
 
 
 def _list_locations(value: Any) -> list[tuple[Any, Any]]:
-    """(container, key) of everything in a JSON value."""
-    found: list[tuple[Any, Any]] = []
-    left = [value]
-    while left:
-        one = left.pop()
-        inside: list[tuple[Any, Any]] = []
-        if isinstance(one, dict):
-            inside = list(one.items())
-        elif isinstance(one, list):
-            inside = list(enumerate(one))
-        found += [(one, key) for key, _ in inside]
-        left += [child for _, child in inside]
-    return found
+    """Return (container, key) for every element nested in a JSON value."""
+    locations: list[tuple[Any, Any]] = []
+    pending = [value]
+    while pending:
+        node = pending.pop()
+        children: list[tuple[Any, Any]] = []
+        if isinstance(node, dict):
+            children = list(node.items())
+        elif isinstance(node, list):
+            children = list(enumerate(node))
+        locations += [(node, key) for key, _ in children]
+        pending += [child for _, child in children]
+    return locations
 
 
 def make_json_mutation(change: Callable[[Any, Any, Random], None]) -> Mutation:
-    """A mutation that changes one place of the value, and writes it as canonically as it can."""
+    """Build a mutation that changes one random element and re-encodes the JSON canonically."""
 
-    def mangle(data: bytes, rng: Random) -> bytes:
+    def mutate(data: bytes, rng: Random) -> bytes:
         try:
             value = canonical.decode(data)
         except RuleError:
             return data
-        places = _list_locations(value)
-        if not places:
+        locations = _list_locations(value)
+        if not locations:
             return data
-        change(*rng.choice(places), rng)
+        change(*rng.choice(locations), rng)
         try:
             return canonical.encode(value)
         except (ValueError, TypeError, RuleError):
@@ -158,7 +166,7 @@ def make_json_mutation(change: Callable[[Any, Any, Random], None]) -> Mutation:
                 "utf-8", "surrogatepass"
             )
 
-    return mangle
+    return mutate
 
 
 def _change_value(container: Any, key: Any, rng: Random) -> None:
@@ -169,11 +177,11 @@ def _change_value(container: Any, key: Any, rng: Random) -> None:
         step = rng.choice([1, -1, 1_000, 2**53, -(2**53), 2**63, 10**400, -old])
         container[key] = old + step
     elif isinstance(old, str) and old:
-        at = rng.randrange(len(old))
+        offset = rng.randrange(len(old))
         other = rng.choice(["a", "A", "b", "0", "_", "-", "@", ".", "/", "\0", "é", "\ud800"])
         shifted = old[1:] + old[0]
         container[key] = rng.choice(
-            [old[:at] + other + old[at + 1 :], old + other, old[:at], shifted]
+            [old[:offset] + other + old[offset + 1 :], old + other, old[:offset], shifted]
         )
     elif isinstance(old, list):
         container[key] = rng.choice([old[:-1], old[::-1], old + old[:1], [], old * 70])
@@ -228,55 +236,57 @@ def _swap_values(container: Any, key: Any, rng: Random) -> None:
 
 
 def null_page_items(data: bytes, rng: Random) -> bytes:
-    """Items struck out of a page (`null`), under its true signature."""
+    """Replace some items of a page with null, keeping its genuine signature."""
     try:
         value = canonical.decode(data)
         items = value["items"]
-        for at in rng.sample(range(len(items)), rng.randint(1, len(items))):
-            items[at] = None
+        for offset in rng.sample(range(len(items)), rng.randint(1, len(items))):
+            items[offset] = None
         return canonical.encode(value)
     except (RuleError, KeyError, TypeError, ValueError):
         return data
 
 
 def encode_noncanonically(data: bytes, rng: Random) -> bytes:
-    """The same value in a spelling that is not the canonical one."""
+    """Encode the same JSON value in a non-canonical form."""
     try:
         value = canonical.decode(data)
     except RuleError:
         return data
-    how = rng.randrange(5)
-    if how == 0:
+    variant = rng.randrange(5)
+    if variant == 0:
         return json.dumps(value, sort_keys=True).encode()
-    if how == 1 and isinstance(value, dict):
+    if variant == 1 and isinstance(value, dict):
         return json.dumps(dict(reversed(list(value.items()))), separators=(",", ":")).encode()
-    if how == 2:
+    if variant == 2:
         return json.dumps(value, separators=(",", ":"), sort_keys=True, indent=1).encode()
     text = data.decode()
-    if how == 3:
-        at = rng.choice([n for n, char in enumerate(text) if char.isalpha()])
-        return (text[:at] + f"\\u{ord(text[at]):04x}" + text[at + 1 :]).encode()
+    if variant == 3:
+        offset = rng.choice([index for index, char in enumerate(text) if char.isalpha()])
+        return (text[:offset] + f"\\u{ord(text[offset]):04x}" + text[offset + 1 :]).encode()
     form = rng.choice(["NFD", "NFKC", "NFKD"])
     changed = unicodedata.normalize(form, text)  # type: ignore[arg-type]
     return changed.encode() if changed != text else text.replace("0", "0.0", 1).encode()
 
 
 def duplicate_key(data: bytes, rng: Random) -> bytes:
-    """One key twice: readers that take the first and those that take the last would differ."""
+    """Repeat a JSON key, so that first-wins and last-wins parsers would disagree."""
     text = data.decode("utf-8", "replace")
-    starts = [n for n, char in enumerate(text) if char == "{"]
+    starts = [index for index, char in enumerate(text) if char == "{"]
     if not starts:
         return data
-    at = rng.choice(starts)
-    end = text.find('":', at)
+    offset = rng.choice(starts)
+    end = text.find('":', offset)
     if end < 0:
         return data
-    again = text[at + 1 : end] + '":' + rng.choice(["null", "1", '"x"', "[]", "{}"])
+    duplicate = text[offset + 1 : end] + '":' + rng.choice(["null", "1", '"x"', "[]", "{}"])
     first = rng.random() < 0.5
     if first:
-        return (text[: at + 1] + again + "," + text[at + 1 :]).encode("utf-8", "surrogatepass")
-    close = text.find("}", at)
-    return (text[:close] + "," + again + text[close:]).encode("utf-8", "surrogatepass")
+        return (text[: offset + 1] + duplicate + "," + text[offset + 1 :]).encode(
+            "utf-8", "surrogatepass"
+        )
+    close = text.find("}", offset)
+    return (text[:close] + "," + duplicate + text[close:]).encode("utf-8", "surrogatepass")
 
 
 BYTE_MUTATIONS: dict[str, Mutation] = {
@@ -285,9 +295,9 @@ BYTE_MUTATIONS: dict[str, Mutation] = {
     "truncated": drop_suffix,
     "beginning lost": drop_prefix,
     "part lost": drop_middle,
-    "part doubled": repeat_part,
-    "something behind it": append_junk,
-    "something before it, BOM": prepend_junk,
+    "part duplicated": repeat_part,
+    "junk appended": append_junk,
+    "junk or BOM prepended": prepend_junk,
     "another encoding": change_encoding,
     "invalid UTF-8, NUL, ESC inside": insert_invalid_bytes,
     "emptied": make_empty,
@@ -300,12 +310,12 @@ BYTE_MUTATIONS: dict[str, Mutation] = {
 JSON_MUTATIONS: dict[str, Mutation] = {
     "JSON: a value changed": make_json_mutation(_change_value),
     "JSON: a type changed": make_json_mutation(_change_type),
-    "JSON: a member dropped": make_json_mutation(_drop_field),
-    "JSON: a member added": make_json_mutation(_add_field),
-    "JSON: null in its place": make_json_mutation(_set_null),
+    "JSON: a field dropped": make_json_mutation(_drop_field),
+    "JSON: a field added": make_json_mutation(_add_field),
+    "JSON: a value set to null": make_json_mutation(_set_null),
     "JSON: nested deeper": make_json_mutation(_nest_value),
-    "JSON: two members exchanged": make_json_mutation(_swap_values),
-    "JSON: spelled otherwise": encode_noncanonically,
-    "JSON: a key twice": duplicate_key,
-    "items struck out": null_page_items,
+    "JSON: two values swapped": make_json_mutation(_swap_values),
+    "JSON: non-canonical encoding": encode_noncanonically,
+    "JSON: a key duplicated": duplicate_key,
+    "page items set to null": null_page_items,
 }

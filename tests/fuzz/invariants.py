@@ -1,4 +1,4 @@
-"""What must hold whatever was done to the share, told from outside: from homes and share alone."""
+"""Invariants that must hold after any mutation, checked from the homes and shared folder."""
 
 from __future__ import annotations
 
@@ -30,9 +30,12 @@ ALARM_PREFIXES = (
 
 
 def find_violations(world: World) -> list[str]:
-    """What some home believes although nobody genuine ever said it; empty: nothing."""
+    """Describe all forged data that a home has accepted and all false alarms that it raised."""
     return [
-        f"{name}: {fault}" for name in NAMES for look in PEER_CHECKS for fault in look(world, name)
+        f"{name}: {problem}"
+        for name in NAMES
+        for check in PEER_CHECKS
+        for problem in check(world, name)
     ]
 
 
@@ -46,27 +49,27 @@ def _extract_payload(data: bytes) -> bytes:
 
 def _check_items(world: World, name: str) -> Iterator[str]:
     genuine = {
-        (f"{author}@{CLUSTER}", one.id, one.audience, one.data)
+        (f"{author}@{CLUSTER}", item.id, item.audience, item.data)
         for author, peer in world.network.peers.items()
-        for one in homes.list_written(peer)
+        for item in homes.list_written(peer)
     }
-    for one in homes.list_received(world.network.peers[name]):
-        if (one.author, one.id, one.audience, one.data) not in genuine:
-            yield f"holds item {one.id} that {one.author} never wrote so"
-        if one.audience not in ("all", f"{name}@{CLUSTER}"):
-            yield f"holds item {one.id} for {one.audience}"
+    for item in homes.list_received(world.network.peers[name]):
+        if (item.author, item.id, item.audience, item.data) not in genuine:
+            yield f"stores item {item.id}, which {item.author} never wrote"
+        if item.audience not in ("all", f"{name}@{CLUSTER}"):
+            yield f"stores item {item.id}, which is addressed to {item.audience}"
 
 
 def _check_documents(world: World, name: str) -> Iterator[str]:
     signing = world.network.signing
-    true = {document.digest: document.data for document in signing.archive}
-    true[world.network.root.digest] = world.network.root.data
+    genuine = {document.digest: document.data for document in signing.archive}
+    genuine[world.network.root.digest] = world.network.root.data
     peer = world.network.peers[name]
     for digest, document in homes.get_documents(peer).items():
-        if true.get(digest) != document.data:
-            yield f"remembers document {digest[:8]} that no steward signed so"
+        if genuine.get(digest) != document.data:
+            yield f"stores document {digest[:8]}, which no steward signed"
     if homes.list_withheld(peer):
-        yield "believes that documents are hidden"
+        yield "wrongly treats documents as withheld"
 
 
 def _check_heartbeats(world: World, name: str) -> Iterator[str]:
@@ -74,21 +77,21 @@ def _check_heartbeats(world: World, name: str) -> Iterator[str]:
     for row in homes.get_neighbours(home).values():
         genuine = world.genuine[layout.heartbeat_path(row.name)]
         if row.digest not in {_hash_heartbeat(data) for data in genuine}:
-            yield f"believes beat {row.seq} of {row.name}, who never signed it"
+            yield f"accepted heartbeat {row.seq}, which {row.name} never signed"
         peer = world.network.peers[row.name]
         ended = remote_epochs.get_ended_epochs(world.network.peers[name], peer.address)
         if not set(ended) <= set(homes.get_earlier_epochs(peer)):
-            yield f"believes that epochs of {row.name} are over which go on"
+            yield f"wrongly treats an epoch of {row.name} as ended"
 
 
 def _check_receipts(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
-    for one in homes.list_receipts(peer):
-        path = layout.receipt_path(one.reader.partition("@")[0], CLUSTER, name)
-        if one.data not in {_extract_payload(true) for true in world.genuine[path]}:
-            yield f"believes receipt {one.n} of {one.reader}, who never signed it"
+    for receipt in homes.list_receipts(peer):
+        path = layout.receipt_path(receipt.reader.partition("@")[0], CLUSTER, name)
+        if receipt.data not in {_extract_payload(data) for data in world.genuine[path]}:
+            yield f"accepted receipt {receipt.n}, which {receipt.reader} never signed"
     if any(page.refused is not None for page in homes.list_pages(peer)):
-        yield "believes that a page of its own was refused"
+        yield "wrongly treats one of its own pages as refused"
     if homes.list_stopped_streams(peer):
         yield "stopped a stream of its own"
 
@@ -99,30 +102,30 @@ def _check_pages(world: World, name: str) -> Iterator[str]:
         for author, peer in world.network.peers.items()
         for page in homes.list_pages(peer)
     }
-    streams = {one.n: one for one in homes.list_streams(world.network.peers[name])}
+    streams = {stream.n: stream for stream in homes.list_streams(world.network.peers[name])}
     for page in homes.list_received_pages(world.network.peers[name]):
         _, author, epoch, audience, *_ = streams[page.stream]
         if signed.get((author, epoch, audience, page.seq)) != page.digest or page.refused:
             yield (
-                f"holds page {page.seq} of {author} to {audience}, who never signed it so"
-                f" ({page.refused})"
+                f"stores page {page.seq} to {audience}, which {author} never signed "
+                f"({page.refused})"
             )
-    for one in streams.values():
-        if one.frozen:
-            yield f"froze a stream of {one.author} by {one.frozen}"
-        true = signed.get((one.author, one.epoch, "all", one.announced))
-        if one.announced and (true is None or true != one.announced_hash):
+    for stream in streams.values():
+        if stream.frozen:
+            yield f"froze a stream of {stream.author} by {stream.frozen}"
+        genuine_digest = signed.get((stream.author, stream.epoch, "all", stream.announced))
+        if stream.announced and (genuine_digest is None or genuine_digest != stream.announced_hash):
             yield (
-                f"believes that the feed of {one.author} has a page {one.announced} which it"
-                " has not"
+                f"expects page {stream.announced} in the feed of {stream.author}, which does not "
+                "exist"
             )
 
 
 def _check_no_alarms(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
-    for concern in homes.list_notices(peer):
-        if concern.key.startswith(ALARM_PREFIXES):
-            yield f"raised a false alarm: {concern.key}: {concern.text}"
+    for notice in homes.list_notices(peer):
+        if notice.key.startswith(ALARM_PREFIXES):
+            yield f"raised a false alarm: {notice.key}: {notice.text}"
     if homes.get_pause_reason(peer) is not None:
         yield f"paused itself: {homes.get_pause_reason(peer)}"
     for proof in homes.list_proofs(peer):
@@ -131,22 +134,22 @@ def _check_no_alarms(world: World, name: str) -> Iterator[str]:
 
 
 def _check_processed_once(world: World, name: str) -> Iterator[str]:
-    for id_, times in world.handled[name].counts.items():
+    for item_id, times in world.handled[name].counts.items():
         if times > 1:
-            yield f"processed item {id_} {times} times"
+            yield f"processed item {item_id} {times} times"
 
 
 def _check_attachments(world: World, name: str) -> Iterator[str]:
-    """What is kept under a hash is what has it, and whoever processed a message has its files."""
+    """Check that blobs match their hashes and that received messages have their attachments."""
     peer = world.network.peers[name]
     for file in peer.blobs.list_sizes():
         if not file.endswith(".part"):
-            found = hashlib.sha256(b"".join(peer.blobs.read_chunks(file))).hexdigest()
-            if found != file:
-                yield f"keeps {found[:8]} as {file[:8]}"
+            digest = hashlib.sha256(b"".join(peer.blobs.read_chunks(file))).hexdigest()
+            if digest != file:
+                yield f"stores content with hash {digest[:8]} as {file[:8]}"
     for file, size in homes.list_received_files(peer):
         if peer.blobs.get_size(file) != size:
-            yield f"holds a message without its file {file[:8]}"
+            yield f"stores a message without its attachment {file[:8]}"
 
 
 def _check_governance(world: World, name: str) -> Iterator[str]:
@@ -172,8 +175,8 @@ PEER_CHECKS = (
 
 
 def find_accepted_forged_cards(world: World) -> list[str]:
-    """Cards that a steward would take although their owner never wrote them."""
-    found = []
+    """Describe the cards that verify under a key which neither owner nor attacker holds."""
+    problems = []
     for name in (*NAMES, APPLICANT):
         path = layout.card_path(name)
         data = world.get_node(path)
@@ -183,26 +186,28 @@ def find_accepted_forged_cards(world: World) -> list[str]:
             card = verify_card(data, world.network.network, name, CLUSTER)
         except RuleError:
             continue
-        true = {world.network.peers[name].signer.key, world.attacker_keys.stranger.key}
-        # Whoever signs a card proves his own key and nothing else: the fingerprint decides.
-        if card.key not in true | {
+        known_keys = {world.network.peers[name].signer.key, world.attacker_keys.stranger.key}
+        # A card proves only possession of its key; admission depends on the fingerprint.
+        if card.key not in known_keys | {
             world.attacker_keys.insider.key,
             world.attacker_keys.compromised.key,
         }:
-            found.append(f"{path} is a valid card under {card.key}")
-    return found
+            problems.append(f"{path} is a valid card under {card.key}")
+    return problems
 
 
 def find_delivery_errors(world: World) -> list[str]:
-    """Messages and published items that did not arrive exactly once."""
-    found = []
+    """Describe the messages and published items that were not processed exactly once."""
+    errors = []
     for name in NAMES:
-        came = Counter(
-            f"{one.author.partition('@')[0]}: {_get_item_text(one.data)}"
-            for one in homes.list_received(world.network.peers[name])
-            if one.processed and not one.auto
+        delivered = Counter(
+            f"{item.author.partition('@')[0]}: {_get_item_text(item.data)}"
+            for item in homes.list_received(world.network.peers[name])
+            if item.processed and not item.auto
         )
-        wanted = Counter(world.expected[name])
-        if came != wanted:
-            found.append(f"{name}: lacks {wanted - came}, has too much {came - wanted}")
-    return found
+        expected = Counter(world.expected[name])
+        if delivered != expected:
+            errors.append(
+                f"{name}: missing {expected - delivered}, unexpected {delivered - expected}"
+            )
+    return errors

@@ -1,4 +1,4 @@
-"""Mutations of where files stand: moved, copied, exchanged, old ones put back, odd names."""
+"""Mutations that move, copy, swap, replay or rename files in the shared folder."""
 
 from __future__ import annotations
 
@@ -23,48 +23,53 @@ def _read_bytes(world: World, path: str) -> bytes:
 def _choose_same_kind(world: World, path: str, rng: Random) -> str:
     kind = classify_path(path)
     return rng.choice(
-        [one for one in world.network.list_files() if classify_path(one) == kind] or [path]
+        [candidate for candidate in world.network.list_files() if classify_path(candidate) == kind]
+        or [path]
     )
 
 
 def swap_files(world: World, path: str, rng: Random) -> list[FileChange]:
-    """Two files of one kind, or of any two kinds, change places."""
-    files = [one for one in world.network.list_files() if one != layout.MARKER]
+    """Swap the contents of two files, usually of the same kind."""
+    files = [candidate for candidate in world.network.list_files() if candidate != layout.MARKER]
     other = _choose_same_kind(world, path, rng) if rng.random() < 0.6 else rng.choice(files)
     return [(path, _read_bytes(world, other)), (other, _read_bytes(world, path))]
 
 
 def restore_old_version(world: World, path: str, rng: Random) -> list[FileChange]:
-    """What genuinely stood there once."""
+    """Write back a genuine earlier version of a file."""
     return [(path, rng.choice(world.genuine[path]))] if world.genuine.get(path) else []
 
 
 def copy_from_other_network(world: World, path: str, rng: Random) -> list[FileChange]:
-    """A file of the same kind of another network with the same names."""
+    """Replace a file with one of the same kind from another network with the same peer names."""
     kind = classify_path(path)
-    found = [one for one in world.other_network.list_files() if classify_path(one) == kind]
-    return [(path, world.other_network.read_file(rng.choice(found)))] if found else []
+    candidates = [
+        candidate
+        for candidate in world.other_network.list_files()
+        if classify_path(candidate) == kind
+    ]
+    return [(path, world.other_network.read_file(rng.choice(candidates)))] if candidates else []
 
 
 def copy_elsewhere(world: World, path: str, rng: Random) -> list[FileChange]:
-    """The same bytes at another place where readers look."""
+    """Copy a file to another well-formed path that peers read."""
     return [(_choose_other_path(world, rng), _read_bytes(world, path))]
 
 
 def _choose_other_path(world: World, rng: Random) -> str:
-    author, reader = rng.sample(NAMES, 2)
+    author, recipient = rng.sample(NAMES, 2)
     epoch8 = homes.get_epoch(world.network.peers[author])[:8]
     seq = rng.choice([1, 2, 3, 4, 5, 17, 9_999_999_999])
     return rng.choice(
         [
-            f"{layout.inbox_folder(reader)}/{author}.{epoch8}.{seq}.page",
-            f"{layout.inbox_folder(reader)}/{author}.aaaaaaaa.{seq}.page",
-            f"{layout.inbox_folder(reader)}/nobody.{epoch8}.{seq}.page",
+            f"{layout.inbox_folder(recipient)}/{author}.{epoch8}.{seq}.page",
+            f"{layout.inbox_folder(recipient)}/{author}.aaaaaaaa.{seq}.page",
+            f"{layout.inbox_folder(recipient)}/nobody.{epoch8}.{seq}.page",
             f"{layout.feed_folder(author)}/{epoch8}.{seq}.page",
             f"{layout.feed_folder(author)}/bbbbbbbb.{seq}.page",
-            f"{layout.mail_folder(author, reader)}/{epoch8}.{seq}.page",
+            f"{layout.mail_folder(author, recipient)}/{epoch8}.{seq}.page",
             layout.heartbeat_path(author),
-            layout.receipt_path(reader, CLUSTER, author),
+            layout.receipt_path(recipient, CLUSTER, author),
             layout.card_path(author),
             f"{layout.ORDERS}/{rng.randbytes(8).hex()}.json",
             f"{layout.CHARTER}/{seq}.roster.{rng.randbytes(4).hex()}.json",
@@ -78,22 +83,22 @@ def _choose_other_path(world: World, rng: Random) -> str:
 
 
 def rename_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
-    """The file under a name that is not exactly of the form; the true one is gone."""
+    """Rename a file to a slightly malformed name."""
     return [(_make_odd_name(path, rng), _read_bytes(world, path)), (path, {})]
 
 
 def copy_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
-    """The same, and the true one stays: conflict copies, case, Unicode, zeros."""
+    """Copy a file to a slightly malformed name: a conflict copy, other case, Unicode or zeros."""
     return [(_make_odd_name(path, rng), _read_bytes(world, path))]
 
 
 def _make_odd_name(path: str, rng: Random) -> str:
     folder, _, name = path.rpartition("/")
-    stem, dot, end = name.rpartition(".")
+    stem, dot, extension = name.rpartition(".")
     return f"{folder}/" + rng.choice(
         [
-            f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{end}",
-            f"{stem} (conflict).{end}",
+            f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{extension}",
+            f"{stem} (conflict).{extension}",
             f"{name}~",
             f".{name}",
             f"{name}.tmp",
@@ -108,31 +113,31 @@ def _make_odd_name(path: str, rng: Random) -> str:
             f"{name}\x00",
             name + "x" * 200,
             f" {name}",
-            f"{stem}-{end}",
-            f"{stem}.1{dot}{end}",
+            f"{stem}-{extension}",
+            f"{stem}.1{dot}{extension}",
             "\udcff" + name,
-            "nul." + end,
+            "nul." + extension,
         ]
     )
 
 
 def replace_with_special_file(world: World, path: str, rng: Random) -> list[FileChange]:
-    """A device, a FIFO or a link in its place."""
+    """Replace a file with a special file such as a device, FIFO or symbolic link."""
     return [(path, None)]
 
 
 def replace_with_folder(world: World, path: str, rng: Random) -> list[FileChange]:
-    """A folder with things in it, in its place."""
+    """Replace a file with a non-empty folder."""
     return [(path, {"more": b"junk", "core.aaaaaaaa.1.page": _read_bytes(world, path), "d": {}})]
 
 
 PATH_MUTATIONS: dict[str, PathMutation] = {
     "two files exchanged": swap_files,
-    "an older one put back": restore_old_version,
-    "of another network": copy_from_other_network,
-    "copied to another place": copy_elsewhere,
+    "older version restored": restore_old_version,
+    "copied from another network": copy_from_other_network,
+    "copied to another path": copy_elsewhere,
     "renamed": rename_to_odd_name,
     "duplicated under an odd name": copy_to_odd_name,
-    "a device or link in its place": replace_with_special_file,
-    "a folder in its place": replace_with_folder,
+    "replaced by a special file": replace_with_special_file,
+    "replaced by a folder": replace_with_folder,
 }

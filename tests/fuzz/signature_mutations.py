@@ -1,4 +1,4 @@
-"""Mutations that know signatures: signed by the wrong hand, for something else, or not at all."""
+"""Mutations that give a document a wrong, misplaced, malformed or missing signature."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ _SMALL_ORDER_POINTS = (
     b"\xee" + b"\xff" * 30 + b"\x7f",
 )
 
-INSIDER = "core"  # the member who signs as others
+INSIDER = "core"  # The member that forges other members' documents.
 
 Forgery = Callable[[dict[str, Any], Random, "AttackerKeys"], None]
 
 
 class AttackerKeys:
-    """Who can sign: a stranger, an insider (a member who signs as another), and other documents."""
+    """An attacker's material: an unknown key, a member's key, a revoked key and documents."""
 
     def __init__(
         self, stranger: Signer, insider: Signer, compromised: Signer, documents: list[bytes]
@@ -37,7 +37,7 @@ class AttackerKeys:
 
 
 def apply_forgery(forgery: Forgery, data: bytes, rng: Random, keys: AttackerKeys) -> bytes:
-    """The document with its signatures forged; the same bytes where it is no document."""
+    """Apply a signature forgery to a document; return the data unchanged if it does not apply."""
     try:
         value = canonical.decode(data)
         value["signed"]["type"], value["signatures"][0]["key"]
@@ -53,7 +53,7 @@ def _sign_envelope(value: dict[str, Any], signer: Signer, key: str) -> None:
 
 
 def _bump_number(value: dict[str, Any], rng: Random) -> None:
-    """Change something in what is signed, so that a forger has something to gain."""
+    """Usually increase a signed number, so that accepting the forgery would have an effect."""
     signed = value["signed"]
     numbers = [name for name, old in signed.items() if type(old) is int]
     if numbers and rng.random() < 0.7:
@@ -75,11 +75,11 @@ def _sign_as_stranger_with_owner_key(
 
 
 def _sign_as_insider(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """A member signs what another member, or a steward, should have signed."""
+    """Sign another member's or a steward's document with a member's key."""
     signed = value["signed"]
-    who = signed.get("author") if "reader" not in signed else signed["reader"]
-    if INSIDER in (str(who).partition("@")[0], signed.get("name")):
-        raise ValueError  # its own documents are its to sign
+    owner = signed.get("author") if "reader" not in signed else signed["reader"]
+    if INSIDER in (str(owner).partition("@")[0], signed.get("name")):
+        raise ValueError  # Signing its own document would not be a forgery.
     _bump_number(value, rng)
     if "key" in value["signed"]:
         value["signed"]["key"] = keys.insider.key
@@ -87,7 +87,7 @@ def _sign_as_insider(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> 
 
 
 def _sign_with_compromised_key(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """A key that a steward declared compromised."""
+    """Sign with a key that a steward has marked as compromised."""
     _bump_number(value, rng)
     if "key" in value["signed"]:
         value["signed"]["key"] = keys.compromised.key
@@ -95,7 +95,7 @@ def _sign_with_compromised_key(value: dict[str, Any], rng: Random, keys: Attacke
 
 
 def _change_document_type(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    words = (
+    type_names = (
         "page",
         "heartbeat",
         "receipt",
@@ -111,13 +111,13 @@ def _change_document_type(value: dict[str, Any], rng: Random, keys: AttackerKeys
         "ballot",
         "request",
     )
-    value["signed"]["type"] = f"soma/{rng.choice(words)}/{rng.choice([1, 1, 2])}"
+    value["signed"]["type"] = f"soma/{rng.choice(type_names)}/{rng.choice([1, 1, 2])}"
     if rng.random() < 0.5:
         _sign_envelope(value, keys.insider, keys.insider.key)
 
 
 def _copy_other_signature(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """The true signature of another document."""
+    """Attach the genuine signature of a different document."""
     other = canonical.decode(rng.choice(keys.documents))
     value["signatures"] = other["signatures"]
 
@@ -139,7 +139,7 @@ def _duplicate_signature(value: dict[str, Any], rng: Random, keys: AttackerKeys)
 
 
 def _make_signature_malleable(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """S + L verifies with a careless library."""
+    """Add the group order to S, which a lax Ed25519 library still accepts."""
     signature = canonical.decode_base64(value["signatures"][0]["sig"], 64)
     s = int.from_bytes(signature[32:], "little") + _GROUP_ORDER
     value["signatures"][0]["sig"] = canonical.encode_base64(
@@ -148,7 +148,7 @@ def _make_signature_malleable(value: dict[str, Any], rng: Random, keys: Attacker
 
 
 def _use_small_order_point(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """A key of small order makes one signature fit every text."""
+    """Use a small-order key, for which one signature can verify for every message."""
     point = rng.choice(_SMALL_ORDER_POINTS)
     key = canonical.encode_base64(point)
     sig = canonical.encode_base64(rng.choice(_SMALL_ORDER_POINTS) + bytes(32))
@@ -158,12 +158,12 @@ def _use_small_order_point(value: dict[str, Any], rng: Random, keys: AttackerKey
 
 
 def _reencode_base64(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
-    """The same signature or key in another spelling of base64."""
+    """Write the same key or signature in non-canonical base64."""
     entry = value["signatures"][0]
-    word = rng.choice(["key", "sig"])
-    text = entry[word]
+    field = rng.choice(["key", "sig"])
+    text = entry[field]
     last = chr(ord(text[-1]) + 1) if text[-1].isalnum() else "B"
-    entry[word] = rng.choice([text + "=", text + "==", text[:-1] + last, " " + text, text + "A"])
+    entry[field] = rng.choice([text + "=", text + "==", text[:-1] + last, " " + text, text + "A"])
 
 
 FORGERIES: dict[str, Forgery] = {
@@ -178,5 +178,5 @@ FORGERIES: dict[str, Forgery] = {
     "two signatures": _duplicate_signature,
     "malleable signature": _make_signature_malleable,
     "key or R of small order": _use_small_order_point,
-    "base64 spelled otherwise": _reencode_base64,
+    "non-canonical base64": _reencode_base64,
 }

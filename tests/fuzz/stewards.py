@@ -1,6 +1,7 @@
-"""What stewards and their peers do in a case: rule, delegate, revoke, ask, decide, vote.
+"""Governance activity in a fuzz case: charters, delegations, revocations, approvals and votes.
 
-`prepare` puts one of every document into a network; the rest happens while files are struck.
+`set_up_governance` adds one document of each type. The other functions run while files are being
+mutated.
 """
 
 from __future__ import annotations
@@ -32,15 +33,15 @@ if TYPE_CHECKING:
 
 MAILBOX = "warden"
 VOTE_KEY = "pace"
-# Two of them sign together, so that what one of them signed waits as a part.
+# The delegation needs both signatures, so a document with only one stays incomplete.
 DEPUTIES = (Signer(b"d" * 32), Signer(b"e" * 32))
 
 
 def set_up_governance(network: Network, compromised: Signer) -> None:
-    """A charter that wants a yes, a delegation, a revocation, a part, requests and a vote."""
+    """Sign a charter with an approval policy and a votable key, a delegation and a revocation."""
     signing = network.signing
-    now = network.clock.wall_ms()
-    roster = max(signing.list_documents("soma/roster/1"), key=lambda one: one.number)
+    now_ms = network.clock.wall_ms()
+    roster = max(signing.list_documents("soma/roster/1"), key=lambda document: document.number)
     first = signing.list_documents("soma/charter/1")[-1]
     rules = (Rule(effect="publish", kind="announcement", verdict="approve"),)
     votable = (VotableKey(key=VOTE_KEY, cluster=CLUSTER, roster=roster.number),)
@@ -49,7 +50,7 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
             network=network.network,
             version=2,
             prev=first.digest,
-            at=now,
+            at=now_ms,
             policy=rules,
             votable=votable,
         )
@@ -59,17 +60,20 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
             network=network.network,
             scope=CLUSTER,
             version=1,
-            at=now,
+            at=now_ms,
             roles=("order",),
-            stewards=tuple(Steward(name=f"dee-{n}", key=d.key) for n, d in enumerate(DEPUTIES)),
+            stewards=tuple(
+                Steward(name=f"dee-{index}", key=deputy.key)
+                for index, deputy in enumerate(DEPUTIES)
+            ),
             threshold=2,
         )
     )
-    signing.sign(Revocation(network=network.network, scope=CLUSTER, key=compromised.key, at=now))
+    signing.sign(Revocation(network=network.network, scope=CLUSTER, key=compromised.key, at=now_ms))
 
 
 def sign_partial_resume(network: Network, halt_digest: str) -> StewardDocument:
-    """One deputy wants to lift a halt; the other has not signed yet, and never does."""
+    """Publish a resume order signed by only one of the two required deputies."""
     body = Order(
         network=network.network,
         order="resume",
@@ -85,21 +89,25 @@ def sign_partial_resume(network: Network, halt_digest: str) -> StewardDocument:
 
 
 def propose_or_vote(world: World, author: str) -> None:
-    """Propose where nothing is open, else vote for that; everybody is to get what is new."""
+    """Vote for an open proposal, or propose a value if there is none, and expect delivery."""
     peer = world.network.peers[author]
-    if author == MAILBOX:  # no member where members are counted
+    if author == MAILBOX:  # A mailbox has no vote.
         return
     before = _count_own_voting_items(world, author)
-    open_ = [one for one in proposals.list_proposals(peer) if one.state == "open"]
+    open_proposals = [
+        proposal for proposal in proposals.list_proposals(peer) if proposal.state == "open"
+    ]
     peer.last_polled_ms.clear()
-    if open_:
-        # Two may have proposed at once, and a yes to one of them is final.
-        mine = [one for one in open_ if {author, peer.address} & {*one.yes}]
-        proposals.cast_vote(peer, (mine or open_)[0].id, yes=True)
+    if open_proposals:
+        # There may be rival proposals, and a yes vote for one of them is final.
+        already_supported = [
+            proposal for proposal in open_proposals if {author, peer.address} & {*proposal.yes}
+        ]
+        proposals.cast_vote(peer, (already_supported or open_proposals)[0].id, yes=True)
     else:
         proposals.publish_proposal(peer, VOTE_KEY, f"value {before}")
     for _ in range(_count_own_voting_items(world, author) - before):
-        world.expect_delivery(author, "all", "proposal" if not open_ else "vote")
+        world.expect_delivery(author, "all", "proposal" if not open_proposals else "vote")
 
 
 def _count_own_voting_items(world: World, author: str) -> int:
@@ -107,60 +115,69 @@ def _count_own_voting_items(world: World, author: str) -> int:
 
 
 def approve_requests(world: World, max_per_peer: int) -> None:
-    """The steward says yes to what waits, as he was told of it face to face."""
+    """Make the steward approve up to `max_per_peer` open requests of each peer."""
     network = world.network
-    now = world.network.clock.wall_ms()
+    now_ms = world.network.clock.wall_ms()
     bodies = [
         Decision(
             network=network.network,
             decision="approve",
             scope=f"{name}@{CLUSTER}",
-            of=ask.hash,
-            salt=ask.item,
-            at=now,
-            until=now + 10 * DAY_MS,
+            of=request.hash,
+            salt=request.item,
+            at=now_ms,
+            until=now_ms + 10 * DAY_MS,
         )
         for name, peer in sorted(network.peers.items())
-        for ask in [one for one in homes.list_approvals(peer) if one.state == "open"][:max_per_peer]
+        for request in [
+            approval for approval in homes.list_approvals(peer) if approval.state == "open"
+        ][:max_per_peer]
     ]
     for document in network.signing.sign_all(bodies) if bodies else ():
         world.genuine[get_document_path(document)].append(document.data)
 
 
 def find_steward_violations(world: World) -> list[str]:
-    """What another steward's program would believe of the share although nobody signed it so."""
+    """Describe the forged documents that a steward's tools would accept or co-sign."""
     network = world.network
-    first = world.network.root
+    root = world.network.root
     try:
-        known = build_catalog(
-            network.signing.archive.read_all(), network.memory, first, network.clock.wall_ms()
+        catalog = build_catalog(
+            network.signing.archive.read_all(), network.memory, root, network.clock.wall_ms()
         )
     except ShareError:
-        return []  # it refuses to look, and says so
-    true = {document.digest for document in network.signing.archive} | {first.digest}
-    found = [f"a desk believes {d[:8]}" for d in known.documents if d not in true]
-    return found + [
-        f"a desk would complete {part.digest[:8]}"
-        for part in known.incomplete
-        if part.digest not in world.parts and part.digest not in true
+        return []  # Refusing to read the folder with an error is acceptable.
+    genuine = {document.digest for document in network.signing.archive} | {root.digest}
+    problems = [
+        f"a steward's catalog accepts {digest[:8]}"
+        for digest in catalog.documents
+        if digest not in genuine
+    ]
+    return problems + [
+        f"a steward would co-sign {part.digest[:8]}"
+        for part in catalog.incomplete
+        if part.digest not in world.parts and part.digest not in genuine
     ]
 
 
 def find_governance_violations(world: World, name: str) -> list[str]:
-    """Asks that somebody answered who is no steward, and ballots that their voters never cast."""
+    """Describe the decisions and ballots in a home that no steward or voter ever signed."""
     home = world.network.peers[name].home
-    bodies = [one.body for one in world.network.signing.archive]
-    said = {(b.of, b.decision) for b in bodies if isinstance(b, Decision)}
-    found = [
-        f"takes an ask for {ask.state}, which nobody said"
-        for ask in homes.list_approvals(home)
-        if ask.state != "open" and (ask.hash, ask.state.replace("approved", "approve")) not in said
+    bodies = [entry.body for entry in world.network.signing.archive]
+    decisions = {(body.of, body.decision) for body in bodies if isinstance(body, Decision)}
+    problems = [
+        f"treats a request as {request.state} without such a decision"
+        for request in homes.list_approvals(home)
+        if request.state != "open"
+        and (request.hash, request.state.replace("approved", "approve")) not in decisions
     ]
     cast = {
-        one.body["sig"]
+        entry.body["sig"]
         for peer in world.network.peers.values()
-        for one in homes.list_written(peer, "vote")
+        for entry in homes.list_written(peer, "vote")
     }
     ballots = homes.list_ballots(home)
-    found += [f"counts a ballot that {v[:8]} never cast" for v, sig in ballots if sig not in cast]
-    return found
+    problems += [
+        f"counts a ballot that {voter[:8]} never cast" for voter, sig in ballots if sig not in cast
+    ]
+    return problems

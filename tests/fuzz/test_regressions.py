@@ -1,4 +1,4 @@
-"""What the fuzz campaign (tests/fuzz) found, each as a story of its own."""
+"""Regression tests for bugs found by the fuzz campaign."""
 
 from __future__ import annotations
 
@@ -13,44 +13,44 @@ from tests.support.network import CLUSTER, Network, make_network
 
 CORES_RECEIPT = layout.receipt_path("core", CLUSTER, "scout")
 DOCUMENT = f"{layout.CHARTER}/9.roster.aaaaaaaa.json"
-BAD: dict[str, tuple[Node, str]] = {
+INVALID_NODES: dict[str, tuple[Node, str]] = {
     "device": (None, "LAYOUT-9"),
     "folder": ({"inside": b"x"}, "LAYOUT-9"),
     "oversized": (b" " * (limits.steward_bytes_max + 1), "ENV-1"),
 }
 
 
-def put(network: Network, path: str, node: Node) -> None:
+def write_node(network: Network, path: str, node: Node) -> None:
     folder, _, name = path.rpartition("/")
     network.memory.make_folder(folder)
     network.memory.get_folder_nodes(folder)[name] = node
 
 
-@pytest.mark.parametrize("kind", BAD)
+@pytest.mark.parametrize("kind", INVALID_NODES)
 @pytest.mark.parametrize("path", [layout.heartbeat_path("core"), CORES_RECEIPT, DOCUMENT])
-def test_what_can_be_no_document_is_set_aside_with_its_rule(path: str, kind: str) -> None:
-    """LAYOUT-9, ENV-1: also a receipt, which was passed over without a word; once, and counted."""
+def test_special_or_oversized_file_is_quarantined_once_with_its_rule(path: str, kind: str) -> None:
+    """This includes receipts, which used to be skipped silently (LAYOUT-9, ENV-1)."""
     network = make_network()
     network.send("scout", "core", "one")
-    node, rule = BAD[kind]
+    node, rule = INVALID_NODES[kind]
     for _ in range(3):
-        put(network, path, node)
+        write_node(network, path, node)
         network.tick("scout")
-    [caught] = homes.list_quarantined(network.peers["scout"])
-    assert (caught.file, caught.rule, caught.times) == (path, rule, 3)
-    assert caught.reason
+    [entry] = homes.list_quarantined(network.peers["scout"])
+    assert (entry.file, entry.rule, entry.times) == (path, rule, 3)
+    assert entry.reason
     network.run_rounds(4)
     assert network.processed("core") == ["scout: one"]
 
 
-def test_a_misspelled_signature_is_no_half_written_file() -> None:
-    """PAGE-14, CANON-7: the document is whole, so nobody waits for the rest of it."""
+def test_page_with_noncanonical_signature_is_quarantined_immediately() -> None:
+    """The document is complete, so it is not treated as a partial write (PAGE-14, CANON-7)."""
     network = make_network()
     network.send("core", "scout", "one")
     [path] = network.list_files(layout.inbox_folder("scout"))
     value = canonical.decode(network.read_file(path))
     value["signatures"][0]["sig"] += "="
-    put(network, path, canonical.encode(value))
+    write_node(network, path, canonical.encode(value))
     network.tick("scout")
     assert network.quarantined("scout") == [("CANON-7", path)]
     network.run_rounds(2)
@@ -58,11 +58,11 @@ def test_a_misspelled_signature_is_no_half_written_file() -> None:
 
 
 @pytest.mark.parametrize("node", [b"junk", b'{"a":1}', None, {"in": b"x"}], ids=repr)
-def test_junk_in_a_mail_folder_that_nobody_was_told_of_is_cleared(node: Node) -> None:
-    """SEND-11: its owner looks there when he writes to that reader, mail or no mail."""
+def test_junk_in_own_mail_folder_is_cleared_on_next_send_to_that_recipient(node: Node) -> None:
+    """SEND-11."""
     network = make_network("core", "scout", "smith")
     path = f"{layout.mail_folder('core', 'scout')}/aaaaaaaa.1.page"
-    put(network, path, node)
+    write_node(network, path, node)
     network.run_rounds(2)
     network.send("core", "scout", "one")
     network.run_rounds(5)
@@ -72,12 +72,12 @@ def test_junk_in_a_mail_folder_that_nobody_was_told_of_is_cleared(node: Node) ->
     assert network.read_heartbeat("core")["mail"] == []
 
 
-def test_junk_at_the_place_of_a_receipt_that_was_never_written_gives_way() -> None:
-    """RCPT-16, LAYOUT-7: what is not what its owner wrote is written over."""
+def test_junk_at_path_of_unwritten_receipt_is_overwritten() -> None:
+    """RCPT-16, LAYOUT-7."""
     network = make_network()
     assert network.list_files(layout.peer_folder("scout") + "/receipts") == []
     path = layout.receipt_path("scout", CLUSTER, "core")
-    put(network, path, b"junk")
+    write_node(network, path, b"junk")
     network.run_rounds(2)
     assert network.read_receipt("scout", "core")["streams"] == []
     network.send("core", "scout", "one")
@@ -86,36 +86,41 @@ def test_junk_at_the_place_of_a_receipt_that_was_never_written_gives_way() -> No
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_the_quarantine_keeps_its_bound_while_a_flood_is_read(
+def test_quarantine_stays_bounded_while_a_flood_is_being_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """PAGE-15: not only at the end of a tick, or a flood of large files would fill the disk."""
-    monkeypatch.setattr(quarantine, "entries_max", 30)
-    monkeypatch.setattr(quarantine, "trimmed_every", 10)
+    """Trimming only at the end of a tick would let a flood of large files fill the disk.
+
+    See PAGE-15.
+    """
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 30)
+    monkeypatch.setattr(quarantine, "TRIM_INTERVAL", 10)
     network = make_network()
     nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
-    nodes.update({f"nobody.abcdefgh.{n}.page": b"{}" for n in range(1, 501)})
-    most = 0
+    nodes.update({f"nobody.abcdefgh.{seq}.page": b"{}" for seq in range(1, 501)})
+    peak = 0
     home = network.peers["scout"].home
     add = home.quarantine.add
 
-    def counted(*args: object, **more: object) -> bool:
-        nonlocal most
-        added = add(*args, **more)  # type: ignore[arg-type]
-        most = max(most, len(homes.list_quarantined(home)))
+    def add_and_measure(*args: object, **kwargs: object) -> bool:
+        nonlocal peak
+        added = add(*args, **kwargs)  # type: ignore[arg-type]
+        peak = max(peak, len(homes.list_quarantined(home)))
         return added
 
-    monkeypatch.setattr(home.quarantine, "add", counted)
+    monkeypatch.setattr(home.quarantine, "add", add_and_measure)
     network.tick("scout")
-    assert 30 <= most <= 30 + 10
+    assert 30 <= peak <= 30 + 10
 
 
-def test_false_receipts_alone_do_not_fill_the_home(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-15: another one at every tick, and nothing else that would be counted."""
-    monkeypatch.setattr(quarantine, "entries_max", 5)
+def test_quarantine_stays_bounded_under_a_new_false_receipt_every_tick(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """PAGE-15."""
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 5)
     network = make_network()
     network.send("scout", "core", "one")
     for number in range(20):
-        put(network, CORES_RECEIPT, canonical.encode({"junk": number}))
+        write_node(network, CORES_RECEIPT, canonical.encode({"junk": number}))
         network.tick("scout")
     assert len(homes.list_quarantined(network.peers["scout"])) <= 5

@@ -1,7 +1,7 @@
-"""The network that the campaign strikes at: every kind of file, and a record of what is genuine.
+"""The network that the fuzzer attacks, with every kind of file and a record of genuine content.
 
-Genuine are the bytes that a peer or a steward placed, at the path where he placed them. Every
-read of a peer is noted, so that the campaign knows who met which file.
+Content is genuine at a path if a peer or steward wrote it there. Every read is recorded, so the
+campaign knows which peer saw which mutated file.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from tests.fuzz.signature_mutations import INSIDER, AttackerKeys
 from tests.support.network import CLUSTER, Network, deny_access, sign_halt
 
 NAMES = ("core", "scout", "smith", "warden")
-APPLICANT = "joiner"  # asks to be admitted, and never is
+APPLICANT = "joiner"  # A peer that has joined but is never admitted.
 BASE_WORLD_COUNT = 5
-UNREADABLE = "unreadable"  # a device, a folder, too many bytes
+UNREADABLE = "unreadable"  # The digest recorded for a special file, folder or oversized file.
 
 
 class RecordingShare:
-    """The share as one peer sees it: what it reads and places is written down."""
+    """One peer's view of the shared folder, which records every read and write in the world."""
 
     def __init__(self, memory: MemoryShare, world: World, name: str) -> None:
         self._memory = memory
@@ -58,11 +58,11 @@ class RecordingShare:
     ) -> list[bytes | ShareError | None]:
         return read_sequentially(self.read, paths, bytes_max, known)
 
-    def list_entries(self, folder: str, *rest: Any, **more: Any) -> list[Entry]:
-        return self._memory.list_entries(folder, *rest, **more)
+    def list_entries(self, folder: str, *args: Any, **kwargs: Any) -> list[Entry]:
+        return self._memory.list_entries(folder, *args, **kwargs)
 
-    def list_names(self, folder: str, *rest: Any, **more: Any) -> list[str]:
-        return self._memory.list_names(folder, *rest, **more)
+    def list_names(self, folder: str, *args: Any, **kwargs: Any) -> list[str]:
+        return self._memory.list_names(folder, *args, **kwargs)
 
     def write(self, path: str, data: bytes) -> None:
         self._memory.write(path, data)
@@ -70,9 +70,9 @@ class RecordingShare:
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         data = self._memory.read_range(path, offset, bytes_max)
-        whole = self._world.get_node(path)
-        if isinstance(whole, bytes):
-            self._world.reads[path, sha256(whole).hexdigest()].add(
+        content = self._world.get_node(path)
+        if isinstance(content, bytes):
+            self._world.reads[path, sha256(content).hexdigest()].add(
                 (self._name, self._world.tick_count)
             )
         return data
@@ -91,7 +91,7 @@ class RecordingShare:
 
 
 class CountingHandlers(dict[str, Handler]):
-    """The handlers of a peer; how often each item was handed to one is counted."""
+    """A handler table that counts how often each item is handled."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -109,7 +109,15 @@ class CountingHandlers(dict[str, Handler]):
 
 @dataclass(slots=True)
 class World:
-    """A network, what is genuine in it, and who met which bytes at which path."""
+    """A network under test, with its genuine contents, reads and expected deliveries.
+
+    Attributes:
+        other_network: An unrelated network with the same peer names.
+        genuine: Every genuine version of each path.
+        reads: For each (path, content digest), the (peer, tick) pairs that read it.
+        expected: The messages that each peer must process.
+        parts: The digests of genuine documents that await more signatures.
+    """
 
     network: Network
     other_network: Network
@@ -121,18 +129,18 @@ class World:
     problems: list[tuple[str, str]] = field(default_factory=list)
     handled: dict[str, CountingHandlers] = field(default_factory=dict)
     expected: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
-    parts: set[str] = field(default_factory=set)  # what waits for more signatures
+    parts: set[str] = field(default_factory=set)
     tick_count: int = 0
 
     def install_recorders(self) -> None:
-        """Let every peer see the share through `Watched`, and count what it acts on."""
+        """Record the shared-folder calls and handled items of every peer."""
         for name, peer in self.network.peers.items():
             peer.share = RecordingShare(self.network.memory, self, name)
             self.handled[name] = CountingHandlers()
             peer.handlers = self.handled[name]
 
     def tick(self, name: str) -> TickReport:
-        """One tick, a minute later."""
+        """Advance the clock by a minute and tick one peer."""
         self.tick_count += 1
         self.network.clock.advance(60_000)
         report = self.network.tick_on_current_share(name)
@@ -140,8 +148,8 @@ class World:
         return report
 
     def send_random_message(self, rng: Random, number: int) -> None:
-        """Somebody writes something to somebody, and everybody notes what should arrive."""
-        author, reader = rng.sample(NAMES, 2)
+        """Send a random kind of message between random peers and expect its delivery."""
+        author, recipient = rng.sample(NAMES, 2)
         kind = rng.choice(
             ["note", "note", "file", "pull", "insight", "question", "alert", "asked", "vote"]
         )
@@ -156,13 +164,13 @@ class World:
             "alert": Alert(text=text, severity=rng.choice(["info", "warn", "critical"])),
         }
         body = bodies.get(kind, Note(text=text))
-        to = "all" if kind in ("insight", "question", "asked") else reader
+        to = "all" if kind in ("insight", "question", "asked") else recipient
         peer = self.network.peers[author]
         peer.last_polled_ms.clear()
-        before = peer.share
-        if kind == "pull":  # the inbox cannot be written just now
+        share = peer.share
+        if kind == "pull":  # Force pull delivery by making the inbox unwritable.
             peer.share = FaultyShare(
-                before, [deny_access(f"{layout.inbox_folder(reader)}/*", "place")]
+                share, [deny_access(f"{layout.inbox_folder(recipient)}/*", "place")]
             )
         data = rng.randbytes(rng.choice([1, 300, 20_000]))
         send_items(
@@ -171,17 +179,17 @@ class World:
             [body],
             files=[AttachmentSource("data", lambda: [data])] if kind == "file" else [],
         )
-        peer.share = before
+        peer.share = share
         self.expect_delivery(author, to, text)
 
     def expect_delivery(self, author: str, to: str, text: str) -> None:
-        """It is to reach its readers, exactly once."""
-        for one in NAMES if to == "all" else [to]:
-            if one != author:
-                self.expected[one].append(f"{author}: {text}")
+        """Record that a message must be processed exactly once by each of its recipients."""
+        for recipient in NAMES if to == "all" else [to]:
+            if recipient != author:
+                self.expected[recipient].append(f"{author}: {text}")
 
     def get_node(self, path: str) -> Node:
-        """What stands at a path now; an empty folder where nothing does."""
+        """Return the node at a path, or an empty dict if there is none."""
         folder, _, name = path.rpartition("/")
         try:
             return self.network.memory.get_folder_nodes(folder).get(name, {})
@@ -189,14 +197,14 @@ class World:
             return {}
 
     def set_node(self, path: str, node: Node) -> None:
-        """Let this stand at a path, whatever stood there."""
+        """Replace the node at a path; an empty dict removes it."""
         folder, _, name = path.rpartition("/")
         nodes = self.network.memory.get_folder_nodes("")
         for part in filter(None, folder.split("/")):
-            inside = nodes.setdefault(part, {})
-            if not isinstance(inside, dict):
-                return  # something was put in the way before
-            nodes = inside
+            child = nodes.setdefault(part, {})
+            if not isinstance(child, dict):
+                return  # An earlier mutation replaced a parent folder.
+            nodes = child
         if node == {}:
             nodes.pop(name, None)
         else:
@@ -210,7 +218,7 @@ _FLAT_FOLDERS: dict[str, tuple[str, Callable[[str], object]]] = {
 
 
 def classify_path(path: str) -> str:
-    """Which kind of file stands at a path, by its name."""
+    """Return the kind of protocol file that a path names, or "other"."""
     parts = path.split("/")
     if path == layout.MARKER:
         return "marker"
@@ -219,18 +227,18 @@ def classify_path(path: str) -> str:
     if len(parts) == 3:
         return {"card.json": "card", "heartbeat.json": "heartbeat"}.get(parts[2], "other")
     if parts[2] in ("inbox", "blobs"):
-        kind, is_one = _FLAT_FOLDERS[parts[2]]
-        return kind if is_one(parts[3]) else "other"
+        kind, is_valid_name = _FLAT_FOLDERS[parts[2]]
+        return kind if is_valid_name(parts[3]) else "other"
     if parts[2] == "receipts" and len(parts) == 5:
-        known = parts[4].removesuffix(".json") in NAMES and parts[4].endswith(".json")
-        return "receipt" if known else "other"
+        is_known = parts[4].removesuffix(".json") in NAMES and parts[4].endswith(".json")
+        return "receipt" if is_known else "other"
     if parts[2] == "outbox" and layout.parse_outbox_file_name(parts[-1], parts[1]):
         return {4 + 1: "feed", 5 + 1: "mail"}.get(len(parts), "other")
     return "other"
 
 
 def _classify_steward_file(folder: str, name: str) -> str:
-    """An order and a decision look the same."""
+    """Return the type of a steward document; decisions are named like orders."""
     if layout.is_partial_document_file(name):
         return "part"
     if folder == layout.ORDERS:
@@ -243,40 +251,44 @@ def _classify_steward_file(folder: str, name: str) -> str:
 
 @lru_cache(maxsize=BASE_WORLD_COUNT)
 def _build_base_world(number: int) -> World:
-    dice = Random(number)
+    rng = Random(number)
     network = Network(NAMES, seed=100 + number)
-    stranger = Network(NAMES, seed=900 + number)  # another network of the same names
-    for one in (network, stranger):
-        one.run_rounds(2)
-    network.mailboxes.add(stewards.MAILBOX)  # from the next roster on
-    former = network.peers["warden"].signer
+    other_network = Network(NAMES, seed=900 + number)
+    for each in (network, other_network):
+        each.run_rounds(2)
+    network.mailboxes.add(stewards.MAILBOX)  # This takes effect with the next roster.
+    compromised = network.peers["warden"].signer
     network.rekey("warden", "compromised")
     network.rekey("smith", "retired")
     network.add_peer(APPLICANT)
-    stewards.set_up_governance(network, former)
+    stewards.set_up_governance(network, compromised)
     sign_halt(network.signing, f"smith@{CLUSTER}", "to be lifted")
     network.run_rounds(1, only=NAMES)
     network.resume_all()
-    stays = sign_halt(network.signing, f"{APPLICANT}@{CLUSTER}", "stays")
-    part = stewards.sign_partial_resume(network, stays.digest)
-    world = World(network, stranger, _make_attacker_keys(network, former, dice), defaultdict(list))
+    lasting_halt = sign_halt(network.signing, f"{APPLICANT}@{CLUSTER}", "stays")
+    part = stewards.sign_partial_resume(network, lasting_halt.digest)
+    world = World(
+        network, other_network, _make_attacker_keys(network, compromised, rng), defaultdict(list)
+    )
     world.parts.add(part.digest)
-    for turn in range(4):
+    for phase in range(4):
         for path in network.list_files():
             if network.read_file(path) not in world.genuine[path]:
                 world.genuine[path].append(network.read_file(path))
-        if not turn:
+        if not phase:
             world.install_recorders()
         for count in range(4):
-            world.send_random_message(dice, turn * 10 + count)
+            world.send_random_message(rng, phase * 10 + count)
         for name in NAMES:
             world.tick(name)
-        stewards.propose_or_vote(world, NAMES[turn % 3])
-        stewards.approve_requests(world, turn % 2)
+        stewards.propose_or_vote(world, NAMES[phase % 3])
+        stewards.approve_requests(world, phase % 2)
     for author in NAMES:
-        stranger.send(author, dice.choice([n for n in NAMES if n != author]), "strange")
-        stranger.send(author, "all", Insight(text="strange", topics=("metal",), confidence=1))
-    stranger.run_rounds(1)
+        other_network.send(
+            author, rng.choice([name for name in NAMES if name != author]), "strange"
+        )
+        other_network.send(author, "all", Insight(text="strange", topics=("metal",), confidence=1))
+    other_network.run_rounds(1)
     return world
 
 
@@ -292,7 +304,7 @@ def _make_attacker_keys(network: Network, compromised: Signer, rng: Random) -> A
 
 
 def make_world(seed: int) -> World:
-    """The world number so and so, in a copy of its own."""
+    """Return a fresh copy of the base world that a seed selects."""
     base = _build_base_world(seed % BASE_WORLD_COUNT)
     world = World(
         network=base.network.copy(),

@@ -1,8 +1,8 @@
-"""Many plans over all cores: each worker is a process that plays one plan after another.
+"""Run many plans in parallel, each worker process taking one plan at a time.
 
-Rules: what happens to one plan harms no other. A run that raises, a worker that dies and a run that
-does not end are findings about their plan, never the end of the campaign. Workers are spawned, so
-nothing of the first process leaks into them, and they end with it.
+Plans are isolated from each other. An exception, a dead worker or a timeout is recorded as the
+result of that plan and does not end the campaign. Workers are spawned, so they inherit no state,
+and they exit with the parent.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from peer.simulation.results import RunResult, Violation
 
 Simulator = Callable[[Plan], RunResult]
 
-RUN_TIMEOUT_S = 900  # longer than any scenario may take, on a slow machine
+RUN_TIMEOUT_S = 900  # Longer than any scenario takes on a slow machine.
 _POLL_INTERVAL_S = 1.0
 _SPAWN = get_context("spawn")
 
 
 @dataclass(frozen=True, slots=True)
 class PlanResult:
-    """What became of a plan. `trace` says in the words of Python what ended it, else it is ""."""
+    """The violations of one plan, and the traceback or reason if its run did not complete."""
 
     plan: Plan
     violations: tuple[Violation, ...] = ()
@@ -37,12 +37,12 @@ class PlanResult:
 
     @property
     def ok(self) -> bool:
-        """Whether it was played to its end and every checker was content."""
+        """Whether the run completed without a violation."""
         return not self.violations and not self.trace
 
     @property
     def summary(self) -> str:
-        """The first thing that was wrong, on one line; "" where nothing was."""
+        """A one-line description of the first failure, or "" if there was none."""
         if self.violations:
             first = self.violations[0]
             return f"{first.checker}: {first.text}"
@@ -50,10 +50,10 @@ class PlanResult:
 
 
 def run_plan(plan: Plan, run: Simulator) -> PlanResult:
-    """Play one plan in this process."""
+    """Run one plan in this process, capturing any exception in the result."""
     try:
         return PlanResult(plan, run(plan).violations)
-    except Exception:  # noqa: BLE001 - whatever a run raises is a finding about its plan
+    except Exception:  # noqa: BLE001 - any exception is a result of this plan
         return PlanResult(plan, trace=traceback.format_exc())
 
 
@@ -64,47 +64,53 @@ def run_campaign(
     run: Simulator,
     timeout_s: float = RUN_TIMEOUT_S,
 ) -> None:
-    """Play `plans`, taken one by one, and tell of each in the order they end.
+    """Run plans in worker processes and report each result as it finishes.
 
-    `run` has to be a function of a module. What `on_done` raises, and Ctrl-C, end all workers at
-    once and go on to the caller.
+    An exception from `on_done`, or Ctrl-C, stops all workers and propagates.
+
+    Args:
+        plans: The plans, which are consumed lazily.
+        workers: The number of worker processes.
+        on_done: Called with each result.
+        run: The simulator; it must be a module-level function so that it can be pickled.
+        timeout_s: The time limit for one plan.
     """
-    todo = iter(plans)
-    crew: list[_Worker] = []
+    pending = iter(plans)
+    pool: list[_Worker] = []
     try:
-        for plan in islice(todo, workers):
-            crew.append(_Worker(run))
-            crew[-1].assign(plan)
-        while busy := [worker for worker in crew if worker.plan is not None]:
+        for plan in islice(pending, workers):
+            pool.append(_Worker(run))
+            pool[-1].assign(plan)
+        while busy := [worker for worker in pool if worker.plan is not None]:
             ready = connection.wait([worker.pipe for worker in busy], _POLL_INTERVAL_S)
             for worker in busy:
-                late = worker.elapsed_s() > timeout_s
-                if worker.pipe not in ready and not late:
+                timed_out = worker.elapsed_s() > timeout_s
+                if worker.pipe not in ready and not timed_out:
                     continue
-                done = (
+                result = (
                     worker.receive_result() if worker.pipe in ready else worker.time_out(timeout_s)
                 )
-                on_done(done)
+                on_done(result)
                 if not worker.process.is_alive():
-                    crew.remove(worker)
-                    crew.append(_Worker(run))
-                for plan in islice(todo, 1):
-                    next(one for one in crew if one.plan is None).assign(plan)
+                    pool.remove(worker)
+                    pool.append(_Worker(run))
+                for plan in islice(pending, 1):
+                    next(candidate for candidate in pool if candidate.plan is None).assign(plan)
     finally:
-        for worker in crew:
+        for worker in pool:
             worker.stop()
 
 
 class _Worker:
-    """One process, and the plan it is playing; None while it waits."""
+    """A worker process and its current plan, which is None while it is idle."""
 
     def __init__(self, run: Simulator) -> None:
-        self.pipe, theirs = _SPAWN.Pipe()
+        self.pipe, child_end = _SPAWN.Pipe()
         self.process: BaseProcess = _SPAWN.Process(
-            target=_serve_plans, args=(theirs, run), daemon=True
+            target=_serve_plans, args=(child_end, run), daemon=True
         )
         self.process.start()
-        theirs.close()  # so that its death is the end of the pipe
+        child_end.close()  # The pipe must report EOF if the worker dies.
         self.plan: Plan | None = None
         self._started_s = 0.0
 
@@ -121,21 +127,19 @@ class _Worker:
         plan = self.plan
         self.plan = None
         try:
-            done = self.pipe.recv()
-            assert isinstance(done, PlanResult)
-            return done
+            result = self.pipe.recv()
+            assert isinstance(result, PlanResult)
+            return result
         except (EOFError, OSError):
             self.process.join()
-            return PlanResult(
-                plan, trace=f"its process died with exit code {self.process.exitcode}"
-            )
+            return PlanResult(plan, trace=f"the worker died with exit code {self.process.exitcode}")
 
     def time_out(self, timeout_s: float) -> PlanResult:
         assert self.plan is not None
         plan = self.plan
         self.plan = None
         self.stop()
-        return PlanResult(plan, trace=f"it did not end within {timeout_s:g} seconds")
+        return PlanResult(plan, trace=f"the run did not end within {timeout_s:g} seconds")
 
     def stop(self) -> None:
         self.process.kill()
@@ -144,10 +148,10 @@ class _Worker:
 
 
 def _serve_plans(pipe: Connection, run: Simulator) -> None:
-    # Ctrl-C reaches every process of the terminal; the first one decides.
+    # Ctrl-C reaches every process in the terminal, but only the parent handles it.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         while True:
             pipe.send(run_plan(pipe.recv(), run))
     except (EOFError, BrokenPipeError):
-        return  # the first process has ended
+        return  # The parent has exited.

@@ -1,4 +1,4 @@
-"""The figures of two runs side by side; nothing here judges which run is better."""
+"""Summary statistics for comparing two simulation runs."""
 
 from __future__ import annotations
 
@@ -8,40 +8,40 @@ from peer.simulation.results import RunResult
 
 
 def summarize_result(result: RunResult) -> dict[str, str]:
-    """What a run came to, from its rounds."""
+    """Return the main statistics of a run as formatted values, keyed by label."""
     rounds = result.rounds
     last = result.rounds[-1]
-    ticks = sum(one.ticks for one in rounds) or 1
+    ticks = sum(stats.ticks for stats in rounds) or 1
     return {
-        "promises broken": f"{len(result.violations)}",
-        "messages promised": f"{last.promised}",
-        "of these processed": f"{last.promised - last.under_way}",
-        "rounds of waiting, median": f"{nearest_rank_percentile(result.waits, 50)}",
-        "95 of 100 within": f"{nearest_rank_percentile(result.waits, 95)}",
-        "worst": f"{nearest_rank_percentile(result.waits, 100)}",
+        "violations": f"{len(result.violations)}",
+        "messages sent": f"{last.promised}",
+        "messages processed": f"{last.promised - last.under_way}",
+        "latency in rounds, median": f"{nearest_rank_percentile(result.waits, 50)}",
+        "latency, 95th percentile": f"{nearest_rank_percentile(result.waits, 95)}",
+        "latency, maximum": f"{nearest_rank_percentile(result.waits, 100)}",
         "quiet rounds until all arrived": f"{count_rounds_until_delivered(result)}",
-        "calls a tick": f"{sum(one.calls for one in rounds) / ticks:.1f}",
-        "bytes read a tick": f"{sum(one.read_bytes for one in rounds) / ticks:,.0f}",
-        "bytes written a tick": f"{sum(one.written_bytes for one in rounds) / ticks:,.0f}",
+        "calls per tick": f"{sum(stats.calls for stats in rounds) / ticks:.1f}",
+        "bytes read per tick": f"{sum(stats.read_bytes for stats in rounds) / ticks:,.0f}",
+        "bytes written per tick": f"{sum(stats.written_bytes for stats in rounds) / ticks:,.0f}",
         "files on the drive": f"{last.files:,}",
         "bytes on the drive": f"{last.share_bytes:,}",
         "bytes in homes": f"{last.home_bytes:,}",
-        "strikes": f"{len(result.strikes)}",
-        "quarantined": f"{sum(one.quarantined for one in rounds)}",
-        "ticks while paused": f"{sum(one.paused for one in rounds)}",
+        "faults injected": f"{len(result.strikes)}",
+        "quarantined": f"{sum(stats.quarantined for stats in rounds)}",
+        "ticks while paused": f"{sum(stats.paused for stats in rounds)}",
     }
 
 
 def nearest_rank_percentile(ascending: Sequence[int], percent: int) -> int | None:
-    """The nearest-rank percentile: a value that was measured, never one in between."""
+    """Return the nearest-rank percentile of sorted values, or None if there are none."""
     if not ascending:
         return None
     return ascending[max(-(-percent * len(ascending) // 100), 1) - 1]
 
 
 def count_rounds_until_delivered(result: RunResult) -> int | None:
-    """The quiet round (1 is the first) at whose end all messages had arrived, for good."""
-    quiet = [one.under_way for one in result.rounds if one.quiet]
+    """Return the quiet round, counted from 1, after which no message was pending, or None."""
+    quiet = [stats.under_way for stats in result.rounds if stats.quiet]
     if not quiet or quiet[-1]:
         return None
-    return max((number for number, left in enumerate(quiet, 1) if left), default=0) + 1
+    return max((number for number, pending in enumerate(quiet, 1) if pending), default=0) + 1

@@ -1,4 +1,4 @@
-"""Runs that nobody runs: outcomes made up for tests, some in functions that workers can import."""
+"""Fake results and fake simulators; the latter are module-level so that workers can import them."""
 
 from __future__ import annotations
 
@@ -14,22 +14,24 @@ EVERY_MS = 21_600_000
 
 
 def make_scenario(peers: int = 5, ticks: int = 20, quiet: int = 6) -> scenario.Scenario:
-    """A scenario without faults of its own."""
+    """Return a minimal scenario without faults or traffic."""
     text = f'about = "made up"\npeers = {peers}\nticks = {ticks}\nquiet = {quiet}'
     return scenario.parse_scenario(text, "made-up")
 
 
-def make_violation(round: int, checker: str = "nothing-lost", who: str = "core") -> Violation:
-    return Violation(checker, round * EVERY_MS, round, who, f"a message of {who} is gone")
+def make_violation(round: int, checker: str = "nothing-lost", peer_name: str = "core") -> Violation:
+    return Violation(
+        checker, round * EVERY_MS, round, peer_name, f"a message of {peer_name} is gone"
+    )
 
 
 def make_result(
     plan: Plan, fault_keys: Sequence[str] = (), violations: Sequence[Violation] = ()
 ) -> RunResult:
-    """The outcome of a plan in which this happened; it ends with its first violation."""
+    """Build a fake result with the given faults, ending at its first violation."""
     ticks, quiet = plan.count_rounds()
     names = plan.list_peer_names()
-    last = min([ticks + quiet - 1, *(one.round for one in violations)])
+    last = min([ticks + quiet - 1, *(violation.round for violation in violations)])
     rounds = tuple(
         RoundStats(
             number=number,
@@ -51,9 +53,9 @@ def make_result(
         )
         for number in range(last + 1)
     )
-    struck = tuple(
+    faults = tuple(
         InjectedFault(
-            key, key.split(":")[2], int(key.split(":")[1]), 0, key.split(":")[0], "struck", None
+            key, key.split(":")[2], int(key.split(":")[1]), 0, key.split(":")[0], "injected", None
         )
         for key in fault_keys
     )
@@ -66,7 +68,7 @@ def make_result(
         quiet=quiet,
         every_ms=EVERY_MS,
         violations=tuple(violations),
-        strikes=struck,
+        strikes=faults,
         answers={},
         rounds=rounds,
         waits=(1, 1, 2),
@@ -76,24 +78,24 @@ def make_result(
 
 
 def run_with_seeded_failures(plan: Plan) -> RunResult:
-    """What workers play: it depends on the seed how they fare."""
+    """Fake a run that violates, raises or exits if its seed ends in 3, 5 or 7."""
     if plan.seed % 10 == 3:
         return make_result(plan, violations=[make_violation(2)])
     if plan.seed % 10 == 5:
-        raise LookupError(f"seed {plan.seed} is more than I can bear")
+        raise LookupError(f"seed {plan.seed} always raises")
     if plan.seed % 10 == 7:
         os._exit(9)
     return make_result(plan)
 
 
 def run_with_hang(plan: Plan) -> RunResult:
-    """Seed 2 never ends."""
+    """Fake a run that never ends for seed 2."""
     while plan.seed == 2:
         time.sleep(0.01)
     return make_result(plan)
 
 
 def run_slowly(plan: Plan) -> RunResult:
-    """For those who want to stop it."""
+    """Fake a run that is slow enough to be interrupted."""
     time.sleep(0.2)
     return run_with_seeded_failures(plan) if plan.seed == 3 else make_result(plan)

@@ -1,13 +1,13 @@
-"""From a long run that goes wrong to a short one that goes wrong in the same way.
+"""Shrink a failing simulation plan to a small one that fails in the same way.
 
-Rules: "the same" is the same checker. Deterministic: equal plans, equal answers. Bounded: at most
-`runs_max` runs, of which a stage takes half of what is left, so that every stage has its turn.
-Less time comes first, because everything after it is then cheaper; strikes, messages and peers are
-thinned out by delta debugging (Zeller and Hildebrandt 2002, `ddmin`).
+"The same way" means a violation from the same checker. The search is deterministic and makes at
+most `max_runs` runs. Each stage may use half of the remaining budget, so every stage gets a turn.
+Rounds are reduced first, because that makes all later runs cheaper. Faults, messages and peers are
+then removed by delta debugging (`ddmin`, Zeller and Hildebrandt 2002).
 
-A promise that has to hold *in the end* is broken by every run that ends too early. So where the
-violation stands in the last round, the quiet phase stays as long as it is; and where it stands
-earlier, a run that fails only in its last round is another matter.
+Any run that ends too early violates the invariants that only hold eventually. If the original
+violation is in the last round, the quiet phase therefore keeps its length. Otherwise, a run that
+fails only in its last round does not count as the same failure.
 """
 
 from __future__ import annotations
@@ -30,9 +30,14 @@ def minimise_plan(
     max_runs: int = MAX_RUNS,
     on_progress: Callable[[int, RunResult], None] | None = None,
 ) -> Plan:
-    """The smallest plan found that fails as `plan` does; `plan` itself where it does not fail.
+    """Return the smallest plan found that fails like `plan`, or `plan` itself if it passes.
 
-    `watch(runs, outcome)` is called after every run with the smallest failing outcome so far.
+    Args:
+        plan: The plan to shrink.
+        simulate: Runs a plan.
+        max_runs: The maximum number of runs.
+        on_progress: Called after each run with the run count and the smallest failing result so
+            far.
     """
     search = _Search(plan, simulate, max_runs, on_progress)
     if search.target is None:
@@ -50,36 +55,36 @@ def minimise_plan(
 
 
 def ddmin(items: Sequence[T], fails: Callable[[list[T]], bool]) -> list[T]:
-    """A part of `items` that still fails and none of whose items can be left out alone.
+    """Return a failing subset of `items` from which no single item can be removed.
 
-    `items` are known to fail. Deterministic; after `fails` has begun to say no to everything it
-    ends within twice as many calls as items are left.
+    `items` must be known to fail. The search is deterministic. Once `fails` only returns False, it
+    ends within twice as many calls as there are items left.
     """
-    left = list(items)
+    remaining = list(items)
     parts = 2
-    if not left or fails([]):
+    if not remaining or fails([]):
         return []
-    while len(left) >= 2:
-        size = -(-len(left) // parts)
-        chunks = [left[at : at + size] for at in range(0, len(left), size)]
-        rests = [
-            left[: at * size] + left[(at + 1) * size :]
-            for at in range(len(chunks))
-            if len(chunks) > 2  # of two, each is the rest of the other
+    while len(remaining) >= 2:
+        size = -(-len(remaining) // parts)
+        chunks = [remaining[index : index + size] for index in range(0, len(remaining), size)]
+        complements = [
+            remaining[: index * size] + remaining[(index + 1) * size :]
+            for index in range(len(chunks))
+            if len(chunks) > 2  # With two chunks, each is the other's complement.
         ]
-        smaller = next((part for part in [*chunks, *rests] if fails(part)), None)
+        smaller = next((part for part in [*chunks, *complements] if fails(part)), None)
         if smaller is not None:
             parts = 2 if len(smaller) <= size else max(parts - 1, 2)
-            left = smaller
+            remaining = smaller
         elif size == 1:
             break
         else:
-            parts = min(parts * 2, len(left))
-    return left
+            parts = min(parts * 2, len(remaining))
+    return remaining
 
 
 class _Search:
-    """The best plan so far, its outcome, and what may still be spent."""
+    """The state of a minimisation: the smallest failing plan, its result and the run budget."""
 
     def __init__(
         self,
@@ -102,30 +107,34 @@ class _Search:
 
     @property
     def violation(self) -> Violation:
-        """The violation of the best plan that this is about."""
-        return next(v for v in self.result.violations if self._is_same_checker(v))
+        """The targeted violation in the result of the smallest plan."""
+        return next(
+            violation for violation in self.result.violations if self._is_same_checker(violation)
+        )
 
     def allow_half_of_budget(self) -> None:
-        """The next stage may spend half of the runs that are left."""
+        """Let the next stage use half of the remaining runs."""
         self._allowed = self._runs + -(-(self._max_runs - self._runs) // 2)
 
     def attempt(self, plan: Plan, exactly: bool = False) -> bool:
-        """Take `plan` if it fails in the same way; `exactly`: word for word."""
+        """Adopt a plan if it fails in the same way, or with an identical violation if `exactly`."""
         if self._runs >= self._allowed:
             return False
         self._runs += 1
-        outcome = self._simulate(plan)
-        found = [v for v in outcome.violations if self._is_same_checker(v)]
+        result = self._simulate(plan)
+        matches = [violation for violation in result.violations if self._is_same_checker(violation)]
         if exactly:
-            found = [v for v in found if v == self.violation]
+            matches = [violation for violation in matches if violation == self.violation]
         elif not self.fails_in_last_round:
-            found = [v for v in found if not _is_in_last_round(outcome, v)]
-        if found:
+            matches = [
+                violation for violation in matches if not _is_in_last_round(result, violation)
+            ]
+        if matches:
             self.best = plan
-            self.result = outcome
+            self.result = result
         if self._on_progress is not None:
             self._on_progress(self._runs, self.result)
-        return bool(found)
+        return bool(matches)
 
     def _is_same_checker(self, violation: Violation) -> bool:
         return self.target is not None and violation.checker == self.target.checker
@@ -136,10 +145,10 @@ def _is_in_last_round(result: RunResult, violation: Violation) -> bool:
 
 
 def _shrink_rounds(search: _Search) -> None:
-    """Stop after the violation; then the shortest time that bisection finds."""
+    """Drop the rounds after the violation, then bisect for the fewest rounds that still fail."""
     ticks, _ = search.best.count_rounds()
-    if 0 < (enough := search.violation.round + 1) < ticks:
-        search.attempt(replace(search.best, ticks=enough))
+    if 0 < (needed := search.violation.round + 1) < ticks:
+        search.attempt(replace(search.best, ticks=needed))
     low = 1
     high = search.best.count_rounds()[0]
     while low < high:
@@ -151,14 +160,14 @@ def _shrink_rounds(search: _Search) -> None:
 
 
 def _shrink_faults(search: _Search) -> None:
-    """Only what struck may strike, and less and less of it."""
+    """Restrict the plan to the faults that were injected, then remove as many as possible."""
 
-    def fails(some: list[str]) -> bool:
-        return search.attempt(replace(search.best, only=frozenset(some)))
+    def fails(subset: list[str]) -> bool:
+        return search.attempt(replace(search.best, only=frozenset(subset)))
 
-    # A fault that changes something and then says that nothing happened is among the wanted only.
+    # A fault that changes something but reports None is only in the list of possible keys.
     for keys in (
-        [strike.key for strike in search.result.strikes],
+        [fault.key for fault in search.result.strikes],
         _list_possible_fault_keys(search),
     ):
         if fails(keys):
@@ -167,7 +176,7 @@ def _shrink_faults(search: _Search) -> None:
 
 
 def _list_possible_fault_keys(search: _Search) -> list[str]:
-    """Every key that might strike, by time."""
+    """Return the key of every fault that the plan could inject, in time order."""
     plan = search.best
     ticks, _ = plan.count_rounds()
     faults = dict.fromkeys(plan.get_fault_rates())
@@ -178,34 +187,34 @@ def _list_possible_fault_keys(search: _Search) -> list[str]:
 
 
 def _shrink_messages(search: _Search) -> None:
-    """Fewer slots in which messages are written."""
+    """Remove as many message slots as possible."""
     ticks, _ = search.best.count_rounds()
     slots = [f"{name}:{slot}" for slot in range(ticks) for name in search.result.names]
     if search.best.messages is not None:
         slots = [slot for slot in slots if slot in search.best.messages]
 
-    def fails(some: list[str]) -> bool:
-        return search.attempt(replace(search.best, messages=frozenset(some)))
+    def fails(subset: list[str]) -> bool:
+        return search.attempt(replace(search.best, messages=frozenset(subset)))
 
     if fails(slots):
         ddmin(slots, fails)
 
 
 def _shrink_peers(search: _Search) -> None:
-    """Fewer peers, but one."""
+    """Remove as many peers as possible, keeping at least one."""
     names = search.best.list_peer_names()
 
-    def fails(some: list[str]) -> bool:
-        return bool(some) and search.attempt(replace(search.best, names=tuple(some)))
+    def fails(subset: list[str]) -> bool:
+        return bool(subset) and search.attempt(replace(search.best, names=tuple(subset)))
 
     ddmin(names, fails)
 
 
 def _shrink_quiet_phase(search: _Search) -> None:
-    """No quiet phase after a violation that did not wait for its end."""
+    """Drop the quiet rounds that follow a violation in an earlier round."""
     if search.fails_in_last_round:
         return
     ticks, quiet = search.best.count_rounds()
-    enough = max(search.violation.round + 1 - ticks, 0)
-    if enough < quiet:
-        search.attempt(replace(search.best, quiet=enough), exactly=True)
+    needed = max(search.violation.round + 1 - ticks, 0)
+    if needed < quiet:
+        search.attempt(replace(search.best, quiet=needed), exactly=True)

@@ -1,7 +1,7 @@
-"""Plans that went wrong, kept as JSON files that can be played again, here or elsewhere.
+"""Saving and loading of failing simulation plans as JSON files.
 
-A file holds the whole plan, its scenario included, so it stays what it is when a scenario changes.
-What was found, and by which version, stands beside it for people; only the plan is read again.
+A file contains the whole plan including its scenario, so later scenario changes do not affect it.
+The violations and the version are stored for human readers; only the plan is loaded.
 """
 
 from __future__ import annotations
@@ -24,11 +24,15 @@ FOLDER = "failing-seeds"
 def save_plan(
     plan: Plan, violations: Sequence[Violation], trace: str = "", suffix: str = ""
 ) -> str:
-    """Write a plan below FOLDER, over an older one of its name; returns its path."""
-    story = re.sub(r"[^a-z0-9-]+", "-", Path(plan.scenario.name).stem.lower())
-    path = Path(FOLDER, f"{story}-{plan.seed}{suffix}.json")
+    """Write a plan and its violations to a file in `FOLDER` and return the path."""
+    slug = re.sub(r"[^a-z0-9-]+", "-", Path(plan.scenario.name).stem.lower())
+    path = Path(FOLDER, f"{slug}-{plan.seed}{suffix}.json")
     path.parent.mkdir(exist_ok=True)
-    value = {"found": [asdict(one) for one in violations], "trace": trace, "version": NAME}
+    value = {
+        "found": [asdict(violation) for violation in violations],
+        "trace": trace,
+        "version": NAME,
+    }
     path.write_text(
         json.dumps({**value, "plan": plan_to_dict(plan)}, indent=1, sort_keys=True) + "\n"
     )
@@ -36,7 +40,7 @@ def save_plan(
 
 
 def plan_to_dict(plan: Plan) -> dict[str, Any]:
-    """A plan as JSON says it, its scenario as a file of scenarios would."""
+    """Convert a plan to JSON values, with its scenario in the format of a scenario file."""
     value = asdict(plan)
     value["scenario"]["every"] = f"{value['scenario'].pop('every_ms')}ms"
     for name in ("only", "messages"):
@@ -45,7 +49,7 @@ def plan_to_dict(plan: Plan) -> dict[str, Any]:
 
 
 def load_plan(path: str | Path) -> Plan:
-    """The plan in a file."""
+    """Load the plan from a file written by `save_plan`."""
     value = json.loads(Path(path).read_text())["plan"]
     for name, kind in (("only", frozenset), ("messages", frozenset), ("names", tuple)):
         value[name] = None if value[name] is None else kind(value[name])

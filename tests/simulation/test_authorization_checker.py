@@ -1,4 +1,4 @@
-"""The checker of authority sees every type: whatever a home believes that no steward signed."""
+"""Tests that the authorization checker detects forged steward documents of every type."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ from tests.support.samples import (
 BODIES: tuple[StewardBody, ...] = (CHARTER, ROSTER, HALT, DELEGATION, REVOCATION, DECISION)
 
 
-class Core:
-    """An honest instance in whose home something may be new at any time, but for items."""
+class FakeInstance:
+    """An honest peer that reports changes in every table except the items."""
 
     name = "core"
     honest = True
@@ -40,41 +40,45 @@ class Core:
     def __init__(self, home: Home) -> None:
         self.home = home
 
-    def news(self, name: str, *tables: str) -> bool:
+    def has_changed(self, name: str, *tables: str) -> bool:
         return "item" not in tables
 
 
-def watched(network: Network) -> tuple[AuthorizationChecker, Any]:
-    """The checker of a world in which everything that core holds was signed, and core."""
+def make_checker(network: Network) -> tuple[AuthorizationChecker, Any]:
+    """Return a checker whose ledger lists all of core's documents as signed, and core."""
     home = network.peers["core"].home
     signed = {
-        one.digest: one.data for type_ in BODY_TYPES for one in homes.list_documents(home, type_)
+        document.digest: document.data
+        for type_ in BODY_TYPES
+        for document in homes.list_documents(home, type_)
     }
     world: Any = SimpleNamespace(
         ledger=SimpleNamespace(signed=signed),
-        violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
+        make_violation=lambda checker, peer_name, text: Violation(checker, 0, 0, peer_name, text),
     )
-    return AuthorizationChecker(world), Core(home)
+    return AuthorizationChecker(world), FakeInstance(home)
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.type.split("/")[1])
-def test_a_forged_document_in_a_home_is_noticed(body: StewardBody) -> None:
+def test_checker_reports_stored_document_that_no_steward_signed(body: StewardBody) -> None:
     network = make_network()
-    check, core = watched(network)
-    check.after_operation(core, "tick", 1)
+    checker, core = make_checker(network)
+    checker.after_operation(core, "tick", 1)
     forged = verify.verify_document(verify.sign_document(body, NETWORK, STEWARD), TRUST)
     with core.home.transaction():
         homes.save_document(core, forged, 1)
     with pytest.raises(InvariantViolation) as caught:
-        check.after_operation(core, "tick", 1)
-    assert f"believes a {body.type}" in str(caught.value.args)
+        checker.after_operation(core, "tick", 1)
+    assert f"accepted a {body.type}" in str(caught.value.args)
 
 
-def test_a_document_that_nobody_hides_is_noticed() -> None:
+def test_checker_reports_waiting_for_document_that_no_steward_signed() -> None:
     network = make_network()
-    check, core = watched(network)
-    lie = DocumentHead(network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64)
+    checker, core = make_checker(network)
+    false_head = DocumentHead(
+        network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64
+    )
     with core.home.transaction():
-        homes.record_withheld(core, lie, b"", 1)
+        homes.record_withheld(core, false_head, b"", 1)
     with pytest.raises(InvariantViolation):
-        check.after_operation(core, "tick", 1)
+        checker.after_operation(core, "tick", 1)

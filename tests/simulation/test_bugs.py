@@ -1,14 +1,14 @@
-"""Every planted bug is caught, in a short run that has nothing to tell without it.
+"""Tests that each planted bug is caught by a short run that passes without the bug.
 
-A change of the simulator changes every run. Then other seeds are tried, and this takes longer;
-`python -m tests.simulation.bugs --keep` finds the short runs anew.
+A change to the simulator can change every run. Other seeds are then tried, which is slower; `python
+-m tests.simulation.bugs --keep` saves new short runs.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from tests.simulation.bugs import load_bugs
+from tests.simulation.bugs import load_bugs, plant_bug
 from tests.simulation.bugs.detection import (
     is_clean,
     list_control_runs,
@@ -16,22 +16,28 @@ from tests.simulation.bugs.detection import (
     replay_saved_run,
 )
 
-pytestmark = pytest.mark.slow
-
-KEPT = load_saved_runs()
+SAVED_RUNS = load_saved_runs()
 
 
-def test_every_bug_has_a_run_that_catches_it() -> None:
-    assert sorted(KEPT) == sorted(load_bugs()), "run `python -m tests.simulation.bugs --keep`"
+def test_every_planted_bug_has_a_saved_run() -> None:
+    assert sorted(SAVED_RUNS) == sorted(load_bugs()), "run `python -m tests.simulation.bugs --keep`"
 
 
-@pytest.mark.parametrize("name", sorted(KEPT))
-def test_the_bug_is_caught(name: str) -> None:
-    assert replay_saved_run(name, KEPT[name]) is not None
+@pytest.mark.parametrize("name", load_bugs())
+def test_planted_bug_applies_to_current_source(name: str) -> None:
+    with plant_bug(load_bugs()[name]):
+        pass
 
 
-@pytest.mark.parametrize(("weather", "seed", "ticks", "quiet"), list_control_runs())
-def test_the_same_run_without_a_bug_is_clean(
-    weather: str, seed: int, ticks: int, quiet: int | None
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(SAVED_RUNS))
+def test_planted_bug_causes_an_invariant_violation(name: str) -> None:
+    assert replay_saved_run(name, SAVED_RUNS[name]) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("scenario", "seed", "ticks", "quiet"), list_control_runs())
+def test_saved_run_has_no_violation_without_its_planted_bug(
+    scenario: str, seed: int, ticks: int, quiet: int | None
 ) -> None:
-    assert is_clean(weather, seed, ticks, quiet)
+    assert is_clean(scenario, seed, ticks, quiet)

@@ -1,4 +1,4 @@
-"""Campaigns: every plan is told of once, whatever becomes of it and of whoever played it."""
+"""Tests that a parallel campaign reports every plan exactly once, even if workers fail."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from tests.simulation.fakes import (
 pytestmark = pytest.mark.slow
 
 
-def plans(*seeds: int) -> Iterator[Plan]:
+def make_plans(*seeds: int) -> Iterator[Plan]:
     return (Plan(make_scenario(), seed) for seed in seeds)
 
 
-def test_what_a_run_raises_is_a_finding_with_its_trace() -> None:
-    done = run_plan(Plan(make_scenario(), 5), run_with_seeded_failures)
-    assert not done.ok
-    assert done.summary == "LookupError: seed 5 is more than I can bear"
-    assert "in eventful" in done.trace
+def test_exception_in_run_is_reported_with_its_traceback() -> None:
+    result = run_plan(Plan(make_scenario(), 5), run_with_seeded_failures)
+    assert not result.ok
+    assert result.summary == "LookupError: seed 5 always raises"
+    assert "in run_with_seeded_failures" in result.trace
 
 
-def test_a_good_run_and_a_broken_promise_are_summed_up() -> None:
+def test_plan_summary_is_empty_on_success_and_names_first_violation_on_failure() -> None:
     good, bad = (run_plan(Plan(make_scenario(), seed), run_with_seeded_failures) for seed in (1, 3))
     assert (good.ok, good.summary) == (True, "")
     assert (bad.ok, bad.violations) == (False, (make_violation(2),))
@@ -40,58 +40,62 @@ def test_a_good_run_and_a_broken_promise_are_summed_up() -> None:
 
 
 @pytest.mark.parametrize("workers", [1, 3])
-def test_every_plan_is_told_of_once_though_workers_die(workers: int) -> None:
-    found: dict[int, PlanResult] = {}
+def test_campaign_reports_every_plan_once_even_if_workers_die(workers: int) -> None:
+    results: dict[int, PlanResult] = {}
 
-    def on_done(done: PlanResult) -> None:
-        assert done.plan.seed not in found
-        found[done.plan.seed] = done
+    def on_done(result: PlanResult) -> None:
+        assert result.plan.seed not in results
+        results[result.plan.seed] = result
 
-    run_campaign(plans(*range(12)), workers, on_done, run_with_seeded_failures)
-    assert sorted(found) == list(range(12))
-    assert [seed for seed, done in found.items() if not done.ok] != []
-    assert {seed for seed, done in found.items() if not done.ok} == {3, 5, 7}
-    assert "died with exit code 9" in found[7].summary
-    assert "LookupError" in found[5].trace
+    run_campaign(make_plans(*range(12)), workers, on_done, run_with_seeded_failures)
+    assert sorted(results) == list(range(12))
+    assert [seed for seed, result in results.items() if not result.ok] != []
+    assert {seed for seed, result in results.items() if not result.ok} == {3, 5, 7}
+    assert "died with exit code 9" in results[7].summary
+    assert "LookupError" in results[5].trace
     assert not multiprocessing.active_children()
 
 
-def test_a_run_that_does_not_end_is_given_up() -> None:
-    found: dict[int, PlanResult] = {}
+def test_campaign_reports_hung_run_as_timed_out() -> None:
+    results: dict[int, PlanResult] = {}
     run_campaign(
-        plans(1, 2, 3), 2, lambda d: found.update({d.plan.seed: d}), run_with_hang, timeout_s=3
+        make_plans(1, 2, 3),
+        2,
+        lambda result: results.update({result.plan.seed: result}),
+        run_with_hang,
+        timeout_s=3,
     )
-    assert {seed: done.ok for seed, done in found.items()} == {1: True, 2: False, 3: True}
-    assert "did not end within 3 seconds" in found[2].summary
+    assert {seed: result.ok for seed, result in results.items()} == {1: True, 2: False, 3: True}
+    assert "did not end within 3 seconds" in results[2].summary
 
 
-def test_an_interruption_ends_all_workers_at_once() -> None:
-    def on_done(done: PlanResult) -> None:
+def test_keyboard_interrupt_stops_all_campaign_workers() -> None:
+    def on_done(result: PlanResult) -> None:
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        run_campaign(plans(*range(1000)), 2, on_done, run_slowly)
+        run_campaign(make_plans(*range(1000)), 2, on_done, run_slowly)
     assert not multiprocessing.active_children()
 
 
-def test_plans_are_taken_one_by_one() -> None:
+def test_campaign_runs_every_plan_from_a_generator() -> None:
     taken: list[int] = []
 
-    def endlessly() -> Iterator[Plan]:
+    def generate_plans() -> Iterator[Plan]:
         for seed in range(1_000_000):
             if len(taken) == 6:
                 return
             taken.append(seed)
             yield Plan(make_scenario(), seed)
 
-    done: list[int] = []
-    began = time.monotonic()
-    run_campaign(endlessly(), 2, lambda one: done.append(one.plan.seed), run_slowly)
-    assert sorted(done) == taken
-    assert time.monotonic() - began < 30
+    finished: list[int] = []
+    started = time.monotonic()
+    run_campaign(generate_plans(), 2, lambda result: finished.append(result.plan.seed), run_slowly)
+    assert sorted(finished) == taken
+    assert time.monotonic() - started < 30
 
 
-def test_no_plans_need_no_workers() -> None:
-    told: list[PlanResult] = []
-    run_campaign(plans(), 4, told.append, run_with_seeded_failures)
-    assert told == []
+def test_campaign_without_plans_reports_nothing() -> None:
+    results: list[PlanResult] = []
+    run_campaign(make_plans(), 4, results.append, run_with_seeded_failures)
+    assert results == []

@@ -1,8 +1,8 @@
-"""Runs that once failed, made as short as they go: each showed a bug of the product.
+"""Minimised simulation runs that once exposed a bug in the product.
 
-`cases/NAME.json` is what `python -m tests.simulation replay SEED --minimise` left; `found` says
-what was wrong.
-The same faults, told as stories, are in `tests/simulation/test_regressions.py`.
+Each `cases/NAME.json` was written by `python -m tests.simulation replay SEED --minimise`, and its
+`found` field describes the original violation. `test_regressions.py` covers the same bugs with
+hand-written tests.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ CASES = sorted(Path(__file__).with_name("cases").glob("*.json"))
 
 
 @pytest.mark.parametrize("path", CASES, ids=[path.stem for path in CASES])
-def test_what_once_failed_holds(path: Path) -> None:
+def test_previously_failing_simulation_now_has_no_violation(path: Path) -> None:
     plan = replay.load_plan(path)
-    outcome = run_simulation(plan)
-    assert outcome.violations == ()
-    assert frozenset(strike.key for strike in outcome.strikes) == plan.only, "another story now"
+    result = run_simulation(plan)
+    assert result.violations == ()
+    assert frozenset(fault.key for fault in result.strikes) == plan.only, (
+        "the plan no longer injects the same faults"
+    )

@@ -1,8 +1,8 @@
-"""The same plan gives the same run: on every machine and every Python, whatever else differs.
+"""Tests that a plan gives the same run on every machine and every Python version.
 
-`digests.json` says what runs gave when the product last changed what a tick does. Where that was
-meant, `python -m tests.simulation.test_determinism` writes it anew; where only the machine or
-the Python is another one, the digests must stay.
+`digests.json` holds the digests from the last intended change to the behaviour or messages of a
+tick. After such a change, regenerate it with `python -m tests.simulation.test_determinism`. A
+different machine or Python version must never change the digests.
 """
 
 from __future__ import annotations
@@ -24,51 +24,53 @@ from peer.simulation.scenario import load_scenario
 pytestmark = pytest.mark.slow
 
 REPOSITORY = Path(__file__).parents[2]
-KEPT = Path(__file__).with_name("digests.json")
-PROGRAM = "from tests.simulation.test_determinism import digest; print(digest())"
+DIGESTS_PATH = Path(__file__).with_name("digests.json")
+PROGRAM = "from tests.simulation.test_determinism import compute_digest; print(compute_digest())"
 
 
-def digest() -> str:
-    """Of a run with all faults."""
+def compute_digest() -> str:
+    """Return the digest of a short run with every fault enabled."""
     return run_simulation(
         Plan(load_scenario("any-weather"), 1, ticks=12, faults=dict.fromkeys(load_faults(), 30))
     ).digest
 
 
 @cache
-def usual() -> str:
-    return digest()
+def get_reference_digest() -> str:
+    return compute_digest()
 
 
-def digests() -> dict[str, str]:
+def compute_golden_digests() -> dict[str, str]:
     return {
         f"{name} {seed}": run_simulation(Plan(load_scenario(name), seed, ticks=40, quiet=2)).digest
         for name, seed in (("any-weather", 3), ("any-weather", 4), ("flaky-drive", 1))
     }
 
 
-def test_every_machine_and_every_python_plays_the_same() -> None:
-    assert digests() == json.loads(KEPT.read_text()), (
-        "if the change was meant to change what a tick does, run `python -m"
+def test_simulation_digests_match_the_stored_values() -> None:
+    assert compute_golden_digests() == json.loads(DIGESTS_PATH.read_text()), (
+        "if the change to tick behaviour or messages is intended, run `python -m"
         " tests.simulation.test_determinism`"
     )
 
 
 @pytest.mark.parametrize("hash_seed", ["0", "4711"])
-def test_another_process_with_another_order_of_sets_plays_the_same(hash_seed: str) -> None:
+def test_simulation_digest_is_independent_of_python_hash_seed(hash_seed: str) -> None:
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(REPOSITORY)}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", PROGRAM], env=environment, capture_output=True, text=True, check=True
     )
-    assert done.stdout.strip() == usual()
+    assert result.stdout.strip() == get_reference_digest()
 
 
-def test_remembering_what_verified_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    with_memo = usual()
+def test_simulation_digest_is_independent_of_verification_cache_size(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with_cache = get_reference_digest()
     monkeypatch.setattr("peer.simulation.run.MIN_CACHE_ENTRIES", 1)
     monkeypatch.setattr("peer.simulation.run.CACHE_ENTRIES_PER_PEER", 0)
-    assert digest() == with_memo
+    assert compute_digest() == with_cache
 
 
 if __name__ == "__main__":
-    KEPT.write_text(json.dumps(digests(), indent=1) + "\n")
+    DIGESTS_PATH.write_text(json.dumps(compute_golden_digests(), indent=1) + "\n")

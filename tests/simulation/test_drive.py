@@ -1,4 +1,4 @@
-"""The simulated drive: what each machine sees of a change, and what becomes of two sides."""
+"""Tests for the simulated drive: lagging views, partitions and interceptors."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ OLD = b"old"
 NEW = b"new"
 
 
-class Time:
+class FakeTime:
     def __init__(self) -> None:
         self.ms = 0
 
-    def spend(self, ms: int) -> None:
+    def advance(self, ms: int) -> None:
         self.ms += ms
 
 
 @pytest.fixture
-def time() -> Time:
-    return Time()
+def time() -> FakeTime:
+    return FakeTime()
 
 
 @pytest.fixture
-def drive(time: Time) -> Drive:
-    return Drive(lambda: time.ms, time.spend)
+def drive(time: FakeTime) -> Drive:
+    return Drive(lambda: time.ms, time.advance)
 
 
-def mount(drive: Drive, who: str, *lags: Lag) -> DriveView:
-    view = drive.mount(who, SeededRng(who))
+def mount_view(drive: Drive, owner: str, *lags: Lag) -> DriveView:
+    view = drive.mount(owner, SeededRng(owner))
     view.lags += lags
     return view
 
 
-def lag(**how: bool) -> Lag:
-    given = {"new": False, "replaced": False, "listed": False, "read": False, **how}
-    return Lag(max_ms=60_000, **given)
+def make_lag(**flags: bool) -> Lag:
+    options = {"new": False, "replaced": False, "in_listings": False, "in_reads": False, **flags}
+    return Lag(max_ms=60_000, **options)
 
 
-def test_without_lags_everybody_sees_a_change_at_once(drive: Drive) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout")
+def test_view_without_lag_sees_changes_immediately(drive: Drive) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout")
     core.write("a", OLD)
     core.write("a", NEW)
     assert scout.read("a", 9) == NEW
@@ -52,46 +52,44 @@ def test_without_lags_everybody_sees_a_change_at_once(drive: Drive) -> None:
     assert scout.list_names("", 9) == []
 
 
-def test_a_replaced_file_is_read_old_for_a_while_and_by_others_only(
-    drive: Drive, time: Time
+def test_lagging_view_reads_old_content_of_replaced_file_until_lag_ends(
+    drive: Drive, time: FakeTime
 ) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", lag(replaced=True, read=True))
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", make_lag(replaced=True, in_reads=True))
     core.write("a", OLD)
     core.write("a", NEW)
     assert (core.read("a", 9), scout.read("a", 9)) == (NEW, OLD)
-    time.spend(60_001)
+    time.advance(60_001)
     assert scout.read("a", 9) == NEW
 
 
-def test_a_missing_name_is_remembered_by_reads_while_listings_show_it(
-    drive: Drive, time: Time
-) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", lag(new=True, read=True))
+def test_new_file_is_listed_but_unreadable_under_read_lag(drive: Drive, time: FakeTime) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", make_lag(new=True, in_reads=True))
     core.write("a", OLD)
     assert scout.list_names("", 9) == ["a"]
     with pytest.raises(MissingError):
         scout.read("a", 9)
-    time.spend(60_001)
+    time.advance(60_001)
     assert scout.read("a", 9) == OLD
 
 
-def test_a_new_name_is_listed_late_while_reads_find_it(drive: Drive, time: Time) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", lag(new=True, listed=True))
+def test_new_file_is_readable_but_unlisted_under_listing_lag(drive: Drive, time: FakeTime) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", make_lag(new=True, in_listings=True))
     core.write("a", OLD)
     assert scout.list_names("", 9) == []
     assert scout.list_entries("", 9) == []
     assert scout.read("a", 9) == OLD
-    time.spend(60_001)
+    time.advance(60_001)
     assert scout.list_names("", 9) == ["a"]
 
 
-def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Drive) -> None:
-    late = lag(new=True, replaced=True, listed=True, read=True)
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", late)
+def test_lagging_view_still_sees_removed_file_but_sees_own_write_immediately(drive: Drive) -> None:
+    lag = make_lag(new=True, replaced=True, in_listings=True, in_reads=True)
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", lag)
     scout.write("a", OLD)
     core.remove("a")
     assert scout.read("a", 9) == OLD
@@ -101,20 +99,22 @@ def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Dr
     assert core.read("a", 9) == NEW
 
 
-def test_a_second_change_does_not_show_the_first_one_early(drive: Drive, time: Time) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", lag(replaced=True, read=True))
+def test_lagging_view_keeps_oldest_content_across_repeated_changes(
+    drive: Drive, time: FakeTime
+) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", make_lag(replaced=True, in_reads=True))
     for content in (b"1", b"2", b"3"):
         core.write("a", content)
     assert scout.read("a", 9) == b"1"
-    time.spend(60_001)
+    time.advance(60_001)
     core.write("a", b"4")
     assert scout.read("a", 9) == b"3"
 
 
-def test_two_sides_see_only_their_own_until_they_are_joined(drive: Drive) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout")
+def test_partitioned_views_diverge_and_merge_when_partition_heals(drive: Drive) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout")
     core.write("both", OLD)
     core.write("gone", OLD)
     core.write("changed", OLD)
@@ -132,9 +132,9 @@ def test_two_sides_see_only_their_own_until_they_are_joined(drive: Drive) -> Non
     )
 
 
-def test_a_file_changed_on_both_sides_leaves_a_conflict_copy(drive: Drive) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout")
+def test_file_changed_on_both_sides_of_partition_leaves_conflict_copy(drive: Drive) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout")
     core.write("a.json", OLD)
     drive.split(["scout"])
     core.write("a.json", b"ours")
@@ -146,39 +146,43 @@ def test_a_file_changed_on_both_sides_leaves_a_conflict_copy(drive: Drive) -> No
     assert {core.read(name, 9) for name in names} == {b"ours", b"theirs"}
 
 
-def test_contents_that_were_replaced_or_removed_are_remembered(drive: Drive) -> None:
-    core = mount(drive, "core")
+def test_drive_history_records_replaced_and_removed_contents(drive: Drive) -> None:
+    core = mount_view(drive, "core")
     core.write("a", OLD)
     core.write("a", NEW)
     core.remove("a")
     assert drive.history == [("a", OLD), ("a", NEW)]
 
 
-def test_what_a_trouble_kept_from_being_read_is_noted(drive: Drive, time: Time) -> None:
+def test_path_is_marked_hidden_when_interceptor_fails_a_read_but_not_a_write(
+    drive: Drive, time: FakeTime
+) -> None:
     def broken(op: str, path: str) -> None:
         if path.startswith("bad"):
             raise ShareUnavailableError(path)
 
-    core = mount(drive, "core")
+    core = mount_view(drive, "core")
     core.make_folder("good")
     core.write("good/a", OLD)
     core.interceptors["broken"] = broken
     assert core.read("good/a", 9) == OLD
     with pytest.raises(ShareUnavailableError):
         core.write("bad/a", NEW)
-    assert not core.interceptors.was_hidden("bad/a")  # it was not read
+    assert not core.interceptors.was_hidden("bad/a")  # Only failed reads hide a path.
     with pytest.raises(ShareUnavailableError):
         core.list_names("bad", 9)
     assert core.interceptors.was_hidden("bad/a")
     assert not core.interceptors.was_hidden("good/a")
 
 
-def test_a_slow_drive_hides_only_what_changes_meanwhile(drive: Drive, time: Time) -> None:
-    core = mount(drive, "core")
-    scout = mount(drive, "scout", lag(new=True, read=True))
+def test_slow_call_marks_only_paths_refreshed_during_it_as_hidden(
+    drive: Drive, time: FakeTime
+) -> None:
+    core = mount_view(drive, "core")
+    scout = mount_view(drive, "scout", make_lag(new=True, in_reads=True))
     core.write("a", NEW)
     core.write("b", NEW)
-    scout.interceptors["slow"] = lambda op, path: time.spend(60_000)
+    scout.interceptors["slow"] = lambda op, path: time.advance(60_000)
     assert scout.read("a", 9) == NEW
     assert scout.interceptors.hidden_paths == {"a", "b"}
     scout.interceptors.hidden_paths.clear()

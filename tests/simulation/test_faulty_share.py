@@ -1,4 +1,4 @@
-"""Each fault does what its name says, where and as often as it is told, and nothing else."""
+"""Tests that each `FaultyShare` fault has its effect on exactly the selected calls."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def memory() -> MemoryShare:
     return memory
 
 
-everything: dict[str, Callable[[Share], object]] = {
+CALLS_BY_OPERATION: dict[str, Callable[[Share], object]] = {
     "read": lambda share: share.read("p/a/one", 99),
     "read_part": lambda share: share.read_range("p/a/one", 2, 4),
     "entries": lambda share: share.list_entries("p/a", 9),
@@ -46,23 +46,23 @@ everything: dict[str, Callable[[Share], object]] = {
     "remove": lambda share: share.remove("p/a/one"),
     "make_folder": lambda share: share.make_folder("p/c"),
 }
-assert tuple(everything) == OPERATIONS
+assert tuple(CALLS_BY_OPERATION) == OPERATIONS
 
 
-def tree(share: Share, folder: str = "") -> dict[str, bytes | None]:
-    """Everything on a share; a folder is None."""
-    found: dict[str, bytes | None] = {}
+def read_tree(share: Share, folder: str = "") -> dict[str, bytes | None]:
+    """Return every path in a shared folder with its content, or None for a folder."""
+    entries: dict[str, bytes | None] = {}
     for name, size in share.list_entries(folder, 99):
         path = f"{folder}/{name}".lstrip("/")
-        found[path] = None if size is None else share.read(path, 99)
+        entries[path] = None if size is None else share.read(path, 99)
         if size is None:
-            found |= tree(share, path)
-    return found
+            entries |= read_tree(share, path)
+    return entries
 
 
-def test_without_faults_it_only_counts(memory: MemoryShare) -> None:
+def test_faulty_share_without_faults_only_records_calls(memory: MemoryShare) -> None:
     share = FaultyShare(memory)
-    for operate in everything.values():
+    for operate in CALLS_BY_OPERATION.values():
         operate(share)
     assert share.read_many(["p/b/one", "p/no"], 99)[0] == b"abcdefgh"
     assert share.calls == [
@@ -83,25 +83,25 @@ def test_without_faults_it_only_counts(memory: MemoryShare) -> None:
         ("full", ShareFullError),
     ],
 )
-def test_errors_strike_before_anything_is_done(
+def test_error_fault_raises_before_the_call_has_any_effect(
     memory: MemoryShare, op: str, name: str, error: type[ShareError]
 ) -> None:
-    before = tree(memory)
+    before = read_tree(memory)
     share = FaultyShare(memory, [Fault(name=name)])
     if name == "full" and op not in ("place", "place_file", "make_folder"):
-        everything[op](share)  # nothing that a full drive would refuse
+        CALLS_BY_OPERATION[op](share)  # A full drive does not refuse this operation.
         assert share.injected == []
         return
     with pytest.raises(error, match=f"injected {name}"):
-        everything[op](share)
-    assert tree(memory) == before
-    everything[op](share)
+        CALLS_BY_OPERATION[op](share)
+    assert read_tree(memory) == before
+    CALLS_BY_OPERATION[op](share)
     assert [call.op for call, _ in share.injected] == [op]
 
 
-class TestWhen:
-    def outcomes(self, share: Share, path: str = "p/a/one", count: int = 6) -> str:
-        """A message for each read: "." or "x"."""
+class TestFaultSelection:
+    def read_repeatedly(self, share: Share, path: str = "p/a/one", count: int = 6) -> str:
+        """Read a path repeatedly and return "." for each success and "x" for each error."""
         answers = share.read_many([path] * count, 99)
         return "".join("x" if isinstance(answer, ShareError) else "." for answer in answers)
 
@@ -115,19 +115,21 @@ class TestWhen:
             (1, 0, "......"),
         ],
     )
-    def test_position_and_number(
+    def test_fault_starts_at_given_call_and_repeats_given_times(
         self, memory: MemoryShare, at: int, times: int, expected: str
     ) -> None:
         share = FaultyShare(memory, [Fault(name="unavailable", at=at, times=times)])
-        assert self.outcomes(share) == expected
+        assert self.read_repeatedly(share) == expected
 
-    def test_only_matching_calls_count(self, memory: MemoryShare) -> None:
+    def test_fault_counts_only_calls_matching_its_operation_and_path(
+        self, memory: MemoryShare
+    ) -> None:
         share = FaultyShare(memory, [Fault(name="denied", op="read", path="p/b/*", at=2)])
         share.list_names("p/b", 9)
-        assert self.outcomes(share) == "......"
-        assert self.outcomes(share, "p/b/one") == ".x...."
+        assert self.read_repeatedly(share) == "......"
+        assert self.read_repeatedly(share, "p/b/one") == ".x...."
 
-    def test_the_first_fault_whose_turn_it_is_decides(self, memory: MemoryShare) -> None:
+    def test_first_listed_fault_applies_when_several_are_due(self, memory: MemoryShare) -> None:
         faults = [Fault(name="denied", at=2), Fault(name="unavailable", times=3)]
         share = FaultyShare(memory, faults)
         answers = share.read_many(["p/a/one"] * 4, 99)
@@ -140,7 +142,7 @@ class TestWhen:
             "unavailable",
         ]
 
-    def test_two_shares_with_the_same_faults_do_the_same(self, memory: MemoryShare) -> None:
+    def test_same_faults_give_identical_results(self, memory: MemoryShare) -> None:
         faults = [Fault(name="damaged", at=2), Fault(name="stale", at=3), Fault(name="hidden")]
         results = [
             [str(FaultyShare(memory, faults).read_many(["p/a/one"] * 5, 99)) for _ in range(2)]
@@ -149,21 +151,25 @@ class TestWhen:
 
 
 class TestWriting:
-    def test_torn(self, memory: MemoryShare) -> None:
+    def test_torn_write_stores_half_the_data_and_raises(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="torn")])
         with pytest.raises(ShareUnavailableError):
             share.write("p/a/one", b"ABCDEFG")
         assert memory.read("p/a/one", 99) == b"ABC"
 
-    def test_lost(self, memory: MemoryShare) -> None:
-        before = tree(memory)
+    def test_lost_write_reports_success_without_changing_anything(
+        self, memory: MemoryShare
+    ) -> None:
+        before = read_tree(memory)
         share = FaultyShare(memory, [Fault(name="lost", times=-1)])
         for op in ("place", "remove", "make_folder"):
-            everything[op](share)
-        assert tree(memory) == before
+            CALLS_BY_OPERATION[op](share)
+        assert read_tree(memory) == before
         assert len(share.injected) == 3
 
-    def test_conflict_copy(self, memory: MemoryShare) -> None:
+    def test_conflict_fault_keeps_replaced_content_as_conflict_copy(
+        self, memory: MemoryShare
+    ) -> None:
         share = FaultyShare(memory, [Fault(name="conflict_copy", times=-1)])
         share.write("p/a/x.json", b"first")
         share.write("p/a/one", b"new")
@@ -174,7 +180,9 @@ class TestWriting:
 
 
 class TestReading:
-    def test_damaged(self, memory: MemoryShare) -> None:
+    def test_damaged_read_changes_one_byte_but_not_the_stored_file(
+        self, memory: MemoryShare
+    ) -> None:
         share = FaultyShare(memory, [Fault(name="damaged", times=-1)])
         data = share.read("p/a/one", 99)
         assert len(data) == 8
@@ -183,13 +191,15 @@ class TestReading:
         assert share.read("p/a/empty", 99) == b""
         assert memory.read("p/a/one", 99) == b"12345678"
 
-    def test_stale_is_the_content_before(self, memory: MemoryShare) -> None:
+    def test_stale_read_returns_previous_content(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", at=2, times=2)])
         share.write("p/a/one", b"v1")
         share.write("p/a/one", b"v2")
         assert [share.read("p/a/one", 99) for _ in range(4)] == [b"v2", b"v1", b"v1", b"v2"]
 
-    def test_stale_of_what_others_placed(self, memory: MemoryShare) -> None:
+    def test_stale_read_returns_old_content_after_external_change_or_removal(
+        self, memory: MemoryShare
+    ) -> None:
         share = FaultyShare(memory, [Fault(name="stale", at=2, times=2)])
         assert share.read("p/a/one", 99) == b"12345678"
         memory.write("p/a/one", b"v2")
@@ -199,19 +209,19 @@ class TestReading:
         with pytest.raises(MissingError):
             share.read("p/a/one", 99)
 
-    def test_stale_of_an_empty_file(self, memory: MemoryShare) -> None:
+    def test_stale_read_can_return_empty_previous_content(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", times=-1)])
         share.write("p/a/one", b"")
         share.write("p/a/one", b"v2")
         assert share.read("p/a/one", 99) == b""
 
-    def test_stale_of_what_was_never_seen(self, memory: MemoryShare) -> None:
+    def test_stale_read_without_history_returns_current_state(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", times=-1)])
         assert share.read("p/a/one", 99) == b"12345678"
         with pytest.raises(MissingError):
             share.read("p/a/never", 99)
 
-    def test_hidden_from_reads_and_listings(self, memory: MemoryShare) -> None:
+    def test_hidden_file_is_missing_from_reads_and_listings(self, memory: MemoryShare) -> None:
         memory.write("p/a/two", b"x")
         memory.write("top", b"x")
         share = FaultyShare(memory, [Fault(name="hidden", path="*o[np]*", times=-1)])
@@ -224,7 +234,9 @@ class TestReading:
         share.remove("p/a/one")
         assert memory.list_names("p/a", 9) == ["two"]
 
-    def test_hidden_counts_what_would_have_shown_it(self, memory: MemoryShare) -> None:
+    def test_hidden_fault_counts_only_listings_that_contain_the_file(
+        self, memory: MemoryShare
+    ) -> None:
         share = FaultyShare(memory, [Fault(name="hidden", op="names", path="p/a/one", at=2)])
         assert share.list_names("p/b", 9) == ["one"]
         assert [share.list_names("p/a", 9) for _ in range(3)] == [["one"], [], ["one"]]
@@ -233,16 +245,20 @@ class TestReading:
 
 class TestKills:
     @pytest.mark.parametrize("op", OPERATIONS)
-    def test_before_and_after(self, memory: MemoryShare, op: str) -> None:
-        before = tree(memory)
+    def test_kill_before_prevents_the_call_and_kill_after_completes_it(
+        self, memory: MemoryShare, op: str
+    ) -> None:
+        before = read_tree(memory)
         with pytest.raises(Killed):
-            everything[op](FaultyShare(memory, [Fault(name="kill_before")]))
-        assert tree(memory) == before
+            CALLS_BY_OPERATION[op](FaultyShare(memory, [Fault(name="kill_before")]))
+        assert read_tree(memory) == before
         with pytest.raises(Killed):
-            everything[op](FaultyShare(memory, [Fault(name="kill_after")]))
-        assert (tree(memory) != before) == (op in ("place", "place_file", "remove", "make_folder"))
+            CALLS_BY_OPERATION[op](FaultyShare(memory, [Fault(name="kill_after")]))
+        assert (read_tree(memory) != before) == (
+            op in ("place", "place_file", "remove", "make_folder")
+        )
 
-    def test_torn(self, memory: MemoryShare) -> None:
+    def test_torn_kill_leaves_half_written_file(self, memory: MemoryShare) -> None:
         with pytest.raises(Killed):
             FaultyShare(memory, [Fault(name="kill_torn")]).write("p/a/two", b"abcd")
         assert memory.read("p/a/two", 99) == b"ab"
@@ -250,7 +266,9 @@ class TestKills:
             FaultyShare(memory, [Fault(name="kill_torn")]).write_chunks("p/a/two", [b"ef", b"gh"])
         assert memory.read("p/a/two", 99) == b"ef"
 
-    def test_a_kill_is_no_exception_and_may_be_another(self, memory: MemoryShare) -> None:
+    def test_kill_callback_is_configurable_and_killed_bypasses_except_exception(
+        self, memory: MemoryShare
+    ) -> None:
         def exit_now() -> None:
             raise SystemExit(9)
 
@@ -259,8 +277,8 @@ class TestKills:
             share.read_many(["p/a/one"], 99)
         assert not issubclass(Killed, Exception)
 
-    def test_at_every_call_of_a_run(self) -> None:
-        """The way it is meant to be used: count once, then kill at each."""
+    def test_sequence_can_be_killed_at_each_recorded_call(self) -> None:
+        """This is the intended use: record the calls once, then kill at each one."""
 
         def run(share: Share) -> None:
             share.make_folder("f")
@@ -280,7 +298,7 @@ class TestKills:
             assert memory.list_names("f", 9) == ["b"]
 
 
-def test_slow_waits_with_the_sleep_that_is_given(memory: MemoryShare) -> None:
+def test_slow_fault_waits_using_the_injected_sleep_function(memory: MemoryShare) -> None:
     waited: list[float] = []
     share = FaultyShare(memory, [Fault(name="slow", seconds=46.0)], sleep=waited.append)
     assert share.read("p/a/one", 99) == b"12345678"
@@ -289,22 +307,20 @@ def test_slow_waits_with_the_sleep_that_is_given(memory: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fault", "complaint"),
+    ("fault", "message"),
     [
-        ({"name": "tron"}, "no such fault"),
-        ({"name": "torn", "op": "read"}, "cannot happen"),
-        ({"name": "torn", "op": "write"}, "cannot happen"),
-        ({"name": "torn", "at": 0}, "at=0"),
-        ({"name": "torn", "times": -2}, "times=-2"),
+        ({"name": "tron"}, "unknown fault"),
+        ({"name": "torn", "op": "read"}, "does not apply"),
+        ({"name": "torn", "op": "write"}, "does not apply"),
+        ({"name": "torn", "at": 0}, "not 0 and 1"),
+        ({"name": "torn", "times": -2}, "not 1 and -2"),
     ],
 )
-def test_a_fault_that_could_never_strike_is_our_own_mistake(
-    fault: dict[str, str], complaint: str
-) -> None:
-    with pytest.raises(ValueError, match=complaint):
+def test_invalid_fault_definition_raises_value_error(fault: dict[str, str], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         Fault(**fault)  # type: ignore[arg-type]
 
 
-def test_every_fault_has_a_name_and_is_data() -> None:
+def test_faults_and_calls_are_comparable_values() -> None:
     assert {Fault(name=name) for name in FAULT_NAMES} == {Fault(name=name) for name in FAULT_NAMES}
     assert Call("read", "a") == ("read", "a")

@@ -1,4 +1,4 @@
-"""Peers with troubles of their own, played: told, told again, over; and all know it in the end."""
+"""Tests that simulated health issues are reported, repeated and resolved on every peer."""
 
 from __future__ import annotations
 
@@ -16,38 +16,42 @@ SCENARIO = "under-the-weather"
 
 @pytest.fixture
 def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
-    """The worlds of the runs that a test makes."""
-    made: list[World] = []
+    """Collect the worlds that the test's simulation runs create."""
+    created: list[World] = []
 
-    class Kept(World):
+    class RecordedWorld(World):
         def __init__(self, plan: Plan, cluster: str) -> None:
             super().__init__(plan, cluster)
-            made.append(self)
+            created.append(self)
 
-    monkeypatch.setattr(run, "World", Kept)
-    return made
+    monkeypatch.setattr(run, "World", RecordedWorld)
+    return created
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
-def test_what_was_wrong_is_over_for_everybody(seed: int, worlds: list[World]) -> None:
-    """CHECK-1, CHECK-3, CHECK-4, CHECK-7: whoever died, was halted or alone meanwhile."""
-    outcome = run.run_simulation(Plan(load_scenario(SCENARIO), seed, ticks=50))
-    assert not outcome.violations
-    assert sum(strike.fault == "unwell" for strike in outcome.strikes) > 2
-    told = [
+def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
+    seed: int, worlds: list[World]
+) -> None:
+    """CHECK-1, CHECK-3, CHECK-4, CHECK-7."""
+    result = run.run_simulation(Plan(load_scenario(SCENARIO), seed, ticks=50))
+    assert not result.violations
+    assert sum(fault.fault == "unwell" for fault in result.strikes) > 2
+    alerts = [
         canonical.decode(entry.data)
-        for one in worlds[0].list_honest_members()
-        for entry in homes.list_written(one, "alert")
+        for member in worlds[0].list_honest_members()
+        for entry in homes.list_written(member, "alert")
         if entry.auto
     ]
-    firsts = [one for one in told if one.get("re") is None]
-    ends = [one for one in told if one.get("re") and one["body"].get("severity") == "info"]
-    assert len(firsts) > 2
-    assert len(ends) == len(firsts), "each has one end"
-    assert len(told) > len(firsts) + len(ends), "and some were told again"
+    first_alerts = [alert for alert in alerts if alert.get("re") is None]
+    all_clears = [
+        alert for alert in alerts if alert.get("re") and alert["body"].get("severity") == "info"
+    ]
+    assert len(first_alerts) > 2
+    assert len(all_clears) == len(first_alerts), "each issue has exactly one all-clear"
+    assert len(alerts) > len(first_alerts) + len(all_clears), "some alerts were repeated"
 
 
-def test_it_comes_only_where_a_scenario_names_it() -> None:
+def test_opt_in_faults_occur_only_if_the_scenario_names_them() -> None:
     for seed in range(40):
         drawn = Plan(load_scenario("any-weather"), seed).get_fault_rates()
         assert not {*OPT_IN_FAULTS} & drawn.keys()

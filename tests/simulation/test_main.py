@@ -1,4 +1,4 @@
-"""The tools of developers: what fails is kept, played again, and made as short as it goes."""
+"""Tests for the `soak`, `replay` and `compare` developer commands."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from tests.simulation.__main__ import main
 
 pytestmark = pytest.mark.slow
 
-# Messages of the last round are never processed where no quiet round follows.
-RESTLESS = """
+# The quiet phase is too short for the last messages to be processed, so every seed fails.
+FAILING_SCENARIO = """
 about = "No time to settle."
 peers = 3
 ticks = 4
@@ -22,28 +22,32 @@ note = 400
 """
 
 
-def test_what_fails_is_kept_and_made_smaller(
+def test_soak_saves_failing_seed_and_replay_minimises_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    Path("restless.toml").write_text(RESTLESS)
-    words = ["--scenario", "restless.toml", "--seeds", "2", "--from", "1", "--workers", "1"]
-    assert main(["soak", *words]) == 1
-    said = capsys.readouterr().out
-    assert "2 seeds of restless.toml from 1 on: 2 broke a promise" in said
+    Path("restless.toml").write_text(FAILING_SCENARIO)
+    args = ["--scenario", "restless.toml", "--seeds", "2", "--from", "1", "--workers", "1"]
+    assert main(["soak", *args]) == 1
+    output = capsys.readouterr().out
+    assert "2 seeds of restless.toml starting at 1: 2 violated" in output
     file = "failing-seeds/restless-1.json"
-    assert f"python -m tests.simulation replay {file} --minimise\n" in said
+    assert f"python -m tests.simulation replay {file} --minimise\n" in output
     Path("restless.toml").unlink()
     assert main(["replay", file, "--minimise"]) == 1
-    said = capsys.readouterr().out
-    assert "A PROMISE WAS BROKEN: restless.toml, seed 1" in said
-    assert "\n2 peers, " in said
-    assert said.endswith("python -m tests.simulation replay failing-seeds/restless-1-small.json\n")
+    output = capsys.readouterr().out
+    assert ": restless.toml, seed 1\n" in output
+    assert "\n2 peers, " in output
+    assert output.endswith(
+        "python -m tests.simulation replay failing-seeds/restless-1-small.json\n"
+    )
     assert main(["replay", "failing-seeds/restless-1-small.json"]) == 1
 
 
-def test_scenarios_stand_side_by_side(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_compare_prints_statistics_and_fails_on_violation(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     file = tmp_path / "restless.toml"
-    file.write_text(RESTLESS)
+    file.write_text(FAILING_SCENARIO)
     assert main(["compare", str(file), str(file), "--seed", "3"]) == 1
-    assert "messages promised" in capsys.readouterr().out
+    assert "messages sent" in capsys.readouterr().out

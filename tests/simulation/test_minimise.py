@@ -1,4 +1,4 @@
-"""Minimising: what is left fails in the same way, and nothing that is left can be spared."""
+"""Tests that a minimised plan fails in the same way and contains nothing unnecessary."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.simulation.minimise import ddmin, minimise_plan
 
 pytestmark = pytest.mark.slow
 
-STRIKES = tuple(
+FAULT_KEYS = tuple(
     f"{name}:{number}:{fault}"
     for number in range(20)
     for name in ("core", "scout", "smith")
@@ -24,10 +24,10 @@ STRIKES = tuple(
 
 
 @dataclass
-class Bug:
-    """A run that breaks a promise exactly if all of this is in the plan."""
+class FakeBug:
+    """A fake simulator that fails exactly if the plan contains all the listed elements."""
 
-    strikes: frozenset[str] = frozenset({"core:5:kill", "scout:9:torn"})
+    faults: frozenset[str] = frozenset({"core:5:kill", "scout:9:torn"})
     messages: frozenset[str] = frozenset({"core:4", "scout:2"})
     names: frozenset[str] = frozenset({"core", "scout"})
     ticks: int = 10
@@ -39,142 +39,144 @@ class Bug:
         self.runs.append(plan)
         ticks, quiet = plan.count_rounds()
         names = plan.list_peer_names()
-        struck = [
+        injected = [
             key
-            for key in STRIKES
+            for key in FAULT_KEYS
             if plan.allows_fault(key)
             and key.split(":")[0] in names
             and int(key.split(":")[1]) < ticks
         ]
-        broken = (
-            self.strikes <= set(struck)
+        fails = (
+            self.faults <= set(injected)
             and all(map(plan.allows_messages, self.messages))
             and self.names <= set(names)
             and ticks >= self.ticks
         )
-        found = make_violation(self.round if self.round >= 0 else ticks + quiet - 1, self.checker)
-        return make_result(plan, struck, [found] if broken else [])
+        violation = make_violation(
+            self.round if self.round >= 0 else ticks + quiet - 1, self.checker
+        )
+        return make_result(plan, injected, [violation] if fails else [])
 
 
-def test_the_known_minimum_is_found() -> None:
-    bug = Bug()
+def test_minimiser_finds_the_known_minimal_plan() -> None:
+    bug = FakeBug()
     plan = Plan(make_scenario(), 3)
     small = minimise_plan(plan, bug)
     assert small == replace(
-        plan, ticks=10, quiet=0, only=bug.strikes, messages=bug.messages, names=("core", "scout")
+        plan, ticks=10, quiet=0, only=bug.faults, messages=bug.messages, names=("core", "scout")
     )
     assert len(bug.runs) <= 400
     assert bug(small).violations == (make_violation(9),)
 
 
-def test_it_is_deterministic() -> None:
-    first = Bug()
-    second = Bug()
+def test_minimiser_is_deterministic() -> None:
+    first = FakeBug()
+    second = FakeBug()
     assert minimise_plan(Plan(make_scenario(), 3), first) == minimise_plan(
         Plan(make_scenario(), 3), second
     )
     assert first.runs == second.runs
 
 
-def test_what_does_not_fail_stays_as_it_is() -> None:
-    bug = Bug(ticks=99)
+def test_minimiser_returns_passing_plan_unchanged() -> None:
+    bug = FakeBug(ticks=99)
     plan = Plan(make_scenario(), 3)
     assert minimise_plan(plan, bug) is plan
     assert len(bug.runs) == 1
 
 
-def test_what_is_broken_only_in_the_end_keeps_its_quiet_phase() -> None:
-    """A shorter quiet phase would break that promise all by itself."""
-    small = minimise_plan(Plan(make_scenario(), 3), Bug(round=-1))
+def test_minimiser_keeps_quiet_phase_for_violation_in_last_round() -> None:
+    """A shorter quiet phase would cause such a violation by itself."""
+    small = minimise_plan(Plan(make_scenario(), 3), FakeBug(round=-1))
     assert small.quiet is None
-    assert (small.ticks, small.only) == (10, Bug.strikes)
+    assert (small.ticks, small.only) == (10, FakeBug.faults)
 
 
-def test_a_run_that_fails_only_in_the_end_is_not_the_same() -> None:
-    bug = Bug()
+def test_minimiser_ignores_candidates_that_fail_only_in_last_round() -> None:
+    bug = FakeBug()
 
     def fails(plan: Plan) -> RunResult:
-        outcome = bug(plan)
-        if outcome.ok:  # whatever else is left out, something is unsettled
+        result = bug(plan)
+        if result.ok:  # Every other plan fails in its last round.
             ticks, quiet = plan.count_rounds()
             return make_result(plan, (), [make_violation(ticks + quiet - 1)])
-        return outcome
+        return result
 
-    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.strikes
+    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.faults
 
 
-def test_a_fault_that_does_something_and_denies_it_is_found() -> None:
-    """`strike` must do nothing where it returns None; one that does is part of the story."""
-    given = replace(make_scenario(), faults={"kill": 10, "torn": 10})
-    secret = "smith:7:torn"
+def test_minimiser_finds_fault_that_has_an_effect_but_is_not_reported() -> None:
+    """A fault that returns None should change nothing, but a buggy one might."""
+    scenario = replace(make_scenario(), faults={"kill": 10, "torn": 10})
+    unreported = "smith:7:torn"
 
     def fails(plan: Plan) -> RunResult:
-        struck = [key for key in STRIKES if plan.allows_fault(key) and key != secret]
-        broken = (
-            plan.allows_fault(secret)
+        injected = [key for key in FAULT_KEYS if plan.allows_fault(key) and key != unreported]
+        is_failing = (
+            plan.allows_fault(unreported)
             and "smith" in plan.list_peer_names()
             and plan.count_rounds()[0] > 9
         )
-        return make_result(plan, struck, [make_violation(9)] if broken else [])
+        return make_result(plan, injected, [make_violation(9)] if is_failing else [])
 
-    assert minimise_plan(Plan(given, 3), fails).only == frozenset({secret})
+    assert minimise_plan(Plan(scenario, 3), fails).only == frozenset({unreported})
 
 
-def test_another_checker_is_another_matter() -> None:
-    bug = Bug()
+def test_minimiser_ignores_violations_from_another_checker() -> None:
+    bug = FakeBug()
 
     def fails(plan: Plan) -> RunResult:
-        outcome = bug(plan)
+        result = bug(plan)
         return (
-            outcome
-            if not outcome.ok
-            else make_result(plan, (), [make_violation(1, "nothing-twice")])
+            result if not result.ok else make_result(plan, (), [make_violation(1, "nothing-twice")])
         )
 
-    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.strikes
+    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.faults
 
 
-@pytest.mark.parametrize("runs_max", [1, 2, 10, 50])
-def test_no_more_runs_than_allowed_and_still_a_plan_that_fails(runs_max: int) -> None:
-    bug = Bug()
-    told: list[int] = []
+@pytest.mark.parametrize("max_runs", [1, 2, 10, 50])
+def test_minimiser_respects_run_limit_and_returns_failing_plan(max_runs: int) -> None:
+    bug = FakeBug()
+    progress: list[int] = []
     small = minimise_plan(
-        Plan(make_scenario(), 3), bug, runs_max, lambda runs, best: told.append(runs)
+        Plan(make_scenario(), 3), bug, max_runs, lambda runs, best: progress.append(runs)
     )
-    assert len(bug.runs) <= runs_max
-    assert told == list(range(2, len(bug.runs) + 1))
+    assert len(bug.runs) <= max_runs
+    assert progress == list(range(2, len(bug.runs) + 1))
     assert not bug(small).ok
 
 
-def test_a_smaller_plan_is_left_as_small() -> None:
-    small = minimise_plan(Plan(make_scenario(), 3), Bug())
-    assert minimise_plan(small, Bug()) == small
+def test_minimising_a_minimal_plan_changes_nothing() -> None:
+    small = minimise_plan(Plan(make_scenario(), 3), FakeBug())
+    assert minimise_plan(small, FakeBug()) == small
 
 
 @given(st.integers(0, 60).flatmap(lambda n: st.tuples(st.just(n), st.sets(st.integers(0, 60)))))
-def test_delta_debugging_finds_what_is_needed(case: tuple[int, set[int]]) -> None:
-    size, wanted = case
-    needed = {one for one in wanted if one < size}
-    asked: list[tuple[int, ...]] = []
+def test_ddmin_returns_exactly_the_required_items(case: tuple[int, set[int]]) -> None:
+    size, candidates = case
+    needed = {item for item in candidates if item < size}
+    calls: list[tuple[int, ...]] = []
 
-    def fails(some: list[int]) -> bool:
-        asked.append(tuple(some))
-        return needed <= set(some)
+    def fails(subset: list[int]) -> bool:
+        calls.append(tuple(subset))
+        return needed <= set(subset)
 
     assert ddmin(range(size), fails) == sorted(needed)
-    assert len(asked) <= 4 * (size + 1) * (len(needed) + 1)
+    assert len(calls) <= 4 * (size + 1) * (len(needed) + 1)
 
 
 @given(st.sets(st.integers(0, 40), min_size=1), st.integers(1, 5))
-def test_nothing_that_is_left_can_be_spared_even_if_it_is_no_simple_matter(
+def test_ddmin_result_has_no_removable_item_for_non_monotonic_predicate(
     items: set[int], modulus: int
 ) -> None:
-    def fails(some: list[int]) -> bool:  # more of it is not always worse
-        return sum(some) % modulus == total and bool(some)
+    def fails(subset: list[int]) -> bool:  # A superset of a failing subset may pass.
+        return sum(subset) % modulus == total and bool(subset)
 
     total = sum(items) % modulus
-    left = ddmin(sorted(items), fails)
-    assert fails(left)
-    assert len(left) == 1 or not any(
-        fails(left[:at] + left[at + 1 :]) for at in range(len(left)) if len(left) > 1
+    minimal = ddmin(sorted(items), fails)
+    assert fails(minimal)
+    assert len(minimal) == 1 or not any(
+        fails(minimal[:index] + minimal[index + 1 :])
+        for index in range(len(minimal))
+        if len(minimal) > 1
     )

@@ -1,4 +1,4 @@
-"""Plans: all that decides a run, and the words and files that say it again."""
+"""Tests for simulation plans, their command lines and their saved files."""
 
 from __future__ import annotations
 
@@ -16,55 +16,57 @@ from tests.simulation import replay
 DRAWN = faults.load_faults().keys() - set(OPT_IN_FAULTS)
 
 
-def story(name: str = "any-weather", faults: str = '"drawn"') -> scenario.Scenario:
+def make_scenario(name: str = "any-weather", faults: str = '"drawn"') -> scenario.Scenario:
     text = f'about = "x"\npeers = [3, 7]\nticks = 84\nquiet = 16\nfaults = {faults}'
     return scenario.parse_scenario(text, name)
 
 
-def test_half_of_the_faults_are_drawn_at_rates_of_every_size() -> None:
-    drawn = [Plan(story(), seed).get_fault_rates() for seed in range(400)]
-    on = Counter(name for rates in drawn for name in rates)
-    assert on.keys() == DRAWN
-    assert all(140 <= on[name] <= 260 for name in DRAWN)
-    rates = Counter(rate for one in drawn for rate in one.values())
+def test_each_fault_is_drawn_for_half_of_seeds_with_uniform_rate_choice() -> None:
+    drawn = [Plan(make_scenario(), seed).get_fault_rates() for seed in range(400)]
+    enabled = Counter(name for rates in drawn for name in rates)
+    assert enabled.keys() == DRAWN
+    assert all(140 <= enabled[name] <= 260 for name in DRAWN)
+    rates = Counter(rate for seed_rates in drawn for rate in seed_rates.values())
     assert set(rates) == set(RATES_PERMILLE)
     assert max(rates.values()) < 1.3 * min(rates.values())
     assert list(drawn[0]) == sorted(drawn[0])
 
 
-def test_a_new_fault_changes_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    many = Plan(story(), 5).get_fault_rates()
+def test_adding_a_fault_type_does_not_change_other_drawn_rates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    many = Plan(make_scenario(), 5).get_fault_rates()
     fewer = dict([*faults.load_faults().items()][::2])
-    monkeypatch.setattr(plan, "known", lambda: fewer)
-    few = Plan(story(), 5).get_fault_rates()
+    monkeypatch.setattr(plan, "load_faults", lambda: fewer)
+    few = Plan(make_scenario(), 5).get_fault_rates()
     assert few == {name: rate for name, rate in many.items() if name in fewer}
 
 
-def test_rates_are_those_of_the_scenario_unless_somebody_says_otherwise() -> None:
-    given = story("mine", '{ "torn" = 3, "kill" = 5 }')
-    assert Plan(given, 1).get_fault_rates() == {"kill": 5, "torn": 3}
-    assert Plan(given, 1, faults={}).get_fault_rates() == {}
-    assert Plan(given, 1, faults={"full": 9}).get_fault_rates() == {"full": 9}
+def test_plan_uses_scenario_fault_rates_unless_overridden() -> None:
+    custom = make_scenario("mine", '{ "torn" = 3, "kill" = 5 }')
+    assert Plan(custom, 1).get_fault_rates() == {"kill": 5, "torn": 3}
+    assert Plan(custom, 1, faults={}).get_fault_rates() == {}
+    assert Plan(custom, 1, faults={"full": 9}).get_fault_rates() == {"full": 9}
 
 
-def test_the_number_of_peers_is_drawn_from_the_seed_unless_it_is_said() -> None:
-    counts = Counter(len(Plan(story(), seed).list_peer_names()) for seed in range(300))
+def test_peer_count_is_drawn_from_seed_unless_overridden() -> None:
+    counts = Counter(len(Plan(make_scenario(), seed).list_peer_names()) for seed in range(300))
     assert set(counts) == {3, 4, 5, 6, 7}
-    assert Plan(story(), 1, peers=2).list_peer_names() == ("core", "librarian")
-    some = Plan(story(), 1, peers=5, names=("warden", "core", "nobody"))
-    assert some.list_peer_names() == ("core", "warden")
+    assert Plan(make_scenario(), 1, peers=2).list_peer_names() == ("core", "librarian")
+    restricted = Plan(make_scenario(), 1, peers=5, names=("warden", "core", "nobody"))
+    assert restricted.list_peer_names() == ("core", "warden")
 
 
-def test_what_is_left_out_does_not_happen() -> None:
-    whole = Plan(story(), 1)
-    part = Plan(story(), 1, only=frozenset({"a"}), messages=frozenset("b"))
-    assert whole.allows_fault("a")
-    assert whole.allows_messages("a")
+def test_plan_allows_only_listed_faults_and_message_slots() -> None:
+    unrestricted = Plan(make_scenario(), 1)
+    restricted = Plan(make_scenario(), 1, only=frozenset({"a"}), messages=frozenset("b"))
+    assert unrestricted.allows_fault("a")
+    assert unrestricted.allows_messages("a")
     assert [
-        part.allows_fault("a"),
-        part.allows_fault("b"),
-        part.allows_messages("a"),
-        part.allows_messages("b"),
+        restricted.allows_fault("a"),
+        restricted.allows_fault("b"),
+        restricted.allows_messages("a"),
+        restricted.allows_messages("b"),
     ] == [
         True,
         False,
@@ -73,24 +75,28 @@ def test_what_is_left_out_does_not_happen() -> None:
     ]
 
 
-def test_the_command_says_everything_that_differs_from_the_scenario() -> None:
-    assert Plan(story(), 42).format_command() == "peer simulate any-weather --seed 42"
-    given = Plan(story("my office.toml"), 7, 3, 20, faults={"full": 9, "torn": 10})
-    assert given.format_command() == (
+def test_replay_command_includes_every_override() -> None:
+    assert Plan(make_scenario(), 42).format_command() == "peer simulate any-weather --seed 42"
+    custom = Plan(make_scenario("my office.toml"), 7, 3, 20, faults={"full": 9, "torn": 10})
+    assert custom.format_command() == (
         "peer simulate 'my office.toml' --seed 7 --peers 3 --ticks 20 --faults full=9,torn=10"
     )
-    none = Plan(story("office"), 7, faults={}, only=frozenset())
-    assert none.format_command() == "peer simulate office --seed 7 --faults none"
+    faultless = Plan(make_scenario("office"), 7, faults={}, only=frozenset())
+    assert faultless.format_command() == "peer simulate office --seed 7 --faults none"
 
 
-def test_a_plan_is_kept_and_comes_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_saved_plan_loads_back_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     at = ({"round": 1, "fault": "kill"},)
-    office = replace(story("/home/kim/My Office.toml"), names=("ann",), at=at)
-    some = Plan(office, 9, 3, 40, 2, {"full": 9}, frozenset({"ann:1:kill"}), frozenset(), ("ann",))
-    found = [Violation("lost", 7, 3, "core", "a message is gone")]
-    path = replay.save_plan(some, found, "trace", suffix="-small")
+    office = replace(make_scenario("/home/kim/My Office.toml"), names=("ann",), at=at)
+    original = Plan(
+        office, 9, 3, 40, 2, {"full": 9}, frozenset({"ann:1:kill"}), frozenset(), ("ann",)
+    )
+    violations = [Violation("lost", 7, 3, "core", "a message is gone")]
+    path = replay.save_plan(original, violations, "trace", suffix="-small")
     assert path == "failing-seeds/my-office-9-small.json"
     assert "a message is gone" in Path(path).read_text()
-    assert replay.load_plan(path) == some
-    assert replay.load_plan(replay.save_plan(Plan(story(), 0), [])) == Plan(story(), 0)
+    assert replay.load_plan(path) == original
+    assert replay.load_plan(replay.save_plan(Plan(make_scenario(), 0), [])) == Plan(
+        make_scenario(), 0
+    )

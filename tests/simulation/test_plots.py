@@ -1,4 +1,4 @@
-"""Plots are drawn where matplotlib is installed, and what is missing is told before a run."""
+"""Tests for plotting a simulation run and for validating the plot path beforehand."""
 
 from __future__ import annotations
 
@@ -13,26 +13,28 @@ from soma_protocol.errors import UsageError
 from tests.simulation.fakes import make_result, make_scenario, make_violation
 
 
-@pytest.mark.parametrize("kind", ["png", "svg", "pdf"])
-def test_a_run_is_drawn(kind: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("extension", ["png", "svg", "pdf"])
+def test_simulation_result_is_plotted_in_each_image_format(extension: str, tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
-    outcome = make_result(
+    result = make_result(
         Plan(make_scenario(), 3), ["core:2:kill", "scout:3:torn"], [make_violation(4)]
     )
-    path = str(tmp_path / f"run.{kind}")
+    path = str(tmp_path / f"run.{extension}")
     plots.validate_plot_path(path)
-    plots.plot_result(outcome, path)
+    plots.plot_result(result, path)
     assert Path(path).stat().st_size > 5_000
 
 
-def test_what_cannot_be_written_is_told(tmp_path: Path) -> None:
+def test_plot_path_with_bad_extension_or_missing_folder_is_rejected(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
-    for path, words in (("run.doc", "end it in"), ("no/run.png", "does not exist")):
-        with pytest.raises(UsageError, match=words):
+    for path, message in (("run.doc", "unsupported file type"), ("no/run.png", "does not exist")):
+        with pytest.raises(UsageError, match=message):
             plots.validate_plot_path(str(tmp_path / path))
 
 
-def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plot_without_matplotlib_names_the_extra_to_install(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib.backend_bases", None)
     with pytest.raises(UsageError, match=r"soma-network\[plot\]"):
         plots.validate_plot_path("run.png")

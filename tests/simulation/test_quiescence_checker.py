@@ -1,4 +1,4 @@
-"""The checker of quiet lets pages of feeds go that had their 90 days, and nothing else."""
+"""Tests that the quiescence checker tolerates only the removal of expired feed pages."""
 
 from __future__ import annotations
 
@@ -16,83 +16,85 @@ from soma_protocol import DAY_MS
 PAGE, YOUNGER = (f"peers/core/outbox/feed/aaaaaaaa.{seq}.page" for seq in (1, 2))
 OWN = "a" * 64
 SHARED = "b" * 64
-IDLE_CALLS = 14 + 1 + 1 + 1  # one member, one page and the folder of files that are left
+IDLE_CALLS = 14 + 1 + 1 + 1  # Base, one member, one feed page and the attachment folder.
 
 
-def page(*files: str) -> bytes:
-    return orjson.dumps({"items": [{"attachments": [{"sha256": one} for one in files]}]})
+def encode_page(*files: str) -> bytes:
+    return orjson.dumps({"items": [{"attachments": [{"sha256": digest} for digest in files]}]})
 
 
-class Core:
+class FakeInstance:
     """An honest peer with an empty home."""
 
     name = "core"
     honest = True
-    view = SimpleNamespace(lists=lambda folder: ())
+    view = SimpleNamespace(peek_names=lambda folder: ())
     home = SimpleNamespace(
-        db=SimpleNamespace(one=lambda *_: (0,), read=lambda *_: []),
-        state=SimpleNamespace(flags=lambda _: ()),
+        db=SimpleNamespace(read_one=lambda *_: (0,), read=lambda *_: []),
+        state=SimpleNamespace(list_suffixes=lambda _: ()),
     )
 
 
-class Small:
-    """A world of core alone in its last round: what lies there, and what core makes of it."""
+class FinalRound:
+    """A one-peer world in its last round, with two feed pages written `days` days apart."""
 
     def __init__(self, days: int) -> None:
-        core: Any = Core()
-        self.lying = {PAGE: page(OWN, SHARED), YOUNGER: page(SHARED)}
-        self.lying |= {f"peers/core/blobs/{one}": b"." for one in (OWN, SHARED)}
+        core: Any = FakeInstance()
+        self.files = {PAGE: encode_page(OWN, SHARED), YOUNGER: encode_page(SHARED)}
+        self.files |= {f"peers/core/blobs/{digest}": b"." for digest in (OWN, SHARED)}
         world: Any = SimpleNamespace(
-            plan=SimpleNamespace(rounds=lambda: (2, 4)),
+            plan=SimpleNamespace(count_rounds=lambda: (2, 4)),
             quiet=False,
             round=0,
             now_ms=0,
             instances={"core": core},
-            honest=lambda: [SimpleNamespace(name="core", on=True)],
-            drive=SimpleNamespace(files=self.files),
-            violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
+            list_honest_members=lambda: [SimpleNamespace(name="core", powered_on=True)],
+            drive=SimpleNamespace(list_files=self.list_files),
+            make_violation=lambda checker, peer_name, text: Violation(
+                checker, 0, 0, peer_name, text
+            ),
         )
         self.core = core
         self.world = world
-        self.check = QuiescenceChecker(world)
-        self.check.on_file_written(self.core, PAGE, b"")
+        self.checker = QuiescenceChecker(world)
+        self.checker.on_file_written(self.core, PAGE, b"")
         self.world.now_ms = days * DAY_MS
-        self.check.on_file_written(self.core, YOUNGER, b"")
+        self.checker.on_file_written(self.core, YOUNGER, b"")
         self.world.quiet = True
         self.world.round = 3
-        self.check.on_round_end()
+        self.checker.on_round_end()
         self.world.round = 5
 
-    def files(self, below: str = "") -> dict[str, bytes]:
-        return {path: data for path, data in self.lying.items() if path.startswith(below)}
+    def list_files(self, below: str = "") -> dict[str, bytes]:
+        return {path: data for path, data in self.files.items() if path.startswith(below)}
 
-    def loses(self, *paths: str, calls: int) -> None:
-        self.check.before_operation(self.core, "tick")
+    def tick_and_remove(self, *paths: str, calls: int) -> None:
+        self.checker.before_operation(self.core, "tick")
         for path in paths:
-            del self.lying[path]
-        self.check.after_operation(self.core, "tick", calls)
-        self.check.on_round_end()
+            del self.files[path]
+        self.checker.after_operation(self.core, "tick", calls)
+        self.checker.on_round_end()
 
 
 @pytest.mark.parametrize("days", [84, 91])
-def test_an_old_page_goes_in_a_call_with_the_files_that_it_alone_names(days: int) -> None:
-    Small(days).loses(PAGE, f"peers/core/blobs/{OWN}", calls=IDLE_CALLS + 2)
+def test_checker_allows_removing_expired_feed_page_and_its_unshared_attachments(days: int) -> None:
+    FinalRound(days).tick_and_remove(PAGE, f"peers/core/blobs/{OWN}", calls=IDLE_CALLS + 2)
 
 
 @pytest.mark.parametrize(
-    ("days", "paths", "calls", "why"),
+    ("days", "paths", "calls", "message"),
     [
         (91, (PAGE,), IDLE_CALLS + 2, "an idle tick makes"),
-        (91, (YOUNGER,), IDLE_CALLS, "changed in a round"),
-        (91, (PAGE, f"peers/core/blobs/{SHARED}"), IDLE_CALLS + 1, "changed in a round"),
-        (82, (PAGE,), IDLE_CALLS, "changed in a round"),
+        (91, (YOUNGER,), IDLE_CALLS, "should be idle"),
+        (91, (PAGE, f"peers/core/blobs/{SHARED}"), IDLE_CALLS + 1, "should be idle"),
+        (82, (PAGE,), IDLE_CALLS, "should be idle"),
         (82, (PAGE,), IDLE_CALLS + 1, "an idle tick makes"),
     ],
 )
-def test_anything_beyond_that_is_noticed(
-    days: int, paths: tuple[str, ...], calls: int, why: str
+def test_checker_reports_extra_calls_and_removal_of_unexpired_files(
+    days: int, paths: tuple[str, ...], calls: int, message: str
 ) -> None:
-    small = Small(days)
+    final_round = FinalRound(days)
     with pytest.raises(InvariantViolation) as caught:
-        small.loses(*paths, calls=calls)
-    assert why in str(caught.value)
+        final_round.tick_and_remove(*paths, calls=calls)
+    assert message in str(caught.value)

@@ -1,6 +1,6 @@
-"""What simulated networks found, told as short stories: one for each fault of the product.
+"""Hand-written regression tests for bugs that the simulator found.
 
-Found by `peer simulate` in any weather; some of the runs are in `tests/simulation/cases/`.
+Minimised versions of some of the original runs are in `tests/simulation/cases/`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,14 @@ from soma_registry.memory import MemoryShare
 from tests.support import homes
 from tests.support.network import Network, fail_always, make_insight, make_network
 
-TWIN = "core: two of its twin"
+CLONE_MESSAGE = "core: two of its twin"
 
 
-def test_what_two_lives_published_at_one_place_reaches_everybody() -> None:
-    """EPOCH-4: readers hold the page of one life; the other one comes again after the repair."""
+def test_items_published_at_same_position_before_and_after_restore_both_arrive() -> None:
+    """Recipients hold the page from before the restore; the other is resent after the repair.
+
+    See EPOCH-4.
+    """
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
     network.send("core", "all", make_insight("of a life that was lost"))
@@ -32,7 +35,7 @@ def test_what_two_lives_published_at_one_place_reaches_everybody() -> None:
     network.run_rounds(1, only=["scout", "smith"])
     lost_page = network.list_files("peers/core/outbox/feed")
     for path in [*lost_page, layout.heartbeat_path("core")]:
-        network.memory.remove(path)  # nothing tells the restored home of the other life
+        network.memory.remove(path)  # Leave the restored home no evidence of its later activity.
     network.restart("core", backup)
     network.send("core", "all", make_insight("of a backup"))
     network.run_rounds(2)
@@ -43,8 +46,8 @@ def test_what_two_lives_published_at_one_place_reaches_everybody() -> None:
         assert network.processed(name) == ["core: of a backup", "core: of a life that was lost"]
 
 
-def test_what_was_published_long_ago_is_not_published_again() -> None:
-    """EPOCH-4: a repair offers what is younger than 30 days."""
+def test_repair_republishes_only_items_younger_than_30_days() -> None:
+    """EPOCH-4."""
     network = make_network()
     network.send("core", "all", make_insight("old"))
     network.run_rounds(2, hours=31 * 24)
@@ -58,9 +61,12 @@ def test_what_was_published_long_ago_is_not_published_again() -> None:
 
 
 @pytest.mark.parametrize("to", [None, "scout"], ids=["feed", "mail"])
-@pytest.mark.parametrize("junk", [b"{}", b"copied"], ids=["no page", "a page of another place"])
-def test_a_false_page_in_my_own_outbox_goes(to: str | None, junk: bytes) -> None:
-    """SEND-11: only I can clear it, and every reader would read it at every tick."""
+@pytest.mark.parametrize("junk", [b"{}", b"copied"], ids=["not a page", "page from another path"])
+def test_invalid_page_in_own_outbox_is_quarantined_and_removed(to: str | None, junk: bytes) -> None:
+    """Only the owner can remove it, and every recipient would otherwise read it on every tick.
+
+    See SEND-11.
+    """
     network = make_network()
     network.send("core", "all", make_insight("genuine"))
     genuine = network.read_file(network.list_files("peers/core/outbox/feed")[0])
@@ -78,8 +84,8 @@ def test_a_false_page_in_my_own_outbox_goes(to: str | None, junk: bytes) -> None
     assert network.record_round_writes() == []
 
 
-def test_a_page_of_a_lost_life_stays_in_my_outbox() -> None:
-    """SEND-11: my key signed it for this place, so it was promised; until somebody breaks it."""
+def test_page_signed_before_restore_stays_in_outbox_until_it_is_damaged() -> None:
+    """The peer's key signed it for this path, so its delivery is still guaranteed (SEND-11)."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "all", make_insight("promised"))
@@ -96,8 +102,8 @@ def test_a_page_of_a_lost_life_stays_in_my_outbox() -> None:
     assert page not in network.list_files()
 
 
-def test_a_page_that_cannot_be_read_now_is_not_removed() -> None:
-    """SEND-11: who cannot look must not remove."""
+def test_temporarily_unreadable_outbox_page_is_not_removed() -> None:
+    """SEND-11."""
     network = make_network()
     path = (
         f"{layout.feed_folder('core')}/{layout.outbox_file_name(PageName('core', 'abcdefgh', 7))}"
@@ -109,8 +115,8 @@ def test_a_page_that_cannot_be_read_now_is_not_removed() -> None:
     assert path not in network.list_files()
 
 
-def test_a_new_epoch_whose_receipt_was_deleted_is_offered_everything_again() -> None:
-    """EPOCH-8: neither side had a reason to send anything, so nobody noticed for ever."""
+def test_messages_are_resent_to_new_epoch_even_if_its_receipt_was_deleted() -> None:
+    """Neither side had a reason to send anything, so the loss used to go unnoticed (EPOCH-8)."""
     network = make_network()
     backup = network.backup("scout")
     network.send("core", "scout", "lost with the home of its reader")
@@ -128,30 +134,31 @@ def test_a_new_epoch_whose_receipt_was_deleted_is_offered_everything_again() -> 
     assert network.record_round_writes() == []
 
 
-def test_a_receipt_of_a_new_epoch_that_came_before_its_heartbeat_is_enough() -> None:
-    """EPOCH-8: on a drive that shows the heartbeat late nothing is offered again."""
+def test_new_epoch_receipt_seen_before_its_heartbeat_causes_no_resend() -> None:
+    """EPOCH-8."""
     network = make_network()
     for number in range(5):
         network.send("core", "scout", f"message {number}")
         network.run_rounds()
-    old_beat = network.read_file(layout.heartbeat_path("scout"))
+    old_heartbeat = network.read_file(layout.heartbeat_path("scout"))
     network.repair("scout")
     network.restart("scout")
     network.tick("scout")
-    new_beat = network.read_file(layout.heartbeat_path("scout"))
-    network.memory.write(layout.heartbeat_path("scout"), old_beat)
+    new_heartbeat = network.read_file(layout.heartbeat_path("scout"))
+    network.memory.write(layout.heartbeat_path("scout"), old_heartbeat)
     network.send("core", "scout", "one more")
     network.tick("core")
-    network.memory.write(layout.heartbeat_path("scout"), new_beat)
+    network.memory.write(layout.heartbeat_path("scout"), new_heartbeat)
     for _ in range(4):
         network.tick("core")
-        assert network.count_open_pages("core", "scout") <= 1  # the last one
+        # Only the last message may be unacknowledged.
+        assert network.count_open_pages("core", "scout") <= 1
     network.run_rounds(2)
     assert len(network.processed("scout")) == 6
 
 
-def test_a_home_that_lost_its_epoch_can_be_repaired() -> None:
-    """EPOCH-4: that is what it is told to do."""
+def test_home_without_an_epoch_can_be_repaired() -> None:
+    """EPOCH-4."""
     network = make_network()
     home = network.peers["core"].home
     homes.set_value(home, "epoch", None)
@@ -162,8 +169,11 @@ def test_a_home_that_lost_its_epoch_can_be_repaired() -> None:
     assert network.processed("scout") == ["core: afterwards"]
 
 
-def test_a_reader_that_went_back_unnoticed_gets_again_what_it_lost() -> None:
-    """RCPT-15: nothing on the share told it of its later life; its receipts tell the author."""
+def test_recipient_restored_without_noticing_gets_lost_messages_again() -> None:
+    """The shared folder shows the recipient no evidence, but its receipts show the author.
+
+    See RCPT-15.
+    """
     network = make_network()
     network.send("core", "scout", "before the backup")
     network.run_rounds(2)
@@ -185,60 +195,65 @@ def test_a_reader_that_went_back_unnoticed_gets_again_what_it_lost() -> None:
     assert network.record_round_writes() == []
 
 
-def test_what_a_reader_holds_of_a_twin_above_a_hole_covers_none_of_mine() -> None:
-    """EPOCH-4: such ranges carry no hash, so a repair sends again what only they covered."""
+def test_repair_resends_page_acknowledged_only_through_a_clones_page() -> None:
+    """Acknowledged ranges above a gap carry no hash, so they may refer to the clone's pages.
+
+    See EPOCH-4.
+    """
     network = make_network()
-    twin = network.backup("core")
-    for words in ("one of core", "two of core"):
-        network.send("core", "scout", words)
-    _take_messages_away(network)
-    mine = network.peers["core"].home
-    network.restart("core", twin)
+    clone = network.backup("core")
+    for text in ("one of core", "two of core"):
+        network.send("core", "scout", text)
+    _empty_inbox(network)
+    original_home = network.peers["core"].home
+    network.restart("core", clone)
     network.send("core", "scout", "one of its twin")
-    _take_messages_away(network)
+    _empty_inbox(network)
     network.send("core", "scout", "two of its twin")
     network.tick("scout")
-    network.restart("core", mine)
+    network.restart("core", original_home)
     network.tick("core")
-    assert (
-        network.count_open_pages("core", "scout") == 1
-    )  # it believes that the second one is there
+    # The author wrongly treats the second page as acknowledged.
+    assert network.count_open_pages("core", "scout") == 1
     network.repair("core")
     network.restart("core")
     network.run_rounds(4)
-    assert network.processed("scout") == ["core: one of core", "core: two of core", TWIN]
+    assert network.processed("scout") == ["core: one of core", "core: two of core", CLONE_MESSAGE]
     assert network.count_open_pages("core", "scout") == 0
 
 
-def _take_messages_away(network: Network) -> None:
+def _empty_inbox(network: Network) -> None:
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
 
 
-def test_what_was_held_back_long_ago_is_another_silence() -> None:
-    """HEALTH-6: after days without a share all are silent again, and again it is my fault."""
+def test_second_mass_heartbeat_loss_gets_a_new_grace_period() -> None:
+    """After days without the shared folder, the peer again suspects its own connection first.
+
+    See HEALTH-6.
+    """
     names = ("core", "librarian", "scout", "smith", "warden", "zoe")
     network = make_network(*names)
     network.run_rounds(2)
-    away = ("librarian", "scout", "smith")
-    network.run_rounds(3, only=[name for name in names if name not in away])
+    offline = ("librarian", "scout", "smith")
+    network.run_rounds(3, only=[name for name in names if name not in offline])
     held = homes.get_text(network.peers["core"], "held")
     assert held is not None
-    assert set(held.split()) == set(away)
-    network.clock.advance(9 * 86_400_000)  # without a share
+    assert set(held.split()) == set(offline)
+    network.clock.advance(9 * 86_400_000)  # The shared folder is unavailable for this time.
     for _ in range(3):
         network.clock.advance(60_000)
         network.tick("core")
         assert "dead" not in network.neighbour_states("core").values()
 
 
-def test_ticks_that_could_not_use_the_share_are_no_patience() -> None:
-    """HEALTH-6: three looks without a death, not three failures."""
+def test_failed_ticks_do_not_use_up_grace_period_before_declaring_peers_dead() -> None:
+    """HEALTH-6."""
     names = ("core", "librarian", "scout", "smith", "warden")
     network = make_network(*names)
     network.run_rounds(2)
     network.clock.advance(3 * 86_400_000)
-    network.tick("core")  # everybody seems silent: more likely my own fault
+    network.tick("core")  # All peers seem unresponsive, which suggests a local problem.
     for _ in range(5):
         with pytest.raises(Exception, match="injected"):
             network.tick("core", fail_always("unavailable"))
@@ -247,8 +262,11 @@ def test_ticks_that_could_not_use_the_share_are_no_patience() -> None:
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-def test_a_feed_page_that_stands_although_its_author_thinks_not_is_read_once() -> None:
-    """SEND-8: a backup of a moment when the drive was full; its lost life placed the page."""
+def test_feed_page_wrongly_marked_unwritten_is_not_reread_every_tick() -> None:
+    """This arises when a backup was taken while the drive was full and the page was written later.
+
+    See SEND-8.
+    """
     network = make_network()
     for number in range(12):
         network.send("core", "all", make_insight(f"news {number}"))
@@ -259,15 +277,15 @@ def test_a_feed_page_that_stands_although_its_author_thinks_not_is_read_once() -
         homes.mark_unwritten(home, homes.list_pages(home, "all")[-1])
     network.run_rounds()
 
-    def reads() -> int:
+    def count_feed_reads() -> int:
         calls = network.record_calls("core", lambda: network.tick_on_current_share("core"))
         return sum(op == "read" and "/outbox/feed/" in path for op, path in calls)
 
-    assert [reads() for _ in range(6)] == [AUDITED_PAGES_PER_TICK] * 6
+    assert [count_feed_reads() for _ in range(6)] == [AUDITED_PAGES_PER_TICK] * 6
 
 
-def test_plans_and_doubts_do_not_hide_what_is_known() -> None:
-    """Plans are no claims, and doubtful claims do not hide an older good one."""
+def test_announcements_and_low_confidence_claims_do_not_displace_an_answer() -> None:
+
     network = make_network()
     network.send("core", "all", make_insight("copper melts at 1085", "copper"))
     for number in range(4):
@@ -275,17 +293,18 @@ def test_plans_and_doubts_do_not_hide_what_is_known() -> None:
         network.send("core", "all", Insight(text="perhaps", topics=("copper",), confidence=100))
     network.send("scout", "core", Question(text="when does it melt?", topics=("copper",)))
     network.run_rounds(3)
-    answers = [
-        words for words in network.processed("scout") if words.startswith("core: copper melts")
-    ]
-    assert len(answers) == 2, "what was published, and the answer"
+    answers = [text for text in network.processed("scout") if text.startswith("core: copper melts")]
+    assert len(answers) == 2, "expected the published insight and the answer"
 
 
-def test_who_goes_on_in_a_life_that_is_over_is_told_and_heard_again_after_a_repair() -> None:
-    """EPOCH-9: the share shows it no proof of the life that it lost, so it cannot know."""
+def test_peer_using_ended_epoch_triggers_notice_and_recovers_after_repair() -> None:
+    """The shared folder shows it no evidence of the lost epoch, so it cannot detect this itself.
+
+    See EPOCH-9.
+    """
     network = make_network()
     backup = network.backup("scout")
-    told = f"returned:{network.peers['core'].full_address('scout')}"
+    notice_key = f"returned:{network.peers['core'].full_address('scout')}"
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(2)
@@ -294,19 +313,19 @@ def test_who_goes_on_in_a_life_that_is_over_is_told_and_heard_again_after_a_repa
     network.restart("scout", backup)
     network.run_rounds(2)
     network.send("core", "scout", "are you there?")
-    assert told not in network.notice_keys("core")
+    assert notice_key not in network.notice_keys("core")
     network.run_rounds(2)
-    assert told in network.notice_keys("core")
+    assert notice_key in network.notice_keys("core")
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(5)
-    assert told not in network.notice_keys("core")
+    assert notice_key not in network.notice_keys("core")
     assert network.processed("scout") == ["core: are you there?"]
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_an_old_heartbeat_that_is_put_back_is_no_return() -> None:
-    """EPOCH-9: nothing goes on there; it is one file, or what was said long ago."""
+def test_replayed_old_heartbeat_triggers_no_restored_peer_notice() -> None:
+    """EPOCH-9."""
     network = make_network()
     old = []
     for _ in range(4):
@@ -317,17 +336,17 @@ def test_an_old_heartbeat_that_is_put_back_is_no_return() -> None:
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(2)
-    for beat in [*old, old[-1], old[-1]]:
-        network.memory.write(layout.heartbeat_path("scout"), beat)
+    for heartbeat in [*old, old[-1], old[-1]]:
+        network.memory.write(layout.heartbeat_path("scout"), heartbeat)
         network.tick("core")
     assert network.notice_keys("core") == []
 
 
-def test_a_repair_after_a_reboot_with_a_wrong_clock_buries_nobody() -> None:
-    """HEALTH-5: what it remembers of its clock is all that shows that the clock is wrong."""
+def test_repair_after_reboot_with_wrong_clock_declares_no_peer_dead() -> None:
+    """Only the stored clock readings reveal that the clock is wrong (HEALTH-5)."""
     network = make_network("core", "scout", "smith")
     network.run_rounds(2)
-    network.tick("core")  # there is no newer beat than those it knows
+    network.tick("core")  # After this, there are no unread heartbeats.
     network.clock.reboot()
     network.clock.shift_wall_clock(2 * 86_400_000)
     network.repair("core")
@@ -336,8 +355,8 @@ def test_a_repair_after_a_reboot_with_a_wrong_clock_buries_nobody() -> None:
 
 
 @pytest.mark.parametrize("trace", ["receipt", "feed", "heartbeat"])
-def test_a_life_that_was_lost_is_over_although_one_trace_of_it_is_left(trace: str) -> None:
-    """EPOCH-4: else what readers hold of it behind a hole would wait for ever."""
+def test_repair_ends_lost_epoch_found_in_a_single_remaining_file(trace: str) -> None:
+    """Otherwise its items that recipients hold above a gap would wait forever (EPOCH-4)."""
     network = make_network()
     network.run_rounds(2)
     backup = network.backup("scout")
@@ -348,10 +367,12 @@ def test_a_life_that_was_lost_is_over_although_one_trace_of_it_is_left(trace: st
     network.tick("scout")
     network.send("scout", "all", make_insight("second"))
     network.tick("scout")
-    kept = {"receipt": "receipts/", "feed": "outbox/feed/", "heartbeat": "heartbeat.json"}[trace]
+    evidence = {"receipt": "receipts/", "feed": "outbox/feed/", "heartbeat": "heartbeat.json"}[
+        trace
+    ]
     first = min(path for path in network.list_files("peers/scout/outbox/feed") if lost[:8] in path)
     for path in network.list_files("peers/scout"):
-        if path == first or (kept not in path and not path.endswith("card.json")):
+        if path == first or (evidence not in path and not path.endswith("card.json")):
             network.memory.remove(path)
     network.tick("core")
     network.restart("scout", backup)
@@ -359,16 +380,19 @@ def test_a_life_that_was_lost_is_over_although_one_trace_of_it_is_left(trace: st
     network.restart("scout")
     assert lost in homes.get_earlier_epochs(network.peers["scout"])
     network.run_rounds(4)
-    assert "new" not in [one.state for one in homes.list_received(network.peers["core"])]
+    assert "new" not in [item.state for item in homes.list_received(network.peers["core"])]
 
 
 @pytest.mark.parametrize("repaired", [False, True])
-def test_the_last_trace_of_a_lost_life_may_be_a_receipt(repaired: bool) -> None:
-    """EPOCH-2, EPOCH-6, RCPT-16: its author believes it, so nothing would ever come again."""
+def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> None:
+    """The author trusts that receipt, so it would otherwise never resend.
+
+    See EPOCH-2, EPOCH-6, RCPT-16.
+    """
     network = make_network("core", "scout", "smith")
     network.run_rounds(2)
     backup = network.backup("scout")
-    beat = network.read_file(layout.heartbeat_path("scout"))
+    heartbeat = network.read_file(layout.heartbeat_path("scout"))
     if repaired:
         network.repair("scout")
         network.restart("scout")
@@ -376,8 +400,8 @@ def test_the_last_trace_of_a_lost_life_may_be_a_receipt(repaired: bool) -> None:
     network.run_rounds(3)
     assert network.count_open_pages("core", "scout") == 0
     network.restart("scout", backup)
-    network.memory.write(layout.heartbeat_path("scout"), beat)
-    for _ in range(2):  # there are two others: each receipt has its turn
+    network.memory.write(layout.heartbeat_path("scout"), heartbeat)
+    for _ in range(2):  # One receipt is audited per tick, and there are two.
         with contextlib.suppress(HumanNeededError):
             network.tick("scout")
     assert "paused" in network.notice_keys("scout")
@@ -387,28 +411,28 @@ def test_the_last_trace_of_a_lost_life_may_be_a_receipt(repaired: bool) -> None:
     assert network.processed("scout") == ["core: lost with a life"]
 
 
-@pytest.mark.parametrize("what", ["removed", "damaged", "replaced by an older one"])
-def test_a_receipt_of_mine_that_is_not_what_i_wrote_is_written_again(what: str) -> None:
-    """RCPT-16: at its turn, though its author has no reason to send anything again."""
+@pytest.mark.parametrize("damage", ["removed", "damaged", "replaced by an older one"])
+def test_missing_damaged_or_outdated_own_receipt_is_rewritten(damage: str) -> None:
+    """The audit rewrites it even though the author has no reason to resend (RCPT-16)."""
     network = make_network("core", "scout", "smith")
-    where = layout.receipt_path("scout", network.cluster, "core")
+    path = layout.receipt_path("scout", network.cluster, "core")
     network.send("core", "scout", "one")
     network.run_rounds(2)
-    old = network.read_file(where)
+    old = network.read_file(path)
     network.send("core", "scout", "two")
     network.run_rounds(2)
-    data = network.read_file(where)
+    data = network.read_file(path)
     assert old != data
-    network.memory.remove(where)
-    if what != "removed":
-        network.memory.write(where, old if what.startswith("replaced") else data[:-9])
+    network.memory.remove(path)
+    if damage != "removed":
+        network.memory.write(path, old if damage.startswith("replaced") else data[:-9])
     network.run_rounds(2, only=["scout"])
     assert network.read_receipt("scout", "core")["streams"][-1]["received"] == 2
     assert network.record_round_writes() == []
 
 
-class EmptyFrom:
-    """A drive that goes away at its `at`-th call; the machine still shows its own folders."""
+class VanishingShare:
+    """A shared folder that vanishes at its Nth call, leaving only the peer's own empty folders."""
 
     def __init__(self, inner: Share, at: int) -> None:
         self.inner = inner
@@ -424,20 +448,20 @@ class EmptyFrom:
 
 
 @pytest.mark.parametrize("at", range(1, 19))
-def test_a_drive_that_goes_away_in_the_middle_of_a_tick_buries_nobody(at: int) -> None:
-    """HEALTH-9: the newest heartbeat of a neighbour was there a moment ago."""
+def test_drive_vanishing_during_tick_declares_no_peer_dead(at: int) -> None:
+    """HEALTH-9."""
     network = make_network()
     network.run_rounds(2)
     network.clock.advance(48 * 3_600_000)
     network.tick("scout")
-    share = EmptyFrom(network.memory, at)
+    share = VanishingShare(network.memory, at)
     with contextlib.suppress(ShareError):
         network.tick_on_share("core", cast(Share, share))
     assert network.neighbour_states("core") == {"scout": "alive"}
 
 
-def test_who_has_never_seen_a_charter_keeps_what_came_until_it_does() -> None:
-    """ACT-9: somebody sweeps the charter away before a newcomer's first tick."""
+def test_new_peer_without_charter_pauses_and_processes_items_once_it_appears() -> None:
+    """ACT-9."""
     network = make_network()
     network.send("core", "all", make_insight("copper conducts", "metal"))
     network.run_rounds()

@@ -1,4 +1,4 @@
-"""Scenarios: ours are sound and short; a slip in one of yours is told in words."""
+"""Tests for parsing and validating scenarios, and for the built-in scenarios."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from peer.simulation import faults, scenario
 from soma_protocol.errors import UsageError
 
 FOLDER = Path(peer.simulation.__path__[0]) / "scenarios"
-GOOD = """
+FULL_SCENARIO = """
 about = "Two, and little goes wrong."
 peers = [2, 4]
 ticks = 30
@@ -35,13 +35,13 @@ fault = "join"
 """
 
 
-def minimal(*lines: str) -> str:
+def make_scenario_text(*lines: str) -> str:
     return "\n".join(['about = "x"', "peers = 2", "ticks = 9", *lines])
 
 
-def test_everything_that_a_file_says_is_read() -> None:
-    found = scenario.parse_scenario(GOOD, "mine")
-    assert found == scenario.Scenario(
+def test_scenario_parser_reads_every_key() -> None:
+    parsed = scenario.parse_scenario(FULL_SCENARIO, "mine")
+    assert parsed == scenario.Scenario(
         name="mine",
         about="Two, and little goes wrong.",
         peers=(2, 4),
@@ -56,33 +56,33 @@ def test_everything_that_a_file_says_is_read() -> None:
     )
 
 
-def test_what_a_file_does_not_say_has_a_good_default() -> None:
-    found = scenario.parse_scenario(minimal(), "mine")
-    assert (found.peers, found.quiet, found.every_ms) == ((2, 2), 12, 6 * 3_600_000)
-    assert (found.drive, found.names, found.traffic) == ("direct", (), {})
-    assert (found.faults, found.at) == ({}, ())
+def test_omitted_scenario_keys_get_defaults() -> None:
+    parsed = scenario.parse_scenario(make_scenario_text(), "mine")
+    assert (parsed.peers, parsed.quiet, parsed.every_ms) == ((2, 2), 12, 6 * 3_600_000)
+    assert (parsed.drive, parsed.names, parsed.traffic) == ("direct", (), {})
+    assert (parsed.faults, parsed.at) == ({}, ())
 
 
 @pytest.mark.parametrize(
     ("text", "ms"),
     [("250ms", 250), ("90s", 90_000), ("15m", 900_000), ("6h", 21_600_000), ("2d", 172_800_000)],
 )
-def test_durations_are_read(text: str, ms: int) -> None:
+def test_valid_duration_is_converted_to_milliseconds(text: str, ms: int) -> None:
     assert scenario.parse_duration_ms(text) == ms
 
 
 @pytest.mark.parametrize("text", ["6", "h", "6 h", "6hours", "-1h", "1.5h", "", "6H", "１h"])
-def test_what_is_no_duration_is_none(text: str) -> None:
+def test_invalid_duration_parses_as_none(text: str) -> None:
     assert scenario.parse_duration_ms(text) is None
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "fragments"),
     [
-        ('links = [["lab"]]', ["`links`", "pairs of two clusters"]),
-        ('links = [["lab", "lab"]]', ["`links`", "pairs of two clusters"]),
+        ('links = [["lab"]]', ["`links`", "pair of different clusters"]),
+        ('links = [["lab", "lab"]]', ["`links`", "pair of different clusters"]),
         ('links = [["lab", "EU"]]', ["`links`"]),
-        ('links = [["lab", "eu"], ["eu", "lab"]]', ["`links`", "once"]),
+        ('links = [["lab", "eu"], ["eu", "lab"]]', ["`links`", "twice"]),
         (
             'links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\nwho = "eu-3@lab"',
             ["did you mean 'eu-"],
@@ -90,8 +90,8 @@ def test_what_is_no_duration_is_none(text: str) -> None:
         ("[faults]\nkil = 3", ["'kil'", "did you mean 'kill'", "peer simulate run --list"]),
         ("[faults]\npower_cut = 3", ["did you mean 'power-cut'"]),
         ("[faults]\nkill = 1001", ["faults.kill", "0 to 1000", "1001"]),
-        ("[faults]\nkill = 0.5", ["faults.kill", "whole number"]),
-        ("[faults]\nkill = true", ["faults.kill", "whole number"]),
+        ("[faults]\nkill = 0.5", ["faults.kill", "integer"]),
+        ("[faults]\nkill = true", ["faults.kill", "integer"]),
         ('faults = "all"', ["`faults`", '"drawn"']),
         ("qiet = 3", ["'qiet'", "did you mean 'quiet'"]),
         ('every = "6hours"', ["`every`", '"6h"']),
@@ -100,7 +100,7 @@ def test_what_is_no_duration_is_none(text: str) -> None:
         ('every = "31d"', ["`every`", "30 days"]),
         ('drive = "sync"', ["`drive`", "direct, synced, cached", "did you mean 'synced'"]),
         ('names = ["Ann"]', ["`names`"]),
-        ('names = ["ann", "ann"]', ["`names`", "once"]),
+        ('names = ["ann", "ann"]', ["`names`", "duplicates"]),
         ('names = "ann"', ["`names`", "list"]),
         ("[traffic]\nnotes = 3", ["[traffic]", "'notes'", "did you mean 'note'"]),
         ("[traffic]\nnote = -1", ["traffic.note", "0 to"]),
@@ -113,46 +113,50 @@ def test_what_is_no_duration_is_none(text: str) -> None:
         ('[[at]]\nround = 3\nfault = "kil"', ["did you mean 'kill'"]),
         ('[[at]]\nround = 3\nfault = "kill"\nwho = "cor"', ["'cor'", "did you mean 'core'"]),
         ('[[at]]\nround = 3\nfault = "kill"\nwhom = "core"', ["'whom'", "did you mean 'who'"]),
-        ("peers = 3", ["no TOML"]),
-        ("[", ["no TOML"]),
+        ("peers = 3", ["not valid TOML"]),
+        ("[", ["not valid TOML"]),
     ],
 )
-def test_a_slip_is_told_with_what_would_be_right(line: str, words: list[str]) -> None:
+def test_invalid_scenario_error_names_the_key_and_valid_values(
+    line: str, fragments: list[str]
+) -> None:
     with pytest.raises(UsageError) as caught:
-        scenario.parse_scenario(minimal(line), "mine")
-    said = str(caught.value)
-    assert said.startswith("scenario mine")
-    assert "\n" not in said
-    assert not [word for word in words if word not in said], said
+        scenario.parse_scenario(make_scenario_text(line), "mine")
+    message = str(caught.value)
+    assert message.startswith("scenario mine")
+    assert "\n" not in message
+    assert not [fragment for fragment in fragments if fragment not in message], message
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("", "`about` is missing"),
         ('about = "x"', "`peers` is missing"),
         ('about = "x"\npeers = 3', "`ticks` is missing"),
         ('about = ""\npeers = 3\nticks = 3', "`about`"),
-        ('about = "x"\npeers = 0\nticks = 3', "`peers` is a whole number from 1 to 1000"),
-        ('about = "x"\npeers = [3, 2]\nticks = 3', "`peers` is a whole number from 3 to 1000"),
-        ('about = "x"\npeers = [3]\nticks = 3', "the fewest and the most"),
-        ('about = "x"\npeers = 3\nticks = "9"', "`ticks` is a whole number"),
+        ('about = "x"\npeers = 0\nticks = 3', "`peers` must be an integer from 1 to 1000"),
+        ('about = "x"\npeers = [3, 2]\nticks = 3', "`peers` must be an integer from 3 to 1000"),
+        ('about = "x"\npeers = [3]\nticks = 3', "minimum, maximum"),
+        ('about = "x"\npeers = 3\nticks = "9"', "`ticks` must be an integer"),
     ],
 )
-def test_what_is_missing_is_told(text: str, words: str) -> None:
-    with pytest.raises(UsageError, match=words):
+def test_missing_or_invalid_required_scenario_key_is_rejected(text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         scenario.parse_scenario(text, "mine")
 
 
-def test_somebody_who_joins_can_be_named() -> None:
+def test_scheduled_fault_may_target_a_peer_that_joins_later() -> None:
     halted = '[[at]]\nround = 5\nfault = "halt"\nwho = "newcomer-1"'
-    assert scenario.parse_scenario(minimal(halted), "mine").at[0]["who"] == "newcomer-1"
+    assert scenario.parse_scenario(make_scenario_text(halted), "mine").at[0]["who"] == "newcomer-1"
 
 
-def test_a_file_of_ones_own_is_loaded_by_its_path(tmp_path: Path) -> None:
+def test_scenario_file_is_loaded_by_path_and_bad_files_are_rejected(tmp_path: Path) -> None:
     file = tmp_path / "mine.toml"
-    file.write_text(GOOD)
-    assert scenario.load_scenario(str(file)).name == str(file), "what `peer simulate` takes"
+    file.write_text(FULL_SCENARIO)
+    assert scenario.load_scenario(str(file)).name == str(file), (
+        "the name must work as a command argument"
+    )
     file.write_bytes(b"\xff")
     with pytest.raises(UsageError, match="UTF-8"):
         scenario.load_scenario(str(file))
@@ -163,31 +167,31 @@ def test_a_file_of_ones_own_is_loaded_by_its_path(tmp_path: Path) -> None:
         scenario.load_scenario(str(tmp_path / "other.toml"))
 
 
-def test_an_unknown_scenario_is_told_with_the_nearest() -> None:
+def test_unknown_scenario_error_suggests_closest_name() -> None:
     with pytest.raises(UsageError, match="did you mean 'office-of-fifty'"):
         scenario.load_scenario("office-of-fivty")
 
 
-def test_there_are_names_for_everybody() -> None:
-    found = scenario.parse_scenario(GOOD, "mine")
-    assert found.list_peer_names(3) == ("ann", "bob", "core")
-    many = found.list_peer_names(scenario.MAX_PEERS)
+def test_generated_peer_names_are_unique_and_stable() -> None:
+    parsed = scenario.parse_scenario(FULL_SCENARIO, "mine")
+    assert parsed.list_peer_names(3) == ("ann", "bob", "core")
+    many = parsed.list_peer_names(scenario.MAX_PEERS)
     assert len(set(many)) == scenario.MAX_PEERS
-    assert many[:50] == found.list_peer_names(50), "one more peer renames nobody"
+    assert many[:50] == parsed.list_peer_names(50), "adding peers must not rename existing ones"
 
 
 @pytest.mark.parametrize("name", scenario.list_scenarios())
-def test_ours_are_sound_short_and_explain_themselves(name: str) -> None:
+def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
     lines = (FOLDER / f"{name}.toml").read_text(encoding="utf-8").splitlines()
     assert len(lines) <= 30
     assert lines[0].startswith("# ")
     assert sum("#" in line for line in lines) >= 3
-    found = scenario.load_scenario(name)
-    assert found.name == name
-    assert found.about.endswith(".")
+    parsed = scenario.load_scenario(name)
+    assert parsed.name == name
+    assert parsed.about.endswith(".")
 
 
-def test_ours_are_those_that_were_asked_for() -> None:
+def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
     assert scenario.list_scenarios() == [
         "any-weather",
         "ask-first",
@@ -207,12 +211,16 @@ def test_ours_are_those_that_were_asked_for() -> None:
     ]
     year = scenario.load_scenario("year-of-ticks")
     assert (year.ticks * year.every_ms, year.every_ms) == (365 * 86_400_000, 6 * 3_600_000)
-    weather = scenario.load_scenario("any-weather")
-    assert (weather.ticks + weather.quiet, weather.peers, weather.faults) == (100, (3, 7), "drawn")
+    random_faults = scenario.load_scenario("any-weather")
+    assert (
+        random_faults.ticks + random_faults.quiet,
+        random_faults.peers,
+        random_faults.faults,
+    ) == (100, (3, 7), "drawn")
 
 
-def test_all_faults_are_known() -> None:
+def test_scenario_accepts_every_registered_fault_and_rejects_unknown_ones() -> None:
     with pytest.raises(UsageError):
-        scenario.parse_scenario(minimal("[faults]\nno-such = 1"), "mine")
+        scenario.parse_scenario(make_scenario_text("[faults]\nno-such = 1"), "mine")
     for name in faults.load_faults():
-        scenario.parse_scenario(minimal(f"[faults]\n{name} = 1"), "mine")
+        scenario.parse_scenario(make_scenario_text(f"[faults]\n{name} = 1"), "mine")

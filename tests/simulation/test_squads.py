@@ -1,6 +1,7 @@
-"""Peers do each other's tasks under every fault: none lost, one at a time, each counts once.
+"""Tests that squads finish each task exactly once under simulated faults.
 
-What must hold stands in `peer.simulation.checkers.tasks`. `make sim` plays 100, the check 10.
+The invariants are in `peer.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make check`
+runs 10.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import pytest
 
 from peer.cli.commands.simulate import format_outcome
 from peer.simulation.plan import Plan
+from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
@@ -20,28 +22,37 @@ SCENARIO = "squad"
 BATCH = 10
 
 
-def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
+def _find_tasks_line(result: RunResult) -> str:
+    (line,) = (line for line in format_outcome(result, "") if "tasks  " in line)
+    return line
+
+
+def test_squad_finishes_each_task_once_despite_faults() -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
-    outcome = run_simulation(Plan(load_scenario(SCENARIO), 1, ticks=12))
-    assert not outcome.violations
-    assert outcome.strikes
-    assert outcome.totals["agents_rounds"] > 10
-    assert "two were at" in "".join(format_outcome(outcome, ""))
+    result = run_simulation(Plan(load_scenario(SCENARIO), 1, ticks=12))
+    assert not result.violations
+    assert result.strikes
+    assert result.totals["agents_rounds"] > 10
+    assert f"{result.totals['agents_rounds']} " in _find_tasks_line(result)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, int(os.environ.get("SEEDS", BATCH)), BATCH))
-def test_each_task_is_done_once_in_any_weather(first: int) -> None:
-    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
-    like = load_scenario(SCENARIO)
-    weather = load_scenario("any-weather")
-    scenario = replace(like, peers=weather.peers, faults=weather.faults, drive=weather.drive)
-    # Hostile members stay so in the quiet phase: each attempt with one of them takes a lease.
-    outcomes = [
+def test_squad_finishes_each_task_once_and_rarely_duplicates_work_under_random_faults(
+    first: int,
+) -> None:
+    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
+    base = load_scenario(SCENARIO)
+    random_faults = load_scenario("any-weather")
+    scenario = replace(
+        base, peers=random_faults.peers, faults=random_faults.faults, drive=random_faults.drive
+    )
+    # Hostile members stay hostile in the quiet phase, and each attempt on one costs a lease.
+    results = [
         run_simulation(Plan(scenario, seed, quiet=36)) for seed in range(first, first + BATCH)
     ]
-    assert not [one.violations for one in outcomes if one.violations]
-    count = sum((Counter(one.totals) for one in outcomes), Counter[str]())
-    assert count["agents_rounds_double"] * 20 < count["agents_rounds"]
-    assert count["tasks_stopped"] > 0
-    assert count["agents_at_limit"] > 0
+    assert not [result.violations for result in results if result.violations]
+    totals = sum((Counter(result.totals) for result in results), Counter[str]())
+    assert totals["agents_rounds_double"] * 20 < totals["agents_rounds"]
+    assert totals["tasks_stopped"] > 0
+    assert totals["agents_at_limit"] > 0

@@ -1,4 +1,4 @@
-"""Knowledge crosses between simulated clusters whatever becomes of those who carry it."""
+"""Tests that gossip and direct messages cross simulated clusters despite faulty bridges."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
-STORY = load_scenario("three-clusters")
+SCENARIO = load_scenario("three-clusters")
 
 
-def test_all_is_known_everywhere_though_one_who_carries_is_gone_and_another_lies() -> None:
-    outcome = run_simulation(Plan(STORY, 1, peers=2, ticks=7, quiet=11))
-    assert outcome.violations == ()
+def test_claims_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> None:
+    result = run_simulation(Plan(SCENARIO, 1, peers=2, ticks=7, quiet=11))
+    assert result.violations == ()
     assert {("lost-machine", "eu-1@lab"), ("false-relay", "plant-1@eu")} <= {
-        (strike.fault, strike.who) for strike in outcome.strikes
+        (fault.fault, fault.who) for fault in result.strikes
     }
-    assert Counter(name.partition("@")[2] for name in outcome.names) == {
+    assert Counter(name.partition("@")[2] for name in result.names) == {
         "lab": 4,
         "eu": 6,
         "plant": 4,
     }
-    assert {len(seen) for one in outcome.rounds for seen in one.health.values()} == {14}
+    assert {len(letters) for stats in result.rounds for letters in stats.health.values()} == {14}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 7))
-def test_every_promise_is_kept_in_three_clusters(seed: int) -> None:
-    assert run_simulation(Plan(STORY, seed)).violations == ()
+def test_three_cluster_scenario_has_no_violation(seed: int) -> None:
+    assert run_simulation(Plan(SCENARIO, seed)).violations == ()
 
 
 @pytest.mark.slow
-def test_several_clusters_play_the_same_again() -> None:
-    plan = Plan(STORY, 3, peers=2, ticks=6, quiet=2)
+def test_multi_cluster_simulation_is_deterministic() -> None:
+    plan = Plan(SCENARIO, 3, peers=2, ticks=6, quiet=2)
     assert run_simulation(plan) == run_simulation(plan)
 
 
 @pytest.mark.slow
-def test_mail_crosses_two_levels_though_bridges_die_withhold_and_double() -> None:
-    outcome = run_simulation(Plan(load_scenario("mail-abroad"), 1))
-    assert outcome.violations == ()
-    struck = {strike.fault for strike in outcome.strikes}
-    assert struck >= {"lost-machine", "withheld-mail", "doubled-mail"}
+def test_messages_cross_two_links_despite_bridges_that_fail_withhold_or_duplicate() -> None:
+    result = run_simulation(Plan(load_scenario("mail-abroad"), 1))
+    assert result.violations == ()
+    injected = {fault.fault for fault in result.strikes}
+    assert injected >= {"lost-machine", "withheld-mail", "doubled-mail"}

@@ -1,10 +1,8 @@
-"""Five peers, four ticks a day, for years: nothing on the share or in a home grows with time.
+"""Tests that the shared folder and homes stop growing, with five peers and four ticks a day.
 
-Every run plays 100 days against the absolute bounds; `make years` (MONTHS=24) plays two years,
-and compares them.
-
-The bound is stated in docs/concepts.md: after the first year, when everything has had its time
-once, it is a plateau.
+By default the test simulates 100 days and checks absolute limits. `make years` (MONTHS=24)
+simulates two years and also compares them. docs/concepts.md states the bound: storage reaches a
+plateau after the first year, once every retention period has passed.
 """
 
 from __future__ import annotations
@@ -18,23 +16,23 @@ from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
 YEAR = 4 * 365
-ALL = YEAR * int(os.environ.get("MONTHS", "0")) // 12 or 400
-files_max = 600
-share_bytes_max = 500_000
-home_bytes_max = 5 * 5_000_000
+TOTAL_TICKS = YEAR * int(os.environ.get("MONTHS", "0")) // 12 or 400
+MAX_FILES = 600
+MAX_SHARE_BYTES = 500_000
+MAX_HOME_BYTES = 5 * 5_000_000
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_second_year_needs_no_more_room_than_the_first() -> None:
-    outcome = run_simulation(Plan(load_scenario("five-at-home"), seed=1, ticks=ALL))
-    assert not outcome.violations
-    first = outcome.rounds[:YEAR]
-    second = outcome.rounds[YEAR + 100 : ALL]
-    for what in ("files", "share_bytes", "home_bytes") if second else ():
-        before = max(getattr(one, what) for one in first)
-        after = max(getattr(one, what) for one in second)
-        assert after <= before * 1.25, f"{what}: {before} in the first year, then {after}"
-    assert max(one.files for one in outcome.rounds) <= files_max
-    assert max(one.share_bytes for one in outcome.rounds) <= share_bytes_max
-    assert max(one.home_bytes for one in outcome.rounds) <= home_bytes_max
+def test_storage_stays_bounded_and_stops_growing_after_first_year() -> None:
+    result = run_simulation(Plan(load_scenario("five-at-home"), seed=1, ticks=TOTAL_TICKS))
+    assert not result.violations
+    first = result.rounds[:YEAR]
+    second = result.rounds[YEAR + 100 : TOTAL_TICKS]
+    for metric in ("files", "share_bytes", "home_bytes") if second else ():
+        before = max(getattr(stats, metric) for stats in first)
+        after = max(getattr(stats, metric) for stats in second)
+        assert after <= before * 1.25, f"{metric}: {before} in the first year, then {after}"
+    assert max(stats.files for stats in result.rounds) <= MAX_FILES
+    assert max(stats.share_bytes for stats in result.rounds) <= MAX_SHARE_BYTES
+    assert max(stats.home_bytes for stats in result.rounds) <= MAX_HOME_BYTES

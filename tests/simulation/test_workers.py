@@ -1,6 +1,6 @@
-"""Tasks under kills, wrong clocks and full disks: each ends once, or waits for a person.
+"""Tests that local tasks finish once despite kills, wrong clocks and full disks.
 
-Ten worlds are played for each of `SEEDS`: 1,000 by `make sim`, and 100 by the check.
+The slow test runs ten worlds per `SEEDS`: 1,000 under `make sim` and 100 under `make check`.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ BATCH = 50
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_each_task_ends_once_whatever_happens_to_workers(seed: int) -> None:
+def test_each_task_finishes_once_despite_random_worker_faults(seed: int) -> None:
     run_world(seed)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 10 * int(os.environ.get("SEEDS", "10")), BATCH))
-def test_each_task_ends_once_in_many_worlds(first: int) -> None:
+def test_each_task_finishes_once_across_many_fault_seeds(first: int) -> None:
     for seed in range(first, first + BATCH):
         run_world(seed)
 
 
-def test_a_death_at_any_commit_leaves_each_task_done_once() -> None:
+def test_kill_at_any_commit_still_completes_each_task_once() -> None:
     for dies_at in itertools.count(1):
         world = run_world(0, dies_at)
         assert world.list_task_states() == ["done"] * 3
@@ -36,5 +36,5 @@ def test_a_death_at_any_commit_leaves_each_task_done_once() -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_tells_the_same_story_twice() -> None:
+def test_worker_simulation_is_deterministic_for_a_seed() -> None:
     assert run_world(1).event_log == run_world(1).event_log

@@ -1,15 +1,13 @@
-"""Workers, their owner and a clock on one simulated machine, under a chance that repeats itself.
+"""A deterministic simulation of task workers, their user and a clock on one machine.
 
-The code is the product's, from `peer do` down to the database file; what agents do is scripted. A
-process is a thread that runs only while the world waits for it, from one step to the next: before
-and after each transaction, and whenever it pauses. At each of them it may die, before COMMIT as
-well. After every commit the world looks at what changed, and in the end, when nothing is done to
-the machine any more, at what is left.
+It runs the product's code from `peer do` down to the database file, with scripted agents. Each
+process is a thread that runs only while the world waits for it, one step at a time. Steps occur
+before and after each transaction and at each pause. A process can be killed at any step, including
+just before COMMIT. A power cut rolls back to the last durable commit.
 
-A machine that loses power goes back to the last commit that had to be durable.
-
-`python -m tests.simulation.worker_world SEED` tells the story of a seed. Not here: what real agents
-do (`tests.agents`).
+The world checks the changes after every commit, and checks that all tasks finish once the faults
+stop. `python -m tests.simulation.worker_world SEED` prints the events of one seed. Real agents are
+tested in `tests.agents`.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import launcher, queue
+from peer.tasks import launcher, queue, submit
 from peer.worker import loop
 from peer.worker.attempt import format_attempt_id
 from peer.worker.methods import make_task_runner
@@ -48,7 +46,7 @@ from tests.support.network import Network
 MINUTE_MS = 60_000
 CLOCK_JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)
 TASK_KEYS = ("first", "second", "third")
-MAX_INTERRUPTIONS = 5  # instead of 20, which chance would never reach
+MAX_INTERRUPTIONS = 5  # The real limit of 20 would never be reached at random.
 _EVENTS = 250
 _MAX_QUIET_STEPS = 20_000
 _WORKER_TRANSITIONS = {
@@ -65,11 +63,11 @@ Job = Callable[[Context], object]
 
 
 class TaskInvariantError(AssertionError):
-    """A promise about tasks was not kept."""
+    """An invariant of the task queue was violated."""
 
 
 class SimulatedProcess(Thread):
-    """One process of the machine; `job` is what it is at, and `kind` says who wants that."""
+    """A thread that stands in for a process; `kind` says on whose behalf it runs `job`."""
 
     def __init__(self, world: World) -> None:
         super().__init__(daemon=True)
@@ -84,21 +82,21 @@ class SimulatedProcess(Thread):
         self.start()
 
     def resume(self) -> None:
-        """Let it come to its next step, or to its end."""
+        """Run the process until its next step or its end."""
         self._turn.release()
         self._yielded.acquire()
         if self._error is not None:
             raise self._error
 
     def kill(self) -> None:
-        """It dies where it stands."""
+        """Kill the process at its current step."""
         self.killed = True
         if self.is_alive():
             self.resume()
             self.join()
 
     def step(self, ms: int = 0) -> None:
-        """Wait for its turn, at least so long: others do something meanwhile."""
+        """Yield to the world and stay suspended for at least `ms` simulated milliseconds."""
         if not self.killed:
             self.wakes_ms = self._world.true_ms + ms
             self._yielded.release()
@@ -112,13 +110,14 @@ class SimulatedProcess(Thread):
             with self._world.open_context(self) as peer:
                 while True:
                     if self.job is not None:
-                        with suppress(SomaError):  # a full disk, or a command that fits no more
+                        # The disk is full, or the command no longer applies.
+                        with suppress(SomaError):
                             self.job(peer)
                         self.job = None
                     self.step()
         except Killed:
             self.killed = True
-        except BaseException as error:  # noqa: BLE001 - is raised where the world waits
+        except BaseException as error:  # noqa: BLE001 - re-raised by `resume`
             self._error = error
             self.killed = True
         finally:
@@ -126,7 +125,7 @@ class SimulatedProcess(Thread):
 
 
 class _Database(Database):
-    """A connection of one process, which passes steps and may find the disk full."""
+    """One process's database connection, which passes steps and can simulate a full disk."""
 
     world: World
     process: SimulatedProcess
@@ -134,8 +133,8 @@ class _Database(Database):
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[None]:
         self.process.step()
-        room = 1 if self.world.disk_full else 1 << 30  # pages; SQLite keeps those that are there
-        self._connection.execute(f"PRAGMA max_page_count = {room}")
+        max_pages = 1 if self.world.disk_full else 1 << 30  # SQLite keeps the existing pages.
+        self._connection.execute(f"PRAGMA max_page_count = {max_pages}")
         with super().transaction(durable=durable):
             yield
             self.world.pass_commit(self.process)
@@ -151,10 +150,10 @@ def _get_template_context() -> Context:
 
 
 class World:
-    """A machine with one peer below `folder`.
+    """A simulated machine with one peer whose home is under `folder`.
 
-    `dies_at`: nothing is done to it, but that a process dies at this commit (counted from 1, each
-    just before and just after it), and its owner wants three tasks.
+    If `dies_at` is set, there are no random events. The user submits three tasks and a process is
+    killed at that commit point, counted from 1 with one point before and one after each commit.
     """
 
     def __init__(self, seed: int, folder: str, dies_at: int | None = None) -> None:
@@ -172,19 +171,18 @@ class World:
         self._home = Home(Database(self._path))
         self._processes: list[SimulatedProcess] = []
         self._process_count = self._next_tick_ms = 0
-        self._rows: dict[int, Task] = {}  # as they were at the last look
+        self._rows: dict[int, Task] = {}  # The tasks as of the last check.
         self._durable: tuple[bytes, dict[int, list[str]]] | None = None
-        self._started_attempts: dict[str, Task] = {}  # every attempt that an agent was at
-        self._end_reasons: dict[
-            int, list[str]
-        ] = {}  # why its attempts ended, since its owner asked
+        self._started_attempts: dict[str, Task] = {}  # Every attempt that an agent has started.
+        # The reasons why each task's attempts ended, since the user last submitted or retried it.
+        self._end_reasons: dict[int, list[str]] = {}
         self.event_log: list[str] = []
 
     # ----------------------------------------------------------------------------- the machine
 
     @contextmanager
     def open_context(self, process: SimulatedProcess) -> Iterator[Context]:
-        """The peer as a new process opens it."""
+        """Open the peer as a new process would, with its own database connection."""
         database = _Database(self._path)
         database.world = self
         database.process = process
@@ -202,7 +200,7 @@ class World:
             database.close()
 
     def pass_commit(self, process: SimulatedProcess) -> None:
-        """Just before or just after a commit."""
+        """Count a point just before or after a commit, and possibly kill the process there."""
         self.commits += 1
         if self._dies_at is None:
             dies = not self.quiet and self.rng.fork("dies", self.commits).roll_permille(15)
@@ -214,45 +212,49 @@ class World:
             raise Killed
 
     def start_job(self, kind: str, job: Job) -> None:
-        """A process does something."""
-        self._processes = [one for one in self._processes if not one.killed]
-        free = next((one for one in self._processes if one.job is None), None)
-        if free is None:
-            free = SimulatedProcess(self)
-            self._processes.append(free)
-        free.kind = kind
-        free.job = job
-        free.wakes_ms = self.true_ms
+        """Give a job to an idle process, starting a new one if necessary."""
+        self._processes = [process for process in self._processes if not process.killed]
+        idle = next((process for process in self._processes if process.job is None), None)
+        if idle is None:
+            idle = SimulatedProcess(self)
+            self._processes.append(idle)
+        idle.kind = kind
+        idle.job = job
+        idle.wakes_ms = self.true_ms
 
     def log(self, text: str) -> None:
-        """Keep what happened, for whoever replays it."""
+        """Append an event to the log that is shown when a seed fails."""
         self.event_log.append(f"{self.clock.wall_ms()}: {text}")
 
     @contextmanager
     def _patch_product(self) -> Iterator[None]:
-        """Pauses take no time, and what would start a process starts one of this world."""
+        """Make the product pause in simulated time and start simulated processes."""
 
         def pause(ms: int) -> None:
             process = current_thread()
             assert isinstance(process, SimulatedProcess)
             process.step(ms + self.rng.randrange(5 * MINUTE_MS))
 
-        def start(*words: object, **more: object) -> SimpleNamespace:
+        def start(*args: object, **kwargs: object) -> SimpleNamespace:
             self.start_job("worker", lambda peer: loop.run_worker(peer, self._make_executor))
             return SimpleNamespace(poll=lambda: 0)
 
         with (
-            mock.patch.object(loop, "pause", pause),
-            mock.patch.object(loop, "end_left"),
-            mock.patch.object(queue, "cuts_max", MAX_INTERRUPTIONS),
+            mock.patch.object(loop, "sleep_ms", pause),
+            mock.patch.object(loop, "kill_leftover_processes"),
+            mock.patch.object(queue, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
             mock.patch.object(launcher, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
         ):
             yield
 
-    # ----------------------------------------------------------------------------- the story
+    # ----------------------------------------------------------------------------- events
 
     def run(self) -> None:
-        """Everything that can happen, then quiet days; BrokenError where a promise was not kept."""
+        """Apply random events, then let all tasks finish.
+
+        Raises:
+            TaskInvariantError: An invariant was violated.
+        """
         try:
             with self._patch_product():
                 if self._dies_at is None:
@@ -261,7 +263,8 @@ class World:
                         self._run_steps(4)
                 self.quiet = True
                 while self._dies_at is not None and len(self._rows) < len(TASK_KEYS):
-                    self.start_job("owner", _submit_three_tasks)  # typed again where that died
+                    # The user retries if the command was killed.
+                    self.start_job("owner", _submit_three_tasks)
                     self._run_steps(40)
                 self._drain_tasks()
         except BaseException as error:
@@ -269,43 +272,43 @@ class World:
                 "\n".join([*self.event_log[-30:], f"{type(error).__name__}: {error}"])
             ) from error
         finally:
-            for one in self._processes:
-                one.kill()
+            for process in self._processes:
+                process.kill()
             self._home.close()
 
     def list_task_states(self) -> list[str]:
-        """What became of the tasks, in the order in which they were added."""
+        """Return the state of every task in the order of submission."""
         return [task.state for _, task in sorted(self._rows.items())]
 
     def _apply_random_event(self, rng: SeededRng) -> None:
-        """What is done to the machine, and by its owner."""
-        what = rng.randrange(100)
-        if what < 35:
+        """Apply one random user command or machine fault."""
+        roll = rng.randrange(100)
+        if roll < 35:
             self.start_job("owner", self._draw_user_job(rng))
-        elif what < 40:
+        elif roll < 40:
             self.clock.offset_ms += rng.choice(CLOCK_JUMPS_MS) * rng.choice((-1, 1))
-            self.log("the clock is set")
-        elif what < 43:
+            self.log("the clock jumps")
+        elif roll < 43:
             self.disk_full = not self.disk_full
-            self.log("the disk is full" if self.disk_full else "the disk has room")
-        elif what < 46 and self._processes:
-            one = rng.choice(self._processes)
-            self.log(f"{one.kind} is killed")
-            one.kill()
-        elif what < 47:
+            self.log("the disk is full" if self.disk_full else "the disk has space again")
+        elif roll < 46 and self._processes:
+            process = rng.choice(self._processes)
+            self.log(f"{process.kind} is killed")
+            process.kill()
+        elif roll < 47:
             self._reboot(power_cut=rng.roll_permille(700))
-        elif what < 55:
+        elif roll < 55:
             self.true_ms += rng.randrange(3 * HOUR_MS)
 
     def _reboot(self, *, power_cut: bool) -> None:
-        """Everything on the machine ends; `lost`: and what had not reached the disk is gone."""
-        self.log("the power goes" if power_cut else "the machine begins anew")
-        for one in self._processes:
-            one.kill()
+        """Kill all processes and reboot; a power cut also loses non-durable commits."""
+        self.log("power cut" if power_cut else "reboot")
+        for process in self._processes:
+            process.kill()
         self.clock.reboot()
         if power_cut and self._durable is not None:
             image, self._end_reasons = self._durable
-            self._home.close()  # the last connection takes the log with it
+            self._home.close()  # Closing the last connection removes the WAL file.
             Path(self._path).write_bytes(image)
             self._home = Home(Database(self._path))
             self._rows = self._read_tasks()
@@ -316,7 +319,7 @@ class World:
             }
 
     def _run_steps(self, steps: int = 1) -> None:
-        """So many times one step of one process; where all sleep, time passes."""
+        """Run single process steps, advancing the time whenever all processes are asleep."""
         for _ in range(steps):
             self._step()
 
@@ -324,10 +327,12 @@ class World:
         if self.true_ms >= self._next_tick_ms:
             self._next_tick_ms = self.true_ms + 30 * MINUTE_MS
             self.start_job("tick", _finish_tick)
-        busy = [one for one in self._processes if one.job is not None and not one.killed]
-        ready = [one for one in busy if one.wakes_ms <= self.true_ms]
+        busy = [
+            process for process in self._processes if process.job is not None and not process.killed
+        ]
+        ready = [process for process in busy if process.wakes_ms <= self.true_ms]
         if not ready:
-            self.true_ms = min([self._next_tick_ms, *(one.wakes_ms for one in busy)])
+            self.true_ms = min([self._next_tick_ms, *(process.wakes_ms for process in busy)])
             return
         self.true_ms += self.rng.randrange(1_000)
         process = self.rng.choice(ready)
@@ -337,25 +342,27 @@ class World:
             if process.synced:
                 self._durable = (
                     homes.serialize_database(self._home),
-                    {n: why[:] for n, why in self._end_reasons.items()},
+                    {row_id: reasons[:] for row_id, reasons in self._end_reasons.items()},
                 )
             process.wrote = process.synced = False
 
     def _drain_tasks(self) -> None:
-        """Nothing more is done to the machine: whatever can be done is done within two days."""
+        """Stop injecting faults and require every runnable task to finish within two days."""
         self.disk_full = False
-        self.log("calm")
-        until = self.true_ms + 2 * DAY_MS
+        self.log("quiet phase")
+        deadline_ms = self.true_ms + 2 * DAY_MS
         for _ in range(_MAX_QUIET_STEPS):
-            left = [one for one in self._rows.values() if not self._is_settled(one)]
-            if not left or self.true_ms > until:
+            unfinished = [task for task in self._rows.values() if not self._is_settled(task)]
+            if not unfinished or self.true_ms > deadline_ms:
                 break
-            for one in left:
-                if one.state == "review":
-                    self.start_job("owner", partial(_accept_task, one))
+            for task in unfinished:
+                if task.state == "review":
+                    self.start_job("owner", partial(_accept_task, task))
             self._run_steps()
-        if left:
-            raise TaskInvariantError(f"nobody does {[_describe_task(one) for one in left]}")
+        if unfinished:
+            raise TaskInvariantError(
+                f"tasks never finished: {[_describe_task(task) for task in unfinished]}"
+            )
 
     def _is_settled(self, task: Task) -> bool:
         if task.state == "scheduled":
@@ -363,27 +370,29 @@ class World:
         return task.state in FINISHED_STATES
 
     def _draw_user_job(self, rng: SeededRng) -> Job:
-        """What the owner types, or an agent that nobody watches any more hands in."""
-        known = list(self._rows.values())
-        if not known or rng.roll_permille(400):
-            return self._draw_submit_job(rng, known)
-        task = rng.choice(known)
-        what = rng.randrange(6)
-        if what == 0 and self._started_attempts:
-            late = rng.choice(list(self._started_attempts.values()))
-            return lambda peer: _submit_result(peer, late)
-        if what == 1:
+        """Draw a random user command, or a late result from an orphaned agent."""
+        tasks = list(self._rows.values())
+        if not tasks or rng.roll_permille(400):
+            return self._draw_submit_job(rng, tasks)
+        task = rng.choice(tasks)
+        roll = rng.randrange(6)
+        if roll == 0 and self._started_attempts:
+            old_attempt = rng.choice(list(self._started_attempts.values()))
+            return lambda peer: _submit_result(peer, old_attempt)
+        if roll == 1:
             return lambda peer: queue.cancel_task(peer, task.id)
-        if what == 2:
+        if roll == 2:
             return lambda peer: queue.add_note(peer, task.id, "do it well")
-        if what == 3:
+        if roll == 3:
             return lambda peer: queue.accept_result(peer, task.id)
-        if what == 4:
+        if roll == 4:
             return lambda peer: queue.return_result(peer, task.id, "not good enough")
         return lambda peer: queue.retry_task(peer, task.id)
 
     def _draw_submit_job(self, rng: SeededRng, tasks: list[Task]) -> Job:
-        after = [one.id for one in rng.sample(tasks, min(len(tasks), rng.randrange(3)))]
+        after = [
+            dependency.id for dependency in rng.sample(tasks, min(len(tasks), rng.randrange(3)))
+        ]
         method = rng.choice((AGENT, AGENT, AGENT, "noop", "aggregate" if after else "echo"))
         every = "0 7 * * *" if rng.roll_permille(50) else ""
         options = TaskOptions(review=rng.roll_permille(200) and method == AGENT, every=every)
@@ -392,7 +401,7 @@ class World:
         priority = rng.randrange(5)
 
         def add(peer: Context) -> None:
-            task = queue.add_task(
+            task = submit.add_task(
                 peer,
                 text,
                 method=method,
@@ -407,71 +416,72 @@ class World:
 
         return add
 
-    # ----------------------------------------------------------------------------- its agents
+    # ----------------------------------------------------------------------------- agents
 
     def _make_executor(self, slot: int) -> loop.TaskRunner:
-        plain = make_task_runner(slot)
+        run_builtin = make_task_runner(slot)
 
-        def do(peer: Context, task: Task) -> AttemptOutcome:
+        def run_task(peer: Context, task: Task) -> AttemptOutcome:
             return (
-                plain(peer, task) if task.method in BUILTIN_METHODS else self._run_agent(peer, task)
+                run_builtin(peer, task)
+                if task.method in BUILTIN_METHODS
+                else self._run_agent(peer, task)
             )
 
-        return do
+        return run_task
 
     def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
-        """Some turns, notes that are heard, and a result, a fault, or none of it."""
+        """Script an agent that reads notes for a few turns, then ends in a random way."""
         name = format_attempt_id(peer, task)
         process = current_thread()
         assert isinstance(process, SimulatedProcess)
         if name in self._started_attempts:
-            raise TaskInvariantError(f"{name} begins twice")
+            raise TaskInvariantError(f"attempt {name} was started twice")
         self._started_attempts[name] = task
-        chance = self.rng.fork(name)
-        for _ in range(chance.randrange(4)):
-            process.step(chance.randrange(20 * MINUTE_MS))
+        rng = self.rng.fork(name)
+        for _ in range(rng.randrange(4)):
+            process.step(rng.randrange(20 * MINUTE_MS))
             if notes := homes.list_task_notes(peer, task, undelivered=True):
                 with peer.home.transaction():
                     homes.mark_notes_delivered(peer, notes)
-            if homes.get_task(peer, task.id).attempt != task.attempt and chance.roll_permille(500):
+            if homes.get_task(peer, task.id).attempt != task.attempt and rng.roll_permille(500):
                 return AttemptOutcome(error="stopped", is_permanent=True)
-            if chance.roll_permille(200):
+            if rng.roll_permille(200):
                 _submit_result(peer, task)
-        fate = 9 if self.quiet else chance.randrange(10)
-        if fate == 0:
+        roll = 9 if self.quiet else rng.randrange(10)
+        if roll == 0:
             return AttemptOutcome(error="halted", retry_at_ms=0)
-        if fate == 1:
+        if roll == 1:
             return AttemptOutcome(
-                error="rests", retry_at_ms=peer.clock.wall_ms() + chance.randrange(HOUR_MS)
+                error="rests", retry_at_ms=peer.clock.wall_ms() + rng.randrange(HOUR_MS)
             )
-        handed_in = homes.get_task(peer, task.id).result  # as `peer.worker.agent_session` does
-        if fate < 5 and handed_in is None:
+        submitted = homes.get_task(peer, task.id).result  # The real agent session does the same.
+        if roll < 5 and submitted is None:
             return AttemptOutcome(
-                error="it failed", is_permanent=fate == 4 and chance.roll_permille(300)
+                error="it failed", is_permanent=roll == 4 and rng.roll_permille(300)
             )
-        return AttemptOutcome(result=handed_in or _format_result(peer, task))
+        return AttemptOutcome(result=submitted or _format_result(peer, task))
 
-    # ----------------------------------------------------------------------------- the promises
+    # ----------------------------------------------------------------------------- invariants
 
     def _read_tasks(self) -> dict[int, Task]:
         return {
-            one.row_id: one
-            for one in homes.list_tasks(self._home, *FINISHED_STATES, *queue.OPEN_STATES)
+            task.row_id: task
+            for task in homes.list_tasks(self._home, *FINISHED_STATES, *queue.OPEN_STATES)
         }
 
     def _check_commit(self, kind: str) -> None:
-        """What a commit changed, and whether it may."""
-        now = self._read_tasks()
-        for n, task in sorted(now.items()):
-            before = self._rows.get(n)
+        """Log and validate every task change made by the last commit."""
+        tasks = self._read_tasks()
+        for row_id, task in sorted(tasks.items()):
+            before = self._rows.get(row_id)
             if before != task:
-                self.log(
-                    f"{kind}: {_describe_task(before) if before else 'new'} → {_describe_task(task)}"
-                )
-                self._check_transition(kind, before, task, now)
-        if missing := self._rows.keys() - now.keys():
+                previous = _describe_task(before) if before else "new"
+                self.log(f"{kind}: {previous} → {_describe_task(task)}")
+                self._check_transition(kind, before, task, tasks)
+        if missing := self._rows.keys() - tasks.keys():
             raise TaskInvariantError(f"{missing} vanished")
-        self._rows = now
+        self._rows = tasks
 
     def _check_transition(
         self, kind: str, before: Task | None, task: Task, tasks: dict[int, Task]
@@ -492,7 +502,7 @@ class World:
             and change not in _WORKER_TRANSITIONS
         ):
             raise TaskInvariantError(
-                f"a worker made {_describe_task(task)} of {_describe_task(before)}"
+                f"a worker changed {_describe_task(before)} to {_describe_task(task)}"
             )
         if task.attempt != before.attempt + (change == ("open", "running")):
             raise TaskInvariantError(f"{_describe_task(before)} became {_describe_task(task)}")
@@ -507,30 +517,30 @@ class World:
         self._check_retry_limits(before, task)
 
     def _check_retry_limits(self, before: Task, task: Task) -> None:
-        """A worker gives up after so many attempts that failed or were cut off, no sooner."""
-        ended = self._end_reasons.setdefault(task.row_id, [])
+        """Check that a task fails permanently exactly when it reaches a retry limit."""
+        reasons = self._end_reasons.setdefault(task.row_id, [])
         if before.state in ("failed", "cancelled"):
-            ended.clear()
+            reasons.clear()
         if before.state == "running" != task.state:
-            ended.append(task.reason)
-        tries = ended.count("it failed")
-        cuts = ended.count("interrupted") + 1
-        gave_up = ended[-1:] == [f"it was interrupted {MAX_INTERRUPTIONS} times"]
+            reasons.append(task.reason)
+        failures = reasons.count("it failed")
+        interruptions = reasons.count("interrupted") + 1
+        gave_up = bool(reasons) and f"interrupted {MAX_INTERRUPTIONS} times" in reasons[-1]
         if (
-            tries > MAX_ATTEMPTS
-            or cuts > MAX_INTERRUPTIONS
-            or (gave_up and cuts < MAX_INTERRUPTIONS)
+            failures > MAX_ATTEMPTS
+            or interruptions > MAX_INTERRUPTIONS
+            or (gave_up and interruptions < MAX_INTERRUPTIONS)
         ):
             raise TaskInvariantError(
-                f"{_describe_task(task)} had attempts that ended like this: {ended}"
+                f"{_describe_task(task)} violates its retry limits; attempts ended with {reasons}"
             )
 
     def _check_dependencies(self, task: Task, tasks: dict[int, Task]) -> None:
-        fine = FINISHED_STATES if task.method == "aggregate" else ("done",)
-        for one in homes.list_dependencies(self._home, task):
-            if tasks[one.row_id].state not in fine:
+        allowed_states = FINISHED_STATES if task.method == "aggregate" else ("done",)
+        for dependency in homes.list_dependencies(self._home, task):
+            if tasks[dependency.row_id].state not in allowed_states:
                 raise TaskInvariantError(
-                    f"{_describe_task(task)} began before {_describe_task(one)}"
+                    f"{_describe_task(task)} began before {_describe_task(dependency)}"
                 )
 
 
@@ -539,24 +549,25 @@ def _accept_task(task: Task, peer: Context) -> None:
 
 
 def _submit_three_tasks(peer: Context) -> None:
-    """An agent's, which its owner looks at, a plain one, and a report of both."""
-    first = queue.add_task(peer, "think", key=TASK_KEYS[0], options=TaskOptions(review=True))
-    second = queue.add_task(peer, "noop", key=TASK_KEYS[1])
+    """Submit an agent task that needs review, a built-in task and a report that depends on both."""
+    first = submit.add_task(peer, "think", key=TASK_KEYS[0], options=TaskOptions(review=True))
+    second = submit.add_task(peer, "noop", key=TASK_KEYS[1])
     after = [first.id, second.id]
-    queue.add_task(peer, "report", method="aggregate", key=TASK_KEYS[2], after=after)
+    submit.add_task(peer, "report", method="aggregate", key=TASK_KEYS[2], after=after)
     launcher.start_worker(peer)
 
 
 def _describe_task(task: Task) -> str:
-    said = f"{task.result}"[:60].replace("\n", " ")
+    result = f"{task.result}"[:60].replace("\n", " ")
     return (
-        f"{task.row_id} {task.method} {task.state}:{task.attempt} tries {task.failed_attempts} waits {task.open_dependencies}"
-        f" until {task.not_before_ms} since {task.since_ms} [{said}] {task.reason}"
+        f"{task.row_id} {task.method} {task.state}:{task.attempt}"
+        f" failures {task.failed_attempts} dependencies {task.open_dependencies}"
+        f" until {task.not_before_ms} since {task.since_ms} [{result}] {task.reason}"
     )
 
 
 def _finish_tick(peer: Context) -> None:
-    """The end of a tick."""
+    """Start a worker if tasks remain, as the end of a tick does."""
     if homes.has_unfinished_tasks(peer):
         launcher.start_worker(peer)
 
@@ -571,7 +582,11 @@ def _submit_result(peer: Context, task: Task) -> None:
 
 
 def run_world(seed: int, dies_at: int | None = None) -> World:
-    """A world after its story, without its files; BrokenError where a promise was not kept."""
+    """Run one seeded world in a temporary folder and return it for inspection.
+
+    Raises:
+        TaskInvariantError: An invariant was violated.
+    """
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix="workers-", dir=memory) as folder:
         world = World(seed, folder, dies_at)

@@ -12,7 +12,7 @@ from peer.simulation.parsing import is_heartbeat_path, strip_cluster
 from peer.simulation.workers import ScriptedAgent, format_result
 from peer.simulation.world import World
 from peer.storage import Home
-from peer.storage.tasks import LEASE_EXPIRED
+from peer.storage.statistics import LEASE_EXPIRED
 
 TaskRow = tuple[str, int, str, str]  # state, attempt, worker, result
 _TASK_MESSAGES_SQL = (

@@ -1,11 +1,11 @@
-"""Planted bugs: small mistakes in the product, each of which some checker must catch.
+"""Planted bugs: realistic small mistakes in the product that some checker must catch.
 
-A bug is an edit of the text of a product function, or a constant, made for the time of one run:
-what a programmer could have typed. Where the product changes so that the text is not found any
-more, the test says so; say the same mistake in the new words.
+A bug edits the source of a function, or replaces a constant, for the duration of one run. If the
+product changes so that an edit no longer applies, `test_bugs.py` fails; express the same mistake in
+the new code.
 
-    python -m tests.simulation.bugs [NAME…]         who catches which, and after how many seeds
-    python -m tests.simulation.bugs --keep [NAME…]  keep short runs that catch them, for pytest
+    python -m tests.simulation.bugs [NAME…]         show the catching checker and seed count
+    python -m tests.simulation.bugs --keep [NAME…]  save short catching runs for pytest
 """
 
 from __future__ import annotations
@@ -20,23 +20,26 @@ from types import FunctionType, ModuleType
 from typing import Any, cast
 from unittest.mock import patch
 
-PRODUCT_PREFIXES = ("peer.", "registry.", "protocol.")
+PRODUCT_PREFIXES = ("peer.", "soma_registry.", "soma_protocol.")
 BUG_MODULES = (
     "sending",
     "receiving",
-    "acting",
-    "asking",
-    "ruling",
-    "watching",
-    "restoring",
-    "linking",
-    "working",
+    "processing",
+    "approvals",
+    "governance",
+    "liveness",
+    "recovery",
+    "gossip",
+    "tasks",
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """In `where` ("module:function" or "module:Class.method") `old` reads `new`; once."""
+    """A replacement of the only occurrence of `old` with `new` in the source of a function.
+
+    `target` is "module:function" or "module:Class.method".
+    """
 
     target: str
     old: str
@@ -45,7 +48,7 @@ class Edit:
 
 @dataclass(frozen=True, slots=True)
 class Constant:
-    """`where` ("module:name") has another value."""
+    """A replacement value for a module constant; `target` is "module:name"."""
 
     target: str
     value: Any
@@ -53,7 +56,10 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """`about` says what the programmer did wrong. `weather`: see `hunting`."""
+    """A planted bug: a described mistake and the code changes that introduce it.
+
+    `scenario` is the key in `detection.SCENARIO_OVERRIDES` under which the bug is detected.
+    """
 
     name: str
     description: str
@@ -62,18 +68,18 @@ class Bug:
 
 
 def load_bugs() -> dict[str, Bug]:
-    """All bugs, by name, in the order of their themes."""
-    found: dict[str, Bug] = {}
-    for theme in BUG_MODULES:
-        for bug in import_module(f"{__name__}.{theme}").BUGS:
-            assert bug.name not in found, f"two bugs are called {bug.name}"
-            found[bug.name] = bug
-    return found
+    """Return all planted bugs by name, in module order."""
+    bugs: dict[str, Bug] = {}
+    for module in BUG_MODULES:
+        for bug in import_module(f"{__name__}.{module}").BUGS:
+            assert bug.name not in bugs, f"duplicate bug name {bug.name}"
+            bugs[bug.name] = bug
+    return bugs
 
 
 @contextmanager
 def plant_bug(bug: Bug) -> Iterator[None]:
-    """Run the block with the bug in the product."""
+    """Patch a bug into the product for the duration of the context."""
     edits: dict[str, list[Edit]] = {}
     with ExitStack() as stack:
         for change in bug.changes:
@@ -82,18 +88,20 @@ def plant_bug(bug: Bug) -> Iterator[None]:
                 stack.enter_context(patch.object(owner, attribute, change.value))
             else:
                 edits.setdefault(change.target, []).append(change)
-        for where, changes in edits.items():
-            owner, attribute, names = _resolve_target(where)
-            before = inspect.getattr_static(owner, attribute)
-            after = _compile_edited(before, changes, names)
-            stack.enter_context(patch.object(owner, attribute, after))
+        for target, changes in edits.items():
+            owner, attribute, namespace = _resolve_target(target)
+            original = inspect.getattr_static(owner, attribute)
+            edited = _compile_edited(original, changes, namespace)
+            stack.enter_context(patch.object(owner, attribute, edited))
             if isinstance(owner, ModuleType):
-                _replace_imported(stack, before, after)
+                _replace_imported(original, edited)
+                # Search again afterwards, because modules imported during the run copy the bug.
+                stack.callback(_replace_imported, edited, original)
         yield
 
 
 def _resolve_target(target: str) -> tuple[Any, str, dict[str, Any]]:
-    """(module or class, name in it, the names that code there sees)."""
+    """Return the owning module or class, the attribute name and the module's globals."""
     module_name, _, path = target.partition(":")
     module = import_module(module_name)
     *holders, attribute = path.split(".")
@@ -104,27 +112,31 @@ def _resolve_target(target: str) -> tuple[Any, str, dict[str, Any]]:
 
 
 def _compile_edited(original: Any, edits: list[Edit], namespace: dict[str, Any]) -> Any:
+    """Apply edits to a function's source and compile the result."""
     function = original.fget if isinstance(original, property) else original
     source = inspect.getsource(inspect.unwrap(cast(Callable[..., Any], function)))
     for edit in edits:
         count = source.count(edit.old)
-        assert count == 1, f"{edit.target} holds {edit.old!r} {count} times; say it in its words"
+        assert count == 1, (
+            f"{edit.target} contains {edit.old!r} {count} times instead of once; update the bug"
+        )
         source = source.replace(edit.old, edit.new)
-    if source[0] == " ":  # a method
+    if source[0] == " ":  # Methods are indented.
         source = f"if True:\n{source}"
-    made: dict[str, Any] = {}
+    definitions: dict[str, Any] = {}
     code = compile(source, f"<{edits[0].target} with a bug>", "exec")
-    exec(code, namespace, made)  # noqa: S102 – the text is ours, and this is what a typo does
-    (after,) = made.values()
-    return after
+    exec(code, namespace, definitions)  # noqa: S102 - this is our own source code
+    (edited,) = definitions.values()
+    return edited
 
 
-def _replace_imported(stack: ExitStack, original: FunctionType, edited: FunctionType) -> None:
-    """Whoever imported the function, or has it in a table, has the one with the bug, too."""
-    for module in [m for name, m in sys.modules.items() if name.startswith(PRODUCT_PREFIXES)]:
+def _replace_imported(old: FunctionType, new: FunctionType) -> None:
+    """Replace every imported alias of a function and every table entry that refers to it."""
+    for module in [
+        module for name, module in sys.modules.items() if name.startswith(PRODUCT_PREFIXES)
+    ]:
         for name, value in list(vars(module).items()):
-            if value is original:
-                stack.enter_context(patch.object(module, name, edited))
+            if value is old:
+                setattr(module, name, new)
             elif isinstance(value, dict) and not name.startswith("__"):
-                changed = {key: edited for key, one in value.items() if one is original}
-                stack.enter_context(patch.dict(value, changed))
+                value.update({key: new for key, entry in value.items() if entry is old})

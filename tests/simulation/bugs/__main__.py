@@ -1,4 +1,4 @@
-"""Which checker catches which planted bug, and after how many seeds: see the package."""
+"""Show which checker catches each planted bug and how many seeds that takes."""
 
 from __future__ import annotations
 
@@ -21,34 +21,39 @@ from tests.simulation.bugs.detection import (
 def main(arguments: list[str]) -> int:
     names = [name for name in arguments if name != "--keep"] or list(load_bugs())
     if unknown := sorted(set(names) - set(load_bugs())):
-        print(f"no bug {', '.join(unknown)}; there are {', '.join(load_bugs())}", file=sys.stderr)
+        print(
+            f"unknown bug {', '.join(unknown)}; choose from {', '.join(load_bugs())}",
+            file=sys.stderr,
+        )
         return 2
     with Pool(min(os.cpu_count() or 1, len(names)), maxtasksperchild=4) as pool:
         if "--keep" in arguments:
             return _save_runs(pool.imap_unordered(find_shortest_run, names))
-        free = 0
-        print(f"{'bug':30} {'caught by':14} {'seeds':>5}  what it says")
-        for name, seeds, found in pool.imap(search_seeds, names):
-            by, text = ("nobody", "") if found is None else (found.checker, found.text)
-            print(f"{name:30} {by:14} {seeds:>5}  {text[:100]}", flush=True)
-            free += found is None
-    print(f"{len(names) - free} of {len(names)} caught")
-    return 1 if free else 0
+        missed = 0
+        print(f"{'bug':30} {'caught by':14} {'seeds':>5}  violation")
+        for name, seeds, violation in pool.imap(search_seeds, names):
+            checker, text = (
+                ("none", "") if violation is None else (violation.checker, violation.text)
+            )
+            print(f"{name:30} {checker:14} {seeds:>5}  {text[:100]}", flush=True)
+            missed += violation is None
+    print(f"{len(names) - missed} of {len(names)} caught")
+    return 1 if missed else 0
 
 
 def _save_runs(results: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
-    """Each is kept as soon as it was found: whoever is interrupted goes on with the other names."""
+    """Save each run as soon as it is found, so that an interrupted search loses nothing."""
     missing = []
     for name, run in results:
         if run is None:
             missing.append(name)
             continue
-        runs = {known: one for known, one in load_saved_runs().items() if known in load_bugs()} | {
-            name: run
-        }
+        runs = {
+            known: saved for known, saved in load_saved_runs().items() if known in load_bugs()
+        } | {name: run}
         SAVED_RUNS_PATH.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
         print(f"{name}: {run['ticks']} rounds of {run['weather']} {run['seed']}", flush=True)
-    print(f"{len(load_saved_runs())} runs kept; none found for: {' '.join(missing) or 'nobody'}")
+    print(f"{len(load_saved_runs())} runs saved; not caught: {' '.join(missing) or 'none'}")
     return 1 if missing else 0
 
 

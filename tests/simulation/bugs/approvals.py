@@ -1,4 +1,4 @@
-"""Bugs of asking first: what goes out without a steward's yes, what holds without enough votes."""
+"""Planted bugs in approvals and votes: sending without approval, passing without quorum."""
 
 from __future__ import annotations
 
@@ -7,31 +7,31 @@ from tests.simulation.bugs import Bug, Edit
 BUGS = (
     Bug(
         "yes-to-anything",
-        "Takes a steward's yes to one thing for a yes to whatever that peer asks.",
+        "Treats the approval of one request as approval of all requests from that peer.",
         (
             Edit(
                 "peer.governance.authorization:Authorization.get_decision",
-                "said = self.decisions.get(of, ())",
-                "said = [one for every in self.decisions.values() for one in every]",
+                "decisions = self.decisions.get(request_hash, ())",
+                "decisions = [entry for group in self.decisions.values() for entry in group]",
             ),
         ),
         scenario="asking",
     ),
     Bug(
         "freed-by-a-charter",
-        "Lets go what waits for a yes as soon as a charter asks for none any more.",
+        "Releases items that await approval as soon as the charter stops requiring it.",
         (
             Edit(
                 "peer.governance.approval_requests:_apply_decision",
-                'ask.state == "open" and in_time and',
-                'ask.state == "open" and (in_time or permit.verdict == "free") and',
+                '== "open" and is_approved and',
+                '== "open" and (is_approved or evaluation.verdict == "free") and',
             ),
         ),
         scenario="asking",
     ),
     Bug(
         "not-judged-again",
-        "Judges what is sent when it is written, and never again before it goes.",
+        "Checks policy when an item is queued, but not again before it is sent.",
         (
             Edit(
                 "peer.governance.approval_requests:_reevaluate_queued_item",
@@ -43,12 +43,12 @@ BUGS = (
     ),
     Bug(
         "answers-from-what-waits",
-        "Answers questions from an insight that a new charter holds back.",
+        "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
                 "peer.storage.approvals:ApprovalStore.hold_item",
-                "            take_out(self._db, item)",
-                "            pass",
+                "remove_node(self._db, item_id)",
+                "pass",
             ),
             # The visibility check is a second defence, which would hide the first bug.
             Edit(
@@ -61,7 +61,7 @@ BUGS = (
     ),
     Bug(
         "half-is-enough",
-        "Takes half of those who vote for two thirds of all.",
+        "Uses half of the electorate as the quorum instead of two thirds.",
         (
             Edit(
                 "soma_protocol.voting:Electorate.quorum",

@@ -1,4 +1,7 @@
-"""Running with a bug in the product: full runs for the table, short ones for pytest."""
+"""Simulation runs with a planted bug: full runs for the report and short ones for pytest.
+
+`kept.json` stores a short run for each bug; its "weather" field names the scenario.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from tests.simulation.bugs import load_bugs, plant_bug
 
 SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")
 MAX_SEEDS = 40
-# Where a bug that any weather shows, shows sooner: for short runs.
+# Scenarios that expose these bugs in fewer rounds than the default one does.
 FASTER_SCENARIOS = {
     "litter": ("item-hash-not-checked", "bad-file-ends-inbox", "audience-not-checked"),
     "strikers": (
@@ -38,12 +41,12 @@ FASTER_SCENARIOS = {
         "new-epoch-not-heard",
     ),
 }
-# Rounds with faults, of short runs that are tried in turn for pytest; the longest is a full run.
+# The numbers of fault rounds to try for a short run; the last is a full run.
 RUN_LENGTHS = (8, 16, 26, 40, 84)
 MAX_SHORT_SEEDS = 12
 
 
-# Any weather, but for this: what there is of a fault, or of messages, may be too little for a bug.
+# Overrides of the `any-weather` scenario, whose rates are too low to expose some bugs.
 SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "any": {},
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
@@ -125,13 +128,13 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
 
 @cache
 def build_scenario(name: str) -> Scenario:
-    """The scenario of a weather."""
+    """Return the `any-weather` scenario with the named overrides applied."""
     return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
 
 
 @cache
 def is_clean(scenario_name: str, seed: int, ticks: int, quiet: int | None = None) -> bool:
-    """Whether a run without a bug has nothing to tell."""
+    """Return whether a run without a planted bug has no violation."""
     return not run_simulation(
         Plan(build_scenario(scenario_name), seed, ticks=ticks, quiet=quiet)
     ).violations
@@ -140,7 +143,7 @@ def is_clean(scenario_name: str, seed: int, ticks: int, quiet: int | None = None
 def run_with_bug(
     name: str, seed: int, ticks: int, scenario: str | None = None, quiet: int | None = None
 ) -> Violation | None:
-    """What a run with a bug has to tell."""
+    """Run a simulation with the named bug planted and return its violation, if any."""
     bug = load_bugs()[name]
     plan = Plan(build_scenario(scenario or bug.scenario), seed, ticks=ticks, quiet=quiet)
     with plant_bug(bug):
@@ -149,29 +152,33 @@ def run_with_bug(
 
 
 def search_seeds(name: str) -> tuple[str, int, Violation | None]:
-    """(bug, how many seeds it took, what was told) in full runs that are clean without it."""
+    """Run full simulations until one fails only with the bug.
+
+    Returns:
+        The bug's name, the number of seeds tried and the violation, if there was one.
+    """
     for seed in range(MAX_SEEDS):
-        found = run_with_bug(name, seed, RUN_LENGTHS[-1])
-        if found is not None and is_clean(load_bugs()[name].scenario, seed, RUN_LENGTHS[-1]):
-            return name, seed + 1, found
+        violation = run_with_bug(name, seed, RUN_LENGTHS[-1])
+        if violation is not None and is_clean(load_bugs()[name].scenario, seed, RUN_LENGTHS[-1]):
+            return name, seed + 1, violation
     return name, MAX_SEEDS, None
 
 
 def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
-    """The shortest run among the first seeds that catches a bug, as it is kept for pytest."""
-    named = (sooner for sooner, bugs in FASTER_SCENARIOS.items() if name in bugs)
-    scenario = next(named, load_bugs()[name].scenario)
+    """Return a bug's name and the shortest run that catches it, in the format of `kept.json`."""
+    faster = (candidate for candidate, bugs in FASTER_SCENARIOS.items() if name in bugs)
+    scenario = next(faster, load_bugs()[name].scenario)
     for ticks, seed in _iter_short_runs():
-        found = run_with_bug(name, seed, ticks, scenario)
-        if found is not None and is_clean(scenario, seed, ticks):
+        violation = run_with_bug(name, seed, ticks, scenario)
+        if violation is not None and is_clean(scenario, seed, ticks):
             return name, {
                 "weather": scenario,
                 "seed": seed,
-                "checker": found.checker,
-                # What shows while faults are about shows as well where the run ends right then.
+                "checker": violation.checker,
+                # A violation during the fault rounds also occurs if the run ends right after it.
                 **(
-                    {"ticks": found.round + 1, "quiet": 0}
-                    if found.round < ticks
+                    {"ticks": violation.round + 1, "quiet": 0}
+                    if violation.round < ticks
                     else {"ticks": ticks, "quiet": None}
                 ),
             }
@@ -179,29 +186,29 @@ def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
 
 
 def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
-    """What the kept run has to tell; where the simulator changed since, the shortest other one."""
+    """Return the violation from a bug's saved run, trying other seeds if that run has changed."""
     runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
     tries = chain([(saved["seed"], saved["ticks"])], runs)
-    found = (run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in tries)
-    return next(filter(None, found), None)
+    violations = (run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in tries)
+    return next(filter(None, violations), None)
 
 
 def list_control_runs() -> list[tuple[str, int, int, int | None]]:
-    """The runs (weather, seed, ticks, quiet) that must be clean without a bug.
+    """Return the (scenario, seed, ticks, quiet) runs that must pass without a planted bug.
 
-    Of runs that end while faults are about the longest says it of all.
+    Among runs without a quiet phase, the longest covers the shorter ones with the same seed.
     """
-    whole = dict[tuple[str, int], set[int]]()
+    complete = dict[tuple[str, int], set[int]]()
     longest = dict[tuple[str, int], int]()
-    for one in load_saved_runs().values():
-        place = one["weather"], one["seed"]
-        if one["quiet"] is None:
-            whole.setdefault(place, set()).add(one["ticks"])
+    for saved in load_saved_runs().values():
+        key = saved["weather"], saved["seed"]
+        if saved["quiet"] is None:
+            complete.setdefault(key, set()).add(saved["ticks"])
         else:
-            longest[place] = max(longest.get(place, 0), one["ticks"])
-    found = [(*place, ticks, None) for place, all_ in whole.items() for ticks in sorted(all_)]
-    return found + [
-        (*place, ticks, 0) for place, ticks in longest.items() if ticks > max(whole.get(place, {0}))
+            longest[key] = max(longest.get(key, 0), saved["ticks"])
+    runs = [(*key, ticks, None) for key, lengths in complete.items() for ticks in sorted(lengths)]
+    return runs + [
+        (*key, ticks, 0) for key, ticks in longest.items() if ticks > max(complete.get(key, {0}))
     ]
 
 
@@ -212,8 +219,8 @@ def _iter_short_runs() -> Iterable[tuple[int, int]]:
 
 
 def load_saved_runs() -> dict[str, dict[str, Any]]:
-    """The run that catches each bug: seed, ticks, checker."""
-    found: dict[str, dict[str, Any]] = (
+    """Return the saved run that catches each bug, by bug name."""
+    runs: dict[str, dict[str, Any]] = (
         json.loads(SAVED_RUNS_PATH.read_text()) if SAVED_RUNS_PATH.exists() else {}
     )
-    return found
+    return runs

@@ -1,4 +1,4 @@
-"""Bugs of carrying: what crosses between clusters twice, not at all, or in a wrong name."""
+"""Planted bugs in gossip: items that cross clusters twice, never or under a forged name."""
 
 from __future__ import annotations
 
@@ -7,21 +7,17 @@ from tests.simulation.bugs import Bug, Edit
 BUGS = (
     Bug(
         "brings-what-is-known",
-        "Carries what somebody else has carried there before.",
-        (
-            Edit(
-                "peer.gossip.forward:_Forwarder.forward", "if id_ in known else", "if not id_ else"
-            ),
-        ),
+        "Forwards items that another bridge has already forwarded.",
+        (Edit("peer.gossip.forward:_Forwarder.forward", "if item_id in local_nodes", "if False"),),
         scenario="linked",
     ),
     Bug(
         "cursor-outlives-a-home",
-        "Goes on where it was, though its other home went back in time and numbers things anew.",
+        "Keeps its cursor although the remote home was restored and reuses row ids.",
         (
             Edit(
                 "peer.gossip.forward:_Forwarder._queue_new_items",
-                'if state.text(f"{name}:epoch") == epoch:',
+                'if state.get_text(f"{cursor_key}:epoch") == epoch:',
                 "if epoch:",
             ),
         ),
@@ -29,45 +25,45 @@ BUGS = (
     ),
     Bug(
         "any-key-abroad",
-        "Lets others carry what is signed by a key that its author never had.",
+        "Lets bridges forward items signed by a key that the author never had.",
         (Edit("peer.gossip.audit:_detect_forgery", "if state is None:", "if not author:"),),
         scenario="false-carriers",
     ),
     Bug(
         "given-is-received",
-        "Gives a message for another cluster to one member who carries, and to no other one.",
+        "Gives a message for another cluster to one bridge and never retries.",
         (
             Edit(
                 "peer.delivery.cross_cluster:_select_bridge_and_pages",
-                "tries, last = tries + 1, 0",
-                "tries = tries + 1",
+                "        last_row_id = 0\n",
+                "",
             ),
         ),
         scenario="mail-abroad",
     ),
     Bug(
         "any-receipt-from-abroad",
-        "Takes a receipt for that of its reader, whoever signed it.",
+        "Accepts a receipt from another cluster regardless of who signed it.",
         (
             Edit(
                 "peer.delivery.cross_cluster:ingest_remote_mail",
-                "is_active = _check_key(",
-                "is_active = not isinstance(said, Page) or _check_key(",
+                "is_active = _verify_remote_key(",
+                "is_active = not isinstance(document, Page) or _verify_remote_key(",
             ),
         ),
         scenario="mail-abroad",
     ),
     Bug(
         "again-from-abroad",
-        "Does again what comes again, since another member brought it.",
+        "Processes a remote message again when another bridge delivers a duplicate.",
         (
             Edit(
                 "peer.delivery.verify_pages:store_page",
-                "if held.digest == page.digest:\n",
-                "if held.digest == page.digest:\n"
+                "if stored.digest == page.digest:\n",
+                "if stored.digest == page.digest:\n"
                 "            if header.network != peer.identity.network:\n"
-                "                peer.home.db.write("
-                "\"UPDATE item SET state = 'new' WHERE stream = ?\", stream.n)\n",
+                "                sql = \"UPDATE item SET state = 'new' WHERE stream = ?\"\n"
+                "                peer.home.db.write(sql, stream.row_id)\n",
             ),
         ),
         scenario="mail-abroad",

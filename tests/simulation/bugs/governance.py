@@ -1,4 +1,4 @@
-"""Bugs of obeying: halts, resumes, and what only stewards may say."""
+"""Planted bugs in governance: halts, resumes and the authority of steward documents."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.simulation.bugs import Bug, Constant, Edit
 BUGS = (
     Bug(
         "acts-though-halted",
-        "Asks only for hidden orders before it acts, and not for halts.",
+        "Checks for withheld orders before acting, but not for halts.",
         (
             Edit(
                 "peer.governance.authorization:Authorization.may_act",
@@ -18,7 +18,7 @@ BUGS = (
     ),
     Bug(
         "sends-though-halted",
-        "Forgets that `send` must obey halts, too.",
+        "Lets `send` ignore halts.",
         (
             Edit(
                 "peer.mail.send:check_may_send",
@@ -29,21 +29,20 @@ BUGS = (
     ),
     Bug(
         "folder-before-orders",
-        "Lets `send` see to its own folders before it reads the orders: where it cannot write, it"
-        " takes the share for away, and a halt that lies there for unheard.",
+        "Makes `send` create its folders before reading orders, so a failed write hides a halt.",
         (
             Edit(
                 "peer.mail.send:_refresh_if_reachable",
-                "        refresh.refresh_documents(peer, hasty=True)\n",
+                "        refresh.refresh_documents(",
                 "        peer.share.make_folder(f'peers/{peer.name}/inbox')\n"
-                "        refresh.refresh_documents(peer, hasty=True)\n",
+                "        refresh.refresh_documents(",
             ),
         ),
         scenario="tight",
     ),
     Bug(
         "only-halts-by-name",
-        "Takes a halt for everybody as one for nobody.",
+        "Ignores halts that apply to all peers.",
         (
             Edit(
                 "soma_protocol.governance.documents:is_in_scope",
@@ -54,7 +53,7 @@ BUGS = (
     ),
     Bug(
         "resume-lifts-all",
-        "Lets a resume lift every halt, not those that it names.",
+        "Lets a resume order lift every halt instead of those that it names.",
         (
             Edit(
                 "soma_protocol.governance.documents:find_active_halts",
@@ -63,29 +62,30 @@ BUGS = (
             ),
             Edit(
                 "soma_protocol.governance.documents:find_active_halts",
-                "if digest in orders and contains(order.scope, orders[digest].scope)",
+                "if digest in orders and scope_contains(order.scope, orders[digest].scope)",
                 "if digest in orders",
             ),
         ),
     ),
     Bug(
         "orders-read-once",
-        "Reads the orders when a process starts, and never again.",
+        "Reads orders only when the process starts.",
         (Constant("peer.core.context:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
         "halt-forgotten-with-its-file",
-        "Takes what lies on the share for what is in force: a halt ends when its file is removed.",
+        "Ends a halt when its file is removed from the shared folder.",
         (
             Edit(
                 "peer.governance.refresh:read_shared_documents",
                 "    problems: list[str] = []\n",
+                "    from soma_protocol.governance.documents import ORDER\n"
                 "    with peer.home.transaction():\n"
-                "        paths = steward_documents.listed(peer.share, 4096, lambda path: path)\n"
-                "        for stored in peer.home.documents.all(order.TYPE):\n"
+                "        paths = steward_documents.list_document_paths(peer.share, 4096, str)\n"
+                "        for stored in peer.home.documents.list_by_type(ORDER):\n"
                 "            if layout.document_path(stored.type, 0, stored.digest) not in paths:\n"
-                "                peer.home.db.write('DELETE FROM document WHERE digest = ?',"
-                " stored.digest)\n"
+                "                sql = 'DELETE FROM document WHERE digest = ?'\n"
+                "                peer.home.db.write(sql, stored.digest)\n"
                 "    problems: list[str] = []\n",
             ),
         ),
@@ -93,35 +93,35 @@ BUGS = (
     ),
     Bug(
         "hidden-order-ignored",
-        "Tells a person that an order is hidden, and goes on acting.",
+        "Reports a withheld order but continues to act.",
         (
             Edit(
                 "peer.governance.authorization:_compute_authorization",
-                "if binds(one, peer.address, ruling.trust)",
-                "if not one",
+                "if is_binding_withheld_order(stored, peer.address, effective.trust)",
+                "if False",
             ),
         ),
     ),
     Bug(
         "kept-before-placed",
-        "Keeps what the steward signs before it is placed: what he has he never places again.",
+        "Archives a signed document before publishing it, and never republishes archived ones.",
         (
             Edit(
                 "peer.stewards.signing:SigningSession.publish",
-                "        # Placed first",
-                "        self.archive.keep(document)\n        # Placed first",
+                "        self.is_offline = bool(",
+                "        self.archive.store(document)\n        self.is_offline = bool(",
             ),
             Edit(
                 "peer.stewards.signing:SigningSession.restore_missing",
-                "        documents, mine =",
-                "        return\n        documents, mine =",
+                "        documents = self.load_catalog()",
+                "        return\n        documents = self.load_catalog()",
             ),
         ),
         scenario="signers",
     ),
     Bug(
         "heads-not-heard",
-        "Never looks at the signed heads in heartbeats.",
+        "Ignores the signed document heads in heartbeats.",
         (
             Edit(
                 "peer.governance.withheld:find_unknown_heads",
@@ -132,78 +132,77 @@ BUGS = (
     ),
     Bug(
         "unsigned-head-believed",
-        "Believes the heads in a heartbeat because the heartbeat is signed.",
+        "Trusts the document heads in a heartbeat because the heartbeat is signed.",
         (
             Edit(
                 "peer.governance.withheld:_open_head",
                 "    return open_head(",
-                "    from protocol import wire\n"
-                "    from soma_protocol.governance.documents import Head as Form\n"
-                "    if open_head:\n"
-                "        return wire.trusted(Form, value['signed'])\n"
+                "    from soma_protocol import wire\n"
+                "    from soma_protocol.governance.documents import DocumentHead\n"
+                "    return wire.trusted(DocumentHead, value['signed'])\n"
                 "    return open_head(",
             ),
         ),
     ),
     Bug(
         "anybody-may-rule",
-        "Checks that a steward document is signed, and not whether by a steward.",
+        "Checks that a steward document is signed, but not that the signer is a steward.",
         (
             Edit(
                 "soma_protocol.governance.trust:Trust._valid_keys",
-                "both = grant.keys & keys",
-                "both = keys",
+                "granted = grant.keys & keys",
+                "granted = keys",
             ),
         ),
     ),
     Bug(
         "steward-signature-not-checked",
-        "Compares the key that a steward document names with the root, and never verifies.",
+        "Compares a steward document's keys with the root without verifying the signatures.",
         (
             Edit(
                 "soma_protocol.governance.verify:_verify_signatures_and_head",
-                "if not envelope.by_all():",
+                "if not envelope.all_signatures_valid():",
                 "if not keys:",
             ),
             Edit(
                 "soma_protocol.governance.verify:_verify_head_signatures",
-                "if not envelope.by_all():",
+                "if not envelope.all_signatures_valid():",
                 "if not keys:",
             ),
         ),
     ),
     Bug(
         "root-signed-by-itself",
-        "Takes a later root that its own stewards signed, whoever they are.",
+        "Accepts a new root that only its own stewards signed.",
         (
             Edit(
                 "soma_protocol.governance.verify:_verify_next_root",
-                'if trust.grant("root", "*", part.keys) is None:',
-                "if not part.keys:",
+                'if trust.find_grant("root", "*", document.keys) is None:',
+                "if not document.keys:",
             ),
         ),
         scenario="usurpers",
     ),
     Bug(
         "decisions-from-anybody",
-        "Takes a decision for good without asking whether its signer may decide.",
+        "Accepts a decision without checking that its signer may approve requests.",
         (
             Edit(
                 "soma_protocol.governance.trust:Trust._valid_keys",
-                "both = grant.keys & keys",
-                'both = keys if grant.role == "approval" else grant.keys & keys',
+                "granted = grant.keys & keys",
+                'granted = keys if grant.role == "approval" else grant.keys & keys',
             ),
         ),
         scenario="usurpers",
     ),
     Bug(
         "revocations-from-anybody",
-        "Takes a revocation for good without asking whether its signer may revoke anybody.",
+        "Accepts a revocation without checking that its signer may revoke keys.",
         (
             Edit(
                 "soma_protocol.governance.trust:Trust._valid_keys",
-                "both = grant.keys & keys",
-                'both = keys if grant.role == "revocation" else grant.keys & keys',
+                "granted = grant.keys & keys",
+                'granted = keys if grant.role == "revocation" else grant.keys & keys',
             ),
         ),
         scenario="usurpers",

@@ -1,4 +1,4 @@
-"""Bugs of looking after neighbours: who is alive, who is dead, whose heartbeat it is."""
+"""Planted bugs in failure detection and heartbeat verification."""
 
 from __future__ import annotations
 
@@ -7,52 +7,52 @@ from tests.simulation.bugs import Bug, Constant, Edit
 BUGS = (
     Bug(
         "dead-by-wall-clock",
-        "Measures silence by its wall clock, which people set.",
+        "Measures heartbeat age with the wall clock, which users can change.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:measure_heartbeat_age_ms",
-                "same_boot = now.boot == row.seen_boot",
+                "same_boot = now.boot_id == neighbour.seen_boot",
                 "same_boot = False",
             ),
             Edit(
                 "peer.health.liveness:_has_clock_jumped",
-                "    if not last:",
-                "    if last is not None:",
+                "if not last_wall_ms:",
+                "if True:",
             ),
         ),
         scenario="clocks",
     ),
     Bug(
         "dead-too-soon",
-        "Confuses the thresholds: who is late is dead.",
+        "Uses the wrong threshold, so late peers are declared dead.",
         (Constant("soma_protocol.failure_detector:PHI_DEAD", 1.0),),
     ),
     Bug(
         "no-doubt-in-itself",
-        "Declares everybody dead when its own mount breaks.",
+        "Declares all peers dead when its own mount fails.",
         (
             Edit(
                 "soma_protocol.failure_detector:is_local_outage",
-                "return watched >= 4 and",
-                "return watched >= 400 and",
+                "monitored_count >= 4 and",
+                "monitored_count >= 400 and",
             ),
         ),
         scenario="islands",
     ),
     Bug(
         "patience-of-one-tick",
-        "Is patient for one tick instead of three.",
+        "Uses a grace period of one tick instead of three.",
         (Constant("peer.health.liveness:GRACE_CHECKS", 1),),
         scenario="islands",
     ),
     Bug(
         "bad-beat-ends-listening",
-        "Lets one heartbeat that the drive gives no more end the hearing of all the others.",
+        "Stops reading heartbeats at the first unreadable one.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:read_member_heartbeats",
-                "_cannot_read(peer, member.name, data, report)",
-                "_cannot_read(peer, member.name, data, report)\n"
+                "_report_unreadable(peer, member.name, data, report)",
+                "_report_unreadable(peer, member.name, data, report)\n"
                 "                from soma_protocol.errors import ShareUnavailableError\n"
                 "                if isinstance(data, ShareUnavailableError):\n"
                 "                    break",
@@ -62,81 +62,80 @@ BUGS = (
     ),
     Bug(
         "foreign-beat-believed",
-        "Takes a heartbeat under whatever key signed it.",
+        "Accepts a heartbeat signed by any key.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:_verify_heartbeat",
                 'if state != "active":',
-                "if not beat.key:",
+                "if not heartbeat.key:",
             ),
         ),
         scenario="forgers",
     ),
     Bug(
         "beats-by-tick",
-        "Takes a heartbeat for new only when its tick is: a beat between ticks says nothing.",
+        "Ignores a heartbeat unless its number has advanced by at least two.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:_verify_heartbeat",
-                "return beat if beat.seq > row.seq else None",
-                "return beat if beat.seq > row.seq + 1 else None",
+                "heartbeat.seq > previous.seq",
+                "heartbeat.seq > previous.seq + 1",
             ),
         ),
     ),
     Bug(
         "new-epoch-refused",
-        "Takes no heartbeat of another epoch than the one it knows.",
+        "Rejects heartbeats from any epoch other than the known one.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:_verify_heartbeat",
-                "    if beat.epoch in epochs.ended(peer, address):",
-                "    if row is not None or beat.epoch in epochs.ended(peer, address):",
+                "if heartbeat.epoch in remote_epochs.",
+                "if previous is not None or heartbeat.epoch in remote_epochs.",
             ),
         ),
     ),
     Bug(
         "never-alive-again",
-        "Keeps whoever was dead once dead.",
+        "Never revives a peer that was declared dead.",
         (
             Edit(
                 "peer.health.liveness:evaluate_liveness",
-                "    return verdict(elapsed(row, now), row.next_ms, row.mean_ms)",
-                "    return 'dead' if row.state == 'dead' else"
-                " verdict(elapsed(row, now), row.next_ms, row.mean_ms)",
+                "return classify_liveness(",
+                "return 'dead' if row.state == 'dead' else classify_liveness(",
             ),
         ),
     ),
     Bug(
         "stale-beat-believed",
-        "Takes any heartbeat that differs from the last one for a newer one.",
+        "Treats any heartbeat that differs from the last one as newer.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:_verify_heartbeat",
-                "return beat if beat.seq > row.seq else None",
-                "return beat",
+                "return heartbeat if heartbeat.seq > previous.seq else None",
+                "return heartbeat",
             ),
         ),
     ),
     Bug(
         "never-dead",
-        "Gives everybody another chance, for ever: one silence never leads to the next state.",
+        "Never ends the grace period, so silent peers are never declared dead.",
         (
             Edit(
                 "peer.health.liveness:_apply_grace_period",
-                "    left = max(left - 1, 0)\n",
-                "    left = max(left, 1)\n",
+                "max(checks_left - 1, 0)",
+                "max(checks_left, 1)",
             ),
         ),
         scenario="clocks",
     ),
     Bug(
         "death-told-nobody",
-        "Tells a death only of whom it had called suspect before.",
+        "Reports a dead peer only if it was already dead in the previous check.",
         (
             Edit(
                 "peer.health.liveness:_update_dead_notice",
-                'if now == "dead":',
-                'if now == "dead" == before:',
+                'if new_state == "dead":',
+                'if new_state == "dead" == old_state:',
             ),
         ),
         scenario="clocks",

@@ -1,23 +1,18 @@
-"""Bugs of acting: twice, not at all, or in answer to what nobody asked."""
+"""Planted bugs in processing: items handled twice or never, and unwanted replies."""
 
 from __future__ import annotations
 
 from tests.simulation.bugs import Bug, Edit
 
-_SETTLE = (
-    "        peer.home.received.settle([new.n for new in done],"
-    ' "processed", peer.clock.wall_ms())\n'
-)
-
 BUGS = (
     Bug(
         "asks-for-a-mentor-again",
-        "Asks the same peer to be its mentor at every tick.",
+        "Asks the same peer to be its mentor in every tick.",
         (
             Edit(
                 "peer.knowledge.mentoring.search:_list_candidates",
-                "address not in spoken_to and ",
-                "",
+                "address not in contacted",
+                "True",
             ),
             Edit(
                 "peer.knowledge.mentoring.search:_needs_mentor",
@@ -28,7 +23,7 @@ BUGS = (
     ),
     Bug(
         "two-offers",
-        "Answers who asks for a mentor twice.",
+        "Answers a mentoring request twice.",
         (
             Edit(
                 "peer.knowledge.mentoring.handlers:_answer_request",
@@ -39,7 +34,7 @@ BUGS = (
     ),
     Bug(
         "end-names-the-last",
-        "Says that the trouble of its newest alert is over, not that of the first.",
+        "Refers to the newest alert instead of the first when a health issue is resolved.",
         (
             Edit(
                 "peer.storage.health_issues:HealthIssueStore.mark_reported",
@@ -51,11 +46,11 @@ BUGS = (
     ),
     Bug(
         "trouble-told-each-tick",
-        "Tells of what lasts at each tick, and for ever.",
+        "Repeats the alert for an ongoing health issue in every tick, without limit.",
         (
             Edit(
                 "soma_protocol.health_issues:next_alert_action",
-                'return "again" if stale and known.times < times_max else "wait"',
+                'return "again" if reminder_due and state.alert_count < MAX_ALERTS else "wait"',
                 'return "again"',
             ),
         ),
@@ -63,26 +58,28 @@ BUGS = (
     ),
     Bug(
         "processed-in-two-steps",
-        'Commits the effects of items, and marks them "processed" in a transaction after that.',
+        "Marks items as processed in a transaction after the one with their effects.",
         (
             Edit(
                 "peer.tick.process:_process_batch",
-                _SETTLE,
-                "    with peer.home.transaction(durable=False):\n" + _SETTLE,
+                "        peer.home.received.set_item_state(",
+                "    with peer.home.transaction(durable=False):\n"
+                "        peer.home.received.set_item_state(",
             ),
         ),
         scenario="mortal",
     ),
     Bug(
         "marked-before-effects",
-        'Marks items "processed" in a transaction before that of their effects.',
+        "Marks items as processed in a transaction before the one with their effects.",
         (
             Edit(
                 "peer.tick.process:_process_batch",
                 "    with peer.home.transaction(durable=False):\n",
                 "    with peer.home.transaction(durable=False):\n"
-                "        peer.home.received.settle([n.n for n in batch], 'processed',"
-                " peer.clock.wall_ms())\n"
+                "        row_ids = [pending.row_id for pending in batch]\n"
+                "        now_ms = peer.clock.wall_ms()\n"
+                "        peer.home.received.set_item_state(row_ids, 'processed', now_ms)\n"
                 "    with peer.home.transaction(durable=False):\n",
             ),
         ),
@@ -90,7 +87,7 @@ BUGS = (
     ),
     Bug(
         "known-by-position",
-        "Knows items by their place in a stream: what is offered again in a new epoch is new.",
+        "Identifies items by stream position, so an item resent in a new epoch counts as new.",
         (
             Edit(
                 "peer.storage.received:ReceivedStore.add_items",
@@ -101,7 +98,7 @@ BUGS = (
     ),
     Bug(
         "batch-left-behind",
-        "Marks the whole batch processed, also what an error interrupted or was never tried.",
+        "Processes only the first item of each page.",
         (
             Edit(
                 "peer.storage.received:ReceivedStore.list_ready_items",
@@ -112,25 +109,25 @@ BUGS = (
     ),
     Bug(
         "auto-answers-auto",
-        "Lets handlers answer whatever is automatic.",
+        "Lets handlers reply to automatic messages.",
         (Edit("peer.tick.effects:_check_loop_rules", "if not item.head.auto or", "if True or"),),
         scenario="talkers",
     ),
     Bug(
         "asks-for-ever",
-        "Forgets to count the questions that handlers ask in one conversation.",
+        "Does not limit the automatic questions in one conversation.",
         (
             Edit(
                 "peer.tick.effects:_check_rate_limits",
-                "elif asks and peer.home.sent.asked_count(thread) >= auto_questions_max:",
-                "elif False:",
+                "peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS",
+                "False",
             ),
         ),
         scenario="talkers",
     ),
     Bug(
         "answers-to-everybody",
-        "Publishes its answer instead of sending it to who asked.",
+        "Publishes an answer instead of sending it to the asker.",
         (
             Edit(
                 "peer.tick.effects:_queue_reply",
@@ -141,7 +138,7 @@ BUGS = (
     ),
     Bug(
         "answers-notes",
-        "Thanks for every alert with a note.",
+        "Replies to every alert with a note.",
         (
             Edit(
                 "peer.tick.routing:handle_alert",
@@ -159,23 +156,23 @@ BUGS = (
     ),
     Bug(
         "effects-dropped",
-        "Marks items processed whose effects it never applied, where they are no messages.",
+        "Marks items as processed without applying their local effects.",
         (
             Edit(
                 "peer.tick.effects:apply_effects",
-                "reason = _apply_one(peer, effect, item, received.audience,",
-                "reason = (lambda *_, **__: None)(peer, effect, item, received.audience,",
+                "reason = _apply_local_effect(",
+                "reason = (lambda *_, **__: None)(",
             ),
         ),
     ),
     Bug(
         "answer-dropped",
-        "Takes what it knows from the asker itself, and from nobody else, for an answer.",
+        "Searches only the asker's own insights for an answer.",
         (
             Edit(
                 "peer.tick.process:HomeView.search_claims",
-                "by=by, but=but",
-                "by=but",
+                "author=author, exclude_author=exclude_author",
+                "author=exclude_author",
             ),
         ),
     ),

@@ -1,4 +1,4 @@
-"""Bugs of whoever receives: checks that are missing, receipts, cursors, one bad file."""
+"""Planted bugs in receiving: missing checks, receipts, cursors and unreadable files."""
 
 from __future__ import annotations
 
@@ -7,32 +7,34 @@ from tests.simulation.bugs import Bug, Edit
 BUGS = (
     Bug(
         "files-not-awaited",
-        "Journals a message whose files have not come yet.",
+        "Stores a message whose attachments have not arrived yet.",
         (
             Edit(
                 "peer.delivery.verify_pages:accept_page",
-                "if files := _missing_files(peer, page):",
+                "if files := _list_files_if_incomplete(peer, page):",
                 "if files := ():",
             ),
         ),
     ),
     Bug(
         "signature-not-checked",
-        "Takes the key that a document names for the key that signed it.",
+        "Trusts the key that a document names without verifying the signature.",
         (
             Edit(
-                "soma_protocol.signing:Envelope.is_signed_by", "verify(", "bool(verify) or verify("
+                "soma_protocol.signing:Envelope.is_signed_by",
+                "verify_signature(",
+                "True or verify_signature(",
             ),
             Edit(
                 "soma_protocol.signing:Envelope.all_signatures_valid",
-                "verify(",
-                "bool(verify) or verify(",
+                "verify_signature(",
+                "True or verify_signature(",
             ),
         ),
     ),
     Bug(
         "roster-not-asked",
-        "Forgets to ask whether the author's key was ever admitted.",
+        "Does not check whether the author's key was ever admitted.",
         (
             Edit(
                 "peer.delivery.verify_pages:accept_page",
@@ -43,18 +45,19 @@ BUGS = (
     ),
     Bug(
         "audience-not-checked",
-        "Compares author, epoch and number of a page with its name, and not for whom it is.",
+        "Compares a page's author, epoch and number with its path, but not its audience.",
         (
             Edit(
                 "peer.delivery.verify_pages:_check_location",
-                "if place != (peer.full(name.author), name.epoch8, name.seq, found.audience):",
-                "if place[:3] != (peer.full(name.author), name.epoch8, name.seq):",
+                "location != (peer.full_address(name.author), name.epoch8, name.seq, "
+                "page_file.audience)",
+                "location[:3] != (peer.full_address(name.author), name.epoch8, name.seq)",
             ),
         ),
     ),
     Bug(
         "item-hash-not-checked",
-        "Takes the id of an item from the header and never looks whether the item has that hash.",
+        "Takes an item's id from the page header without checking the item's hash.",
         (
             Edit(
                 "soma_protocol.page:_verify_item", "if item_hash(data) != digest:", "if not digest:"
@@ -64,7 +67,7 @@ BUGS = (
     ),
     Bug(
         "struck-out-taken",
-        "Takes a page although somebody struck an item out of it.",
+        "Accepts a page from which an item was removed without an erasure.",
         (
             Edit(
                 "soma_protocol.page:_verify_item",
@@ -75,7 +78,7 @@ BUGS = (
     ),
     Bug(
         "holes-skipped",
-        "Moves `received` to the newest page, whether or not those before have come.",
+        "Advances `received` to the newest page even if earlier pages are missing.",
         (
             Edit(
                 "peer.storage.received:ReceivedStore.advance",
@@ -86,7 +89,7 @@ BUGS = (
     ),
     Bug(
         "receipt-before-journal",
-        "Counts a page as received that is refused by its chain, though its items are not kept.",
+        "Acknowledges every fifth page without storing its items.",
         (
             Edit(
                 "peer.delivery.verify_pages:store_page",
@@ -97,29 +100,30 @@ BUGS = (
     ),
     Bug(
         "receipt-not-owed-again",
-        "Writes no receipt for a page that it has already, nor looks whether one still lies there.",
+        "Neither acknowledges a duplicate page nor checks that its own receipts still exist.",
         (
             Edit(
                 "peer.tick.phases:_run_preflight_checks",
-                "    audit(peer, (*authorization.others, *authorization.mailboxes))\n",
-                "",
+                "audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))",
+                "pass",
             ),
             Edit(
                 "peer.delivery.verify_pages:store_page",
-                "    if header.audience != ALL:\n        journal.owe_receipt(header.author)\n"
-                "    around",
-                "    around",
+                "    if header.audience != ALL:\n"
+                "        received.schedule_receipt(header.author)\n"
+                "    adjacent",
+                "    adjacent",
             ),
             Edit(
                 "peer.delivery.verify_pages:store_page",
-                "    journal.add_page(",
-                "    journal.owe_receipt(header.author)\n    journal.add_page(",
+                "    received.add_page(",
+                "    received.schedule_receipt(header.author)\n    received.add_page(",
             ),
         ),
     ),
     Bug(
         "receipt-written-always",
-        "Never notes that a receipt was written.",
+        "Never records that a receipt was written.",
         (
             Edit(
                 "peer.storage.received:ReceivedStore.mark_receipt_written",
@@ -130,7 +134,7 @@ BUGS = (
     ),
     Bug(
         "feed-cursor-off",
-        "Lists a feed only when it is two pages ahead.",
+        "Reads a feed only when it is at least two pages ahead.",
         (
             Edit(
                 "peer.storage.received:ReceivedStore.list_feeds_ahead",
@@ -141,89 +145,94 @@ BUGS = (
     ),
     Bug(
         "bad-file-ends-inbox",
-        "Lets one file that cannot be read end the reading of the inbox.",
+        "Stops reading the inbox at the first unreadable file.",
         (
             Edit(
                 "peer.delivery.receive:_read_message",
-                '{found.path}: {error}")\n        return False',
-                '{found.path}: {error}")\n        raise KeyError from error',
+                '{page_file.path}: {error}")\n        return False',
+                '{page_file.path}: {error}")\n        raise KeyError from error',
             ),
             Edit(
                 "peer.delivery.receive:_read_message",
-                "        taken = _clear(peer, found, error)",
-                "        raise KeyError from error",
+                "result = _quarantine_special_file(peer, page_file, error)",
+                "raise KeyError from error",
             ),
             Edit(
                 "peer.delivery.receive:_read_inbox",
-                "        if _read_message(peer, authorization, report, name, awaiting, ignores,"
-                " ahead.get(name)):\n"
-                "            done.append(name)\n",
+                "        if _read_message(\n"
+                "            peer, authorization, report, name, pending, is_ignored,"
+                " prefetched.get(name)\n"
+                "        ):\n",
                 "        try:\n"
                 "            is_done = _read_message(\n"
-                "                peer, authorization, report, name, awaiting, ignores)\n"
+                "                peer, authorization, report, name, pending, is_ignored)\n"
                 "        except KeyError:\n"
                 "            break\n"
-                "        if is_done:\n"
-                "            done.append(name)\n",
+                "        if is_done:\n",
             ),
         ),
         scenario="litter",
     ),
     Bug(
         "quarantine-ends-tick",
-        "Lets what is set aside raise out of the tick.",
+        "Aborts the tick when a page is quarantined.",
         (
             Edit(
                 "peer.delivery.verify_pages:_quarantine_page",
-                "    return Accepted(problem=",
-                "    raise error\n    return Accepted(problem=",
+                "    return PageResult(problem=",
+                "    raise error\n    return PageResult(problem=",
             ),
         ),
     ),
     Bug(
         "inbox-never-cleared",
-        "Leaves messages in the inbox after they are receipted.",
-        (Edit("peer.tick.phases:_write_results", "    discard(peer, done, report)\n", ""),),
+        "Leaves messages in the inbox after acknowledging them.",
+        (
+            Edit(
+                "peer.tick.phases:_write_results",
+                "delete_inbox_pages(peer, received_pages, report)",
+                "pass",
+            ),
+        ),
     ),
     Bug(
         "fork-told-nobody",
-        "Drops the second of two pages at one position as a copy, without comparing them.",
+        "Drops a second page at the same position as a duplicate without comparing them.",
         (
             Edit(
                 "peer.delivery.verify_pages:store_page",
-                "        if held.digest == page.digest:\n            return Accepted()\n"
-                "        return _forked(peer, page, stream, held.bare)",
-                "        return Accepted()",
+                "return _handle_fork(peer, page, stream, stored.signed_header)",
+                "return PageResult()",
             ),
         ),
         scenario="twins",
     ),
     Bug(
         "hole-breaks-chain",
-        "Takes a page whose predecessor has not come yet for a broken chain.",
+        "Treats a page whose predecessor has not arrived yet as a broken hash chain.",
         (
             Edit(
                 "peer.delivery.verify_pages:_check_hash_chain",
-                "if before is not None and before.digest != page.header.prev:",
-                "if (None if before is None else before.digest) != page.header.prev:",
+                "if previous is not None and previous.digest != page.header.prev:",
+                "if (None if previous is None else previous.digest) != page.header.prev:",
             ),
         ),
     ),
     Bug(
         "feed-fork-not-seen",
-        "Does not compare the head that a heartbeat names with the page that it holds.",
+        "Does not compare the feed head in a heartbeat with the stored page.",
         (
             Edit(
                 "peer.delivery.read_heartbeats:_apply_feed_head",
-                "held is not None and held.digest != beat.feed.hash",
-                "held is None and held",
+                "stored is not None and stored.digest != heartbeat.feed.hash",
+                "False",
             ),
         ),
         scenario="liars",
     ),
     Bug(
         "announced-not-compared",
-        "Takes a page of a feed that is not the one that its author named as the head.",
+        "Accepts a feed page that differs from the head that its author announced.",
         (
             Edit(
                 "peer.delivery.verify_pages:_check_hash_chain",

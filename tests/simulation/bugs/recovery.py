@@ -1,4 +1,4 @@
-"""Bugs of coming back: new epochs, restored homes, repair, and who must hear of it."""
+"""Planted bugs in recovery: new epochs, restored homes and repair."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from tests.simulation.bugs import Bug, Edit
 BUGS = (
     Bug(
         "new-epoch-not-heard",
-        "Reads no receipt of whoever begins a new epoch, unless it has messages for him.",
-        (Edit("peer.delivery.send:deliver_pending", "    _hear_new_epochs(peer, report)\n", ""),),
+        "Reads the receipt of a peer in a new epoch only if messages for it are pending.",
+        (Edit("peer.delivery.send:deliver_pending", "_recheck_receipts(peer, report)", "pass"),),
     ),
     Bug(
         "receipted-for-ever",
-        "Never opens a page again that a receipt covered, though its reader lost it with his home.",
+        "Never resends acknowledged pages, even if their recipient has lost its home.",
         (
             Edit(
                 "peer.delivery.read_receipts:apply_receipt",
-                "anew = bool(earlier) and receipt.reader_epoch not in earlier",
-                "anew = not earlier",
+                "bool(known_epochs) and receipt.reader_epoch not in known_epochs",
+                "not known_epochs",
             ),
         ),
         scenario="restorers",
     ),
     Bug(
         "old-epochs-return",
-        "Forgets which epochs of a neighbour are over: old receipts and beats count again.",
+        "Forgets a neighbour's ended epochs, so old receipts and heartbeats count again.",
         (
             Edit(
                 "peer.delivery.remote_epochs:get_ended_epochs",
@@ -36,7 +36,7 @@ BUGS = (
     ),
     Bug(
         "repair-queues-nothing",
-        "Begins a new epoch, withdraws the open pages of the old one, and queues their items not.",
+        "Withdraws the open pages of the old epoch without requeueing their items.",
         (
             Edit(
                 "peer.storage.sent:SentStore.requeue_ended_epochs",
@@ -47,55 +47,55 @@ BUGS = (
     ),
     Bug(
         "repair-in-two-steps",
-        "Withdraws what the old epoch left open, and begins the new one in another transaction.",
+        "Requeues the old epoch's items and starts the new epoch in separate transactions.",
         (
             Edit(
                 "peer.delivery.local_epochs:start_new_epoch",
-                '            home.receipts.doubt(current, home.state.number("lived_ms"))\n',
-                '            home.receipts.doubt(current, home.state.number("lived_ms"))\n'
-                "            home.sent.queue_again([current])\n"
-                "    with home.transaction():\n",
+                "        epoch = home.state.begin_epoch(",
+                "            home.sent.requeue_ended_epochs([current])\n"
+                "    with home.transaction():\n"
+                "        epoch = home.state.begin_epoch(",
             ),
         ),
         scenario="menders",
     ),
     Bug(
         "own-work-not-looked-at",
-        "Never compares its counters with what its key signed: a restored home signs on.",
+        "Ignores evidence of a clone, so a restored home continues to sign.",
         (
             Edit(
                 "peer.delivery.key_state:pause_for_clone",
                 "    with peer.home.transaction():",
-                "    if what:\n        return\n    with peer.home.transaction():",
+                "    if evidence:\n        return\n    with peer.home.transaction():",
             ),
         ),
         scenario="restorers",
     ),
     Bug(
         "old-beat-accuses",
-        "Compares the number of its own heartbeat on the share, and not its epoch: after a repair"
-        " the beat of the epoch before is a proof against the new one.",
+        "Ignores the epoch of its own heartbeat, so after a repair the old one looks like"
+        " a clone's.",
         (
             Edit(
                 "peer.delivery.key_state:detect_clone_in_heartbeat",
-                "newer = beat.epoch == state.epoch and beat.seq > state.number",
-                "newer = beat.seq > state.number",
+                "is_ahead = heartbeat.epoch == state.epoch and ",
+                "is_ahead = ",
             ),
         ),
     ),
     Bug(
         "feed-head-of-epoch",
-        "Announces no feed until it has published something in its new epoch, at its old numbers.",
+        "Announces the oldest page of its feed as the head instead of the newest.",
         (Edit("peer.storage.sent:SentStore.get_feed_head", "ORDER BY n DESC", "ORDER BY n"),),
     ),
     Bug(
         "lives-not-called-over",
-        "Calls only those epochs over that its own home knows.",
+        "Declares only the epochs that its own home knows as ended.",
         (
             Edit(
                 "peer.delivery.local_epochs:find_published_epochs",
-                "signed = _signed(share, identity)",
-                "signed = list[_Signed]()",
+                "claims = _collect_epoch_claims(share, identity)",
+                "claims = []",
             ),
         ),
         scenario="restorers",

@@ -1,4 +1,4 @@
-"""Bugs of whoever sends: forming, placing, numbering, and believing receipts."""
+"""Planted bugs in sending: building, writing and numbering pages, and trusting receipts."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.simulation.bugs import Bug, Constant, Edit
 BUGS = (
     Bug(
         "never-resent",
-        "Places what it forms, and forgets what was placed before and is gone.",
+        "Writes only newly built pages, so a page that disappeared is never resent.",
         (
             Edit(
                 "peer.delivery.send:send_messages",
@@ -23,67 +23,66 @@ BUGS = (
     ),
     Bug(
         "resent-anew",
-        "Signs a page again when it is placed again, instead of keeping its bytes.",
+        "Signs a page again when resending it instead of reusing its bytes.",
         (
             Edit(
                 "peer.delivery.send:write_pages",
                 "        for page in missing:\n",
-                "        from protocol import canonical, documents\n"
-                "        from soma_protocol.page import Header, form_page\n"
-                "        from protocol import wire\n"
-                "        from dataclasses import replace\n"
+                "        from soma_protocol import canonical, wire\n"
+                "        from soma_protocol.page import PageHeader, build_page\n"
+                "        from soma_protocol.records import replace\n"
                 "        for page in missing:\n"
                 "            value = canonical.decode(page.data)\n"
-                "            header = wire.trusted(Header, value['signed'])\n"
+                "            header = wire.trusted(PageHeader, value['signed'])\n"
                 "            header = replace(header, at=peer.clock.wall_ms())\n"
                 "            items = [canonical.encode(item) for item in value['items']]\n"
-                "            again = form_page(header, items, peer.signer)\n"
-                "            page = page._replace(data=again.data)\n",
+                "            resigned = build_page(header, items, peer.signer)\n"
+                "            page = page._replace(data=resigned.data)\n",
             ),
         ),
     ),
     Bug(
         "no-window",
-        "Forgets the limit of 100 open pages, when forming and when placing.",
+        "Ignores the limit of 100 unacknowledged pages when building and writing pages.",
         (Constant("soma_protocol.limits:stream_pages_unreceipted_max", 100_000),),
         scenario="busy",
     ),
     Bug(
         "receipts-over-and-over",
-        "Places each receipt a thousand times: the same bytes, and a drive that is busy with them.",
+        "Writes each receipt a thousand times, which overloads the drive.",
         (
             Edit(
                 "soma_registry.peer_folder:write_receipt",
-                "    place(share",
-                "    for _ in range(1_000):\n        place(share",
+                "    write_own_file(share",
+                "    for _ in range(1_000):\n        write_own_file(share",
             ),
         ),
     ),
     Bug(
         "placed-before-commit",
-        "Places pages inside the transaction that forms them.",
+        "Writes pages inside the transaction that builds them.",
         (
             Edit(
                 "peer.delivery.send:publish_feed",
-                "    place_feed(peer, pages)",
-                "        place_feed(peer, pages)",
+                "    write_feed_pages(peer, pages)",
+                "        write_feed_pages(peer, pages)",
             ),
         ),
     ),
     Bug(
         "beat-before-commit",
-        "Places the heartbeat inside the transaction that takes its number.",
+        "Writes the heartbeat inside the transaction that allocates its number.",
         (
             Edit(
                 "peer.delivery.write_heartbeat:publish_heartbeat",
-                "    peer_folder.place_heartbeat(",
-                "        peer_folder.place_heartbeat(",
+                "    peer_folder.write_heartbeat(",
+                "        peer_folder.write_heartbeat(",
             ),
         ),
     ),
     Bug(
         "beat-number-not-durable",
-        "Takes the number of a heartbeat in a transaction that a loss of power undoes.",
+        "Allocates a heartbeat number in a transaction that a power loss rolls back.",
         (
             Edit(
                 "peer.delivery.write_heartbeat:publish_heartbeat",
@@ -95,30 +94,30 @@ BUGS = (
     ),
     Bug(
         "beat-number-of-tick",
-        "Numbers heartbeats by ticks, although `send` writes one, too.",
+        "Numbers heartbeats by tick, although `send` also writes heartbeats.",
         (
             Edit(
                 "peer.delivery.write_heartbeat:publish_heartbeat",
-                'state.number("beat_seq") + 1',
-                'state.number("tick")',
+                'state.get_int("beat_seq") + 1',
+                'state.get_int("tick")',
             ),
         ),
     ),
     Bug(
         "receipt-number-not-durable",
-        "Takes the number of a receipt in a transaction that a loss of power undoes.",
+        "Allocates a receipt number in a transaction that a power loss rolls back.",
         (
             Edit(
                 "peer.delivery.write_receipts:write_due_receipts",
-                "with peer.home.transaction():\n                check_moved(peer)",
-                "with peer.home.transaction(durable=False):\n                check_moved(peer)",
+                "peer.home.transaction()",
+                "peer.home.transaction(durable=False)",
             ),
         ),
         scenario="dark",
     ),
     Bug(
         "message-not-durable",
-        "Keeps a message in a transaction that a loss of power undoes, and returns 0.",
+        "Reports success for a message stored in a transaction that a power loss rolls back.",
         (
             Edit(
                 "peer.mail.send:_store_items",
@@ -130,18 +129,18 @@ BUGS = (
     ),
     Bug(
         "queued-forgotten",
-        "Keeps no message while the share is out of reach, and returns 0 all the same.",
+        "Reports success but stores no message while the shared folder is unreachable.",
         (
             Edit(
                 "peer.mail.send:_store_items",
-                "            sent.add(mine, audience, peer.clock.wall_ms(), due_ms=due)",
-                "            pass",
+                "sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)",
+                "pass",
             ),
         ),
     ),
     Bug(
         "covers-one-more",
-        "Takes `received` as the first page that is missing, not as the last that came.",
+        "Treats `received` as the first missing page instead of the last received page.",
         (
             Edit(
                 "soma_protocol.peer_documents:StreamReceipt.covers",
@@ -152,7 +151,7 @@ BUGS = (
     ),
     Bug(
         "covers-all-epochs",
-        "Closes pages by their number, and forgets that each epoch numbers anew.",
+        "Acknowledges pages by number alone, although each epoch restarts the numbering.",
         (
             Edit(
                 "peer.storage.receipts:ReceiptStore.acknowledge_pages",
@@ -163,11 +162,11 @@ BUGS = (
     ),
     Bug(
         "any-receipt-believed",
-        "Forgets to ask the roster for the key that signed a receipt.",
+        "Does not check a receipt's signing key against the roster.",
         (
             Edit(
                 "peer.delivery.read_receipts:read_receipt",
-                "if _is_of_old_key(peer, reader, receipt):",
+                "if _uses_retired_key(peer, recipient, receipt):",
                 "if not receipt.key:",
             ),
         ),
@@ -175,40 +174,40 @@ BUGS = (
     ),
     Bug(
         "feed-not-put-back",
-        "Forgets to look whether its own feed still lies there.",
+        "Never checks whether its own feed is still in the shared folder.",
         (
             Edit(
                 "peer.delivery.send:deliver_pending",
-                "                put_back_feed(peer, report)\n",
-                "                pass\n",
+                "repair_feed(peer, report)",
+                "pass",
             ),
         ),
     ),
     Bug(
         "feed-offered-always",
-        "Places feed pages anew at every tick, without a look at what lies there.",
+        "Rewrites feed pages in every tick without checking the existing files.",
         (
             Edit(
                 "peer.delivery.send:repair_feed",
-                "        holds = _holds(peer, None, name, page.data)\n",
-                "        holds = False\n",
+                "is_intact = _outbox_has_page(peer, None, name, page.data)",
+                "is_intact = False",
             ),
         ),
     ),
     Bug(
         "feed-read-whole",
-        "Compares every page of its feed at every tick, not eight of them.",
+        "Audits every page of its feed in every tick instead of eight pages.",
         (Constant("peer.delivery.send:AUDITED_PAGES_PER_TICK", 1_000),),
     ),
     Bug(
         "temporary-left",
-        "Writes a message under a temporary name first, and forgets to remove that.",
+        "Writes a message under a temporary name and never removes that file.",
         (
             Edit(
                 "soma_registry.inbox:deliver_page",
-                "    share.place(path(owner, page), data)",
-                "    share.place(path(owner, page) + '.tmp', data)\n"
-                "    share.place(path(owner, page), data)",
+                "    share.write(page_path(owner, page), data)",
+                "    share.write(page_path(owner, page) + '.tmp', data)\n"
+                "    share.write(page_path(owner, page), data)",
             ),
         ),
     ),

@@ -1,4 +1,4 @@
-"""Bugs of doing each other's tasks: who has one, until when, and whose result counts."""
+"""Planted bugs in remote tasks: assignment, leases, results and usage accounting."""
 
 from __future__ import annotations
 
@@ -7,35 +7,35 @@ from tests.simulation.bugs import Bug, Edit
 BUGS = (
     Bug(
         "lease-never-renewed",
-        "Counts how long a task takes, and not for how long nobody was heard of it.",
+        "Never renews a lease, so it expires although the assignee sends heartbeats.",
         (
             Edit(
                 "peer.tasks.dispatch:_update_lease_ages",
-                "found[grant] = 0 if is_named and beat != last else silent_ms + passed, beat",
-                "found[grant] = silent_ms + passed, beat",
+                "0 if is_held and heartbeat != last_heartbeat else age_ms + elapsed_ms",
+                "age_ms + elapsed_ms",
             ),
         ),
         scenario="squads",
     ),
     Bug(
         "never-taken-back",
-        "Waits for ever for whoever has a task.",
+        "Never expires a lease.",
         (
             Edit(
                 "peer.tasks.dispatch:expire_leases",
-                "if silent_ms <= lease_ms(peer, rows.get(name), name):",
-                "if silent_ms >= 0:",
+                "if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):",
+                "if age_ms >= 0:",
             ),
         ),
         scenario="shrinking-squads",
     ),
     Bug(
         "any-attempt-counts",
-        "Takes the result of whoever had the task before.",
+        "Accepts the result of an earlier attempt.",
         (
             Edit(
                 "peer.tasks.dispatch:handle_assignee_update",
-                '(task.state, task.worker, task.attempt) != ("running", author, body.attempt)',
+                '(task.state, task.assignee, task.attempt) != ("running", author, update.attempt)',
                 'task.state != "running"',
             ),
         ),
@@ -43,49 +43,55 @@ BUGS = (
     ),
     Bug(
         "unheard-goes-on",
-        "Goes on with a task of others while it can place no heartbeat.",
+        "Continues a remote task although it cannot write heartbeats to renew the lease.",
         (
             Edit(
                 "peer.worker.attempt:Attempt._check_lease",
-                "4 * self._silent_ms > 3 * lease > 0",
-                "self._silent_ms < 0",
+                "4 * self._lease_age_ms > 3 * lease_ms > 0",
+                "False",
             ),
         ),
         scenario="cut-off-squads",
     ),
     Bug(
         "worker-sends-when-halted",
-        "Lets a worker send what came of a task without a look at the orders.",
+        "Lets a worker send task results without checking for halts.",
         (
             Edit(
-                "peer.tasks.dispatch:flush_outbox",
-                "if authorization(peer).may_act:",
-                "if authorization(peer):",
+                "peer.tasks.updates:flush_outbox",
+                "if get_authorization(peer).may_act:",
+                "if get_authorization(peer):",
             ),
         ),
         scenario="squads",
     ),
     Bug(
         "stop-not-heard",
-        "Goes on with a task that its keeper has stopped.",
+        "Continues a task that its coordinator has cancelled.",
         (
             Edit(
                 "peer.tasks.assignee:handle_coordinator_update",
-                'if body.step == "cancelled":',
-                "if not body.step:",
+                'if update.step == "cancelled":',
+                "if not update.step:",
             ),
         ),
         scenario="squads",
     ),
     Bug(
         "billed-twice",
-        "Counts what earlier attempts of a peer have cost once more with each later one.",
-        (Edit("peer.tasks.dispatch:_record_usage", " - sum(one.tokens for one in theirs)", ""),),
+        "Counts the usage of an assignee's earlier attempts again with each later attempt.",
+        (
+            Edit(
+                "peer.tasks.dispatch:_record_usage",
+                " - sum(session.tokens for session in sessions)",
+                "",
+            ),
+        ),
         scenario="squads",
     ),
     Bug(
         "result-told-nobody",
-        "Ends a task of somebody else and does not tell.",
+        "Finishes a remote task without notifying its coordinator.",
         (
             Edit(
                 "peer.tasks.queue:_notify_coordinator",
