@@ -20,11 +20,11 @@ from unittest.mock import patch
 from benchmarks.measure import contest, verdict
 from benchmarks.network import Network
 from peer.core.context import Context
-from peer.core.programs import require_program
 from peer.core.settings_editor import update_settings
+from peer.platform.programs import require_program
 from peer.sandbox.probe import find_sandbox_problem, run_probe
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import submit
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.agents.account import CODEX
@@ -108,7 +108,7 @@ def _measure_task(peer: Context, repository: str, engine: str, *, no_sandbox: bo
     options = TaskOptions(
         engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox
     )
-    task = queue.add_task(peer, "Raise the price.", options=options)
+    task = submit.add_task(peer, "Raise the price.", options=options)
     started_s = _cpu_seconds()
     run_slot(peer, 0, make_task_runner(0))
     used_s = _cpu_seconds() - started_s

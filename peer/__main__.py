@@ -25,7 +25,7 @@ def main() -> int:
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.
     if not all(map(os.path.isabs, os.get_exec_path())):
-        from peer.core.programs import restrict_search_path  # Deferred: most PATHs are safe.
+        from peer.platform.programs import restrict_search_path  # Deferred: most PATHs are safe.
 
         os.environ.update(restrict_search_path(os.environ))
     try:

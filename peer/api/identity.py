@@ -247,11 +247,11 @@ class Locator:
             return []
         network, cluster = _read_marker_ids(path) if all_identities else (None, "")
         if network is None or network not in {identity.network for identity in all_identities}:
-            from shlex import quote
+            from peer.platform.shell import quote_argument
 
             raise WrongShareError(
                 f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
-                f"`peer join {quote(path)} --name NAME`"
+                f"`peer join {quote_argument(path)} --name NAME`"
             )
         # The shared folder has moved. Use the new path for this invocation only.
         return [

@@ -17,11 +17,11 @@ import click
 
 from peer.core.text import UNITS_MS
 from peer.core.validation import (
-    UNITS_MS,
     check_utf8,
     parse_duration_ms,
     validate_text,
 )
+from peer.platform.terminal import is_terminal
 from peer.storage.paths import expand_user_path, is_nats_url
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
@@ -178,7 +178,7 @@ def _read_text_file(path: str) -> str:
     # Read one byte past the limit to detect an oversized file without loading all of it.
     try:
         if path == "-":
-            if sys.stdin.isatty():
+            if is_terminal(sys.stdin):
                 click.echo("type the text, then press Ctrl-D on a line of its own", err=True)
             data = sys.stdin.buffer.read(limits.item_bytes_max + 1)
         else:

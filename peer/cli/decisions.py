@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.signing import open_signing
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
+from peer.platform.shell import quote_argument
 from peer.stewards.decisions import DecisionSubject, find_decision_subject, sign_decision
 from soma_protocol.errors import NotFoundError
 
@@ -32,7 +31,7 @@ def decide_request(
     mailbox_identity = invocation.steward_mailbox()
     if mailbox_identity is None:
         steward = signing.identity.name
-        join_command = f"peer join {quote(signing.identity.share)} --name {steward}"
+        join_command = f"peer join {quote_argument(signing.identity.share)} --name {steward}"
         raise NotFoundError(
             f"this home has no mailbox for {steward} to receive requests; "
             f"run `{join_command}`, then `peer admit {steward} --steward`"

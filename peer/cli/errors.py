@@ -31,6 +31,7 @@ from peer.formatting.output import (
     print_line,
     sanitize_line,
 )
+from peer.platform.terminal import get_columns
 from soma_protocol.errors import SomaError
 
 EXIT_INTERRUPTED = 130
@@ -110,11 +111,7 @@ def _warn_about_mistyped_variables() -> None:
 
 def _get_help_width() -> int:
     """Return the width of help text without importing `shutil`, which is slow to load."""
-    try:
-        columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
-    except (OSError, ValueError):
-        columns = 80
-    return max(50, min(columns, MAX_HELP_COLUMNS) - 2)
+    return max(50, min(get_columns(), MAX_HELP_COLUMNS) - 2)
 
 
 def print_error(text: str, exit_code: int) -> int:
@@ -146,7 +143,7 @@ def _format_range_error(error: click.UsageError) -> str | None:
     param = error.param if isinstance(error, click.BadParameter) else None
     if param is None or not isinstance(param.type, (click.IntRange, click.FloatRange)):
         return None
-    name = param.opts[-1] if isinstance(param, click.Option) else param.name
+    name = param.opts[-1] if isinstance(param, click.Option) else param.human_readable_name
     low = param.type.min
     high = param.type.max
     if high is None:

@@ -11,6 +11,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from peer.api.identity import Locator
+from peer.platform.terminal import is_terminal
 
 if TYPE_CHECKING:
     from peer.api.inbox import InboxApi
@@ -34,9 +35,7 @@ class Invocation(Locator):
         self, *, home: str | None, network: str | None, name: str | None, json: bool
     ) -> None:
         # Check stderr too, because a user at a terminal may pipe text into stdin.
-        is_interactive = any(
-            stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)
-        )
+        is_interactive = any(is_terminal(stream) for stream in (sys.stdin, sys.stderr))
         super().__init__(
             home=home,
             network=network,

@@ -7,6 +7,8 @@ import sys
 
 import click
 
+from peer.platform.terminal import is_terminal
+
 MAX_COLUMNS = 79
 
 
@@ -18,7 +20,7 @@ class Progress:
     """
 
     def __init__(self) -> None:
-        self.enabled = sys.stderr is not None and sys.stderr.isatty()
+        self.enabled = is_terminal(sys.stderr)
         self.enabled = self.enabled and os.environ.get("TERM") != "dumb"
         self._last_length = 0
 

@@ -24,6 +24,7 @@ from peer.core.shared_folder import open_share, start_watchdog
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.governance.goals import load_effective_charters
+from peer.platform.terminal import is_terminal
 from peer.stewards.charters import read_charters
 from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import WARNING
@@ -297,7 +298,7 @@ def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None
         return None
     if (given := _read_given_passphrase(file)) is not None:
         return given
-    if not sys.stdin.isatty():
+    if not is_terminal(sys.stdin):
         raise UsageError(
             "the steward's key needs a passphrase; give --passphrase-file F, --passphrase-fd N, or"
             " --no-passphrase"
@@ -321,7 +322,7 @@ def read_passphrase(source: str | int) -> bytes:
     try:
         # The caller owns a descriptor, so it is left open.
         with open(source, "rb", buffering=0, closefd=not isinstance(source, int)) as file:
-            if isinstance(source, int) and file.isatty():
+            if isinstance(source, int) and is_terminal(file):
                 raise UsageError(
                     f"{label} is a terminal; omit --passphrase-fd to be prompted instead"
                 )
@@ -359,7 +360,7 @@ def _obtain_passphrase(steward: str, file: str | None) -> bytes:
     """Get the passphrase of an existing key, prompting for it if no source was given."""
     if (given := _read_given_passphrase(file)) is not None:
         return given
-    if not sys.stdin.isatty():
+    if not is_terminal(sys.stdin):
         raise HumanNeededError(
             f"the key of {steward} is encrypted; give --passphrase-file or --passphrase-fd, or run"
             " this at a terminal"

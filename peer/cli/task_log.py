@@ -16,6 +16,7 @@ from peer.cli.invocation import Invocation
 from peer.core.clock import sleep_ms
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
+from peer.platform.terminal import is_terminal
 from peer.tasks.paths import LOG
 from soma_protocol.tasks import FINISHED_STATES
 
@@ -50,7 +51,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
     task = peer.task(task_id)
     log = _tail_file(get_log_path(peer, task.id))
     input_lines = _start_stdin_reader()
-    if sys.stdin.isatty() and task.state == "running" and task.agent:
+    if is_terminal(sys.stdin) and task.state == "running" and task.agent:
         output.print_note(
             "lines that you type are sent to the agent; Ctrl-C stops watching, not the task"
         )
@@ -102,7 +103,7 @@ def _start_stdin_reader() -> SimpleQueue[str]:
         for line in sys.stdin:
             lines.put(line)
 
-    if sys.stdin is not None and sys.stdin.isatty():
+    if is_terminal(sys.stdin):
         Thread(target=read, daemon=True).start()
     return lines
 

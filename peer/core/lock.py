@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.core.clock import sleep_ms
-from peer.storage.paths import make_write_error, open_private, try_lock
+from peer.platform.locks import try_lock
+from peer.storage.paths import make_write_error, open_private
 from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"

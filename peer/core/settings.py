@@ -109,10 +109,10 @@ def _check_price(value: str) -> None:
 
 def _check_command(value: str) -> None:
     """Accept a command that can be split like a shell command line. No shell runs it."""
-    import shlex
+    from peer.platform.shell import split_command
 
     try:
-        shlex.split(value)
+        split_command(value)
     except ValueError as error:
         raise ValueError(f"the command has an unclosed quote ({error})") from error
 
@@ -132,9 +132,9 @@ def _check_labels(value: str) -> None:
 
 
 def _check_absolute_paths(value: str) -> None:
-    import shlex
+    from peer.platform.shell import split_command
 
-    for path in shlex.split(value):
+    for path in split_command(value):
         if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
             raise ValueError("use absolute paths without wildcards, such as ~/sdk '/srv/my data'")
 

@@ -7,7 +7,6 @@ exceeds a limit, it is killed together with its child processes.
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -15,7 +14,8 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import Clock
-from peer.core.programs import require_program, restrict_search_path
+from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.programs import require_program, restrict_search_path
 from soma_protocol.records import record
 
 MAX_OUTPUT_BYTES = 16 * 1024
@@ -55,7 +55,7 @@ def run_command(
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            start_new_session=True,
+            **get_detached_options(),
         )
     except (OSError, ValueError) as error:  # A NUL character in the command raises ValueError.
         reason = error.strerror if isinstance(error, OSError) else None
@@ -96,11 +96,7 @@ def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> 
 
 def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
     """Kill a process and all its descendants that are still in its process group."""
-    with suppress(OSError):
-        if os.name == "posix":
-            os.killpg(process.pid, signal.SIGKILL)
-        else:
-            process.kill()
+    signal_process_tree(process, KILL)
     with suppress(subprocess.TimeoutExpired):
         process.wait(_KILL_GRACE_MS / 1000)
 

@@ -6,7 +6,8 @@ import os
 import site
 import sys
 from importlib.util import find_spec
-from shlex import quote
+
+from peer.platform.shell import quote_argument
 
 VERSION = "0.2.0"
 NAME = f"soma-network {VERSION}"
@@ -35,7 +36,7 @@ def format_install_command(extra: str) -> str:
 
     Environments created by uv have no pip, so the command uses `uv pip` there.
     """
-    python = quote(sys.executable)
+    python = quote_argument(sys.executable)
     package = f"'soma-network[{extra}]'"
     if find_spec("pip") is None:
         return f"uv pip install --python {python} {package}"

@@ -18,7 +18,7 @@ from peer.daemon.watcher import (
     describe_polling_fallback,
 )
 from peer.health.doctor.drives import MIN_NETWORK_POLL_S, classify_drive
-from peer.storage.drive_type import get_filesystem_type, get_network_drive_type
+from peer.storage.location import get_network_drive_type, get_storage_type
 from peer.storage.paths import is_nats_url
 
 
@@ -102,7 +102,7 @@ def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
         share.run_operation(
             "inspect",
             "",
-            lambda: modes.append(classify_drive(get_filesystem_type(root), root).watch_mode),
+            lambda: modes.append(classify_drive(get_storage_type(root), root).watch_mode),
         )
     return modes[-1]
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -22,6 +21,7 @@ from typing import Any, NamedTuple
 from peer.core.clock import Clock
 from peer.core.version import python_command
 from peer.daemon.upgrade import is_installation_replaced
+from peer.platform.processes import get_process_group_options
 
 EXIT_RESTART = 75  # Exit code with which a daemon requests an immediate restart.
 MIN_RESTART_BACKOFF_MS = 1_000
@@ -224,7 +224,7 @@ class Supervisor:
             # working directory.
             cwd=os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))),
             env=None if self._environment is None else dict(self._environment),
-            **_get_process_group_options(),
+            **get_process_group_options(),
         )
         daemon.process = process
         daemon.started_ms = self._clock.monotonic_ms()
@@ -306,10 +306,3 @@ def _close_stdin(process: subprocess.Popen[bytes]) -> None:
         with suppress(OSError):
             process.stdin.close()
         process.stdin = None
-
-
-def _get_process_group_options() -> dict[str, Any]:
-    """Return the Popen options that keep Ctrl-C from reaching a daemon directly."""
-    if sys.platform == "win32":
-        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
-    return {"process_group": 0}

@@ -17,11 +17,11 @@ claims about the local counters prove nothing here.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from shlex import quote
 
 from peer.core import keys
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
+from peer.platform.shell import quote_argument
 from peer.storage import Home
 from peer.storage.paths import get_home_root, read_identity, save_identity
 from soma_protocol import limits
@@ -190,7 +190,7 @@ def require_not_paused(peer: Context) -> None:
     if "left" in flags:
         raise HumanNeededError(
             f"{peer.name} has left the network; to rejoin, run `peer join "
-            f"{quote(peer.identity.share)} --name {peer.name}`"
+            f"{quote_argument(peer.identity.share)} --name {peer.name}`"
         )
     if "paused" in flags:
         raise HumanNeededError(f"{flags['paused']}; {describe_pause_fix(peer.home)}")

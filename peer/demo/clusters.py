@@ -7,7 +7,6 @@ output is read from the peers' state.
 from __future__ import annotations
 
 import os
-import shlex
 import textwrap
 
 from peer.core.clock import SystemClock, SystemEntropy
@@ -15,6 +14,7 @@ from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
 from peer.demo.narrator import PrintLine
 from peer.demo.nats_servers import LocalNatsServers
 from peer.demo.run import get_peer_command, prepare_empty_folder
+from peer.platform.shell import quote_argument
 from peer.stewards.admission import add_linked_root, sign_member_changes
 from peer.stewards.signing import get_roster_and_draft
 from soma_protocol import HOUR_MS
@@ -67,7 +67,7 @@ def run_cluster_demo(path: str | None, print_line: PrintLine, *, nats: bool = Fa
         _ClusterDemo(networks, clock, print_line).run(folder)
         if server:
             print_line(
-                f"  start the server first: nats-server -c {shlex.quote(server.config_path(0))}"
+                f"  start the server first: nats-server -c {quote_argument(server.config_path(0))}"
             )
     finally:
         for network in networks.values():
@@ -216,7 +216,7 @@ class _ClusterDemo:
 
     def _print_next_steps(self, folder: str, question_id: str) -> None:
         executable = get_peer_command()
-        home = shlex.quote(os.path.join(folder, "home"))
+        home = quote_argument(os.path.join(folder, "home"))
         self._print_heading("Commands to try next")
         for command, name in (("inbox --all", "eli"), (f"trace {question_id[:8]}", "eli")):
             self._print_line(f"  {executable} {command} --home {home} --as {name}")

@@ -12,7 +12,7 @@ import sys
 import threading
 from contextlib import ExitStack, suppress
 
-from peer.core.programs import find_program
+from peer.platform.programs import find_program
 from soma_protocol.errors import UsageError
 
 _PROGRAM = "nats-server"

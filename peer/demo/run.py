@@ -8,15 +8,15 @@ commands can continue from there.
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 import tempfile
 
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.programs import find_program
 from peer.demo.fixture import CLUSTER, NEWCOMER, PEERS, STEWARD, DemoNetwork, OffsetClock
 from peer.demo.narrator import Narrator, PrintLine
 from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript, ItemSent
+from peer.platform.programs import find_program
+from peer.platform.shell import quote_argument
 from soma_protocol.errors import UsageError
 
 
@@ -89,7 +89,7 @@ def _print_introduction(network: DemoNetwork, folder: str, print_line: PrintLine
 
 def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: PrintLine) -> None:
     executable = get_peer_command()
-    home = shlex.quote(network.home)
+    home = quote_argument(network.home)
     print_line("")
     print_line(
         "Commands to try next (`tick --all` also wakes scout and delivers core's message to it)"
@@ -113,7 +113,7 @@ def get_peer_command() -> str:
     invoked_path = sys.argv[0]
     name = os.path.basename(invoked_path)
     if name not in ("peer", "soma-peer"):
-        return f"{shlex.quote(sys.executable)} -m peer"
+        return f"{quote_argument(sys.executable)} -m peer"
     resolved_path = find_program(name)
     if (
         resolved_path is not None
@@ -121,4 +121,4 @@ def get_peer_command() -> str:
         and os.path.samefile(resolved_path, invoked_path)
     ):
         return name
-    return shlex.quote(invoked_path)
+    return quote_argument(invoked_path)

@@ -79,7 +79,7 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
     `--as` is not passed between steward and peer commands. A command that is meant for another
     machine is left unchanged.
     """
-    from shlex import quote
+    from peer.platform.shell import quote_argument
 
     argv = command.split()
     command_path = command.removeprefix("peer ")
@@ -97,7 +97,9 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
         runs_locally = same_role or not is_steward_command or _has_identity(home, "stewards")
         option_names = ["--home", "--network"] * runs_locally + ["--as"] * same_role
     additions = [(name, given[name]) for name in option_names if name not in argv]
-    return " ".join([command, *(f"{name} {quote(value)}" for name, value in additions if value)])
+    return " ".join(
+        [command, *(f"{name} {quote_argument(value)}" for name, value in additions if value)]
+    )
 
 
 def _has_identity(home: str | None, role: IdentityRole, name: str = "") -> bool:

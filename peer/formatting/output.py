@@ -23,6 +23,7 @@ import click
 
 from peer.core.text import format_duration
 from peer.formatting.hints import complete_hints
+from peer.platform.terminal import get_columns, is_terminal
 from soma_protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
@@ -231,12 +232,9 @@ def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[s
 def get_terminal_width(*, err: bool = False) -> int | None:
     """Return the width in columns of stdout (stderr if `err`), or None if not a terminal."""
     stream = sys.stderr if err else sys.stdout
-    if not stream.isatty():
+    if not is_terminal(stream):
         return None
-    try:
-        return int(os.environ.get("COLUMNS") or os.get_terminal_size(stream.fileno())[0]) or 80
-    except (OSError, ValueError):
-        return 80
+    return get_columns(2 if err else 1)
 
 
 def format_age(seconds: float | None) -> str:
@@ -339,7 +337,7 @@ class GuardedStream(io.RawIOBase):
 
     def isatty(self) -> bool:
         """Return whether the wrapped stream is a terminal."""
-        return self._raw is not None and self._raw.isatty()
+        return is_terminal(self._raw)
 
 
 @contextmanager

@@ -238,12 +238,11 @@ def run_check_command(peer: Context) -> list[HealthIssue]:
     settings = peer.settings.checks
     if not settings.command:
         return []
-    import shlex
-
     from peer.core import subprocesses
+    from peer.platform.shell import split_command
 
     environment = {**os.environ, "PEER_NAME": peer.name}
-    command = [os.path.expanduser(argument) for argument in shlex.split(settings.command)]
+    command = [os.path.expanduser(argument) for argument in split_command(settings.command)]
     result = subprocesses.run_command(
         command, settings.timeout_s * 1000, peer.clock, peer.folder, environment
     )

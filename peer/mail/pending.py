@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cached_property
-from shlex import quote
 from typing import NamedTuple
 
 from peer.core.clock import read_clock
@@ -25,6 +24,7 @@ from peer.governance.authorization import get_authorization
 from peer.health.liveness import evaluate_liveness
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
+from peer.platform.shell import quote_argument
 from peer.storage import statistics
 from peer.storage.messages import StoredMessage
 from peer.storage.neighbours import Neighbour
@@ -117,7 +117,7 @@ def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
             "moved", "this peer has moved to another machine", "use the peer on that machine"
         )
     if state.get_int("left"):
-        remedy = f"rejoin with `peer join {quote(peer.identity.share)} --name {peer.name}`"
+        remedy = f"rejoin with `peer join {quote_argument(peer.identity.share)} --name {peer.name}`"
         yield DelayCause("left", "you have left the network", remedy)
     if (paused := state.get_text("paused")) is not None:
         yield DelayCause("paused", f"this peer is paused: {paused}", _SEE_ATTENTION)
@@ -231,7 +231,6 @@ class _RecipientDiagnosis:
 
     def _diagnose_cross_cluster(self, message: StoredMessage) -> DelayCause:
         """Diagnose a message to another cluster, whose peers are known only by their receipts."""
-
         peer = self._peer
         bridges = rank_bridges(self._peer, self._address)
         if not bridges:

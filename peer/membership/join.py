@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from contextlib import closing, suppress
-from shlex import quote
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
@@ -28,12 +27,13 @@ from peer.governance.refresh import refresh_documents, verify_marker
 from peer.governance.relocation import NewLocation, find_new_location
 from peer.governance.verify_documents import open_marker
 from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
+from peer.platform.shell import quote_argument
 from peer.stewards.catalog import build_catalog
 from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
 from peer.stewards.invitations import find_code_usage, parse_code
 from peer.stewards.signing import SigningSession
 from peer.storage import Home, create_home
-from peer.storage.drive_type import check_home_location
+from peer.storage.location import check_home_location
 from peer.storage.paths import (
     DATABASE_FILE,
     Identity,
@@ -360,7 +360,8 @@ def _check_name_available(
     if conflict is not None:
         raise UsageError(
             f"{name} {conflict} with a key that is not in this home; choose another name. If "
-            f"{name} lost its home, run `peer join {quote(path)} --name {name} --rekey`. If the "
+            f"{name} lost its home, run `peer join {quote_argument(path)} --name {name} "
+            "--rekey`. If the "
             f"old home still works, move it by running `peer export FILE --as {name}` there"
         )
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.core.programs import find_program, require_program
+from peer.platform.programs import find_program, require_program
+from peer.platform.shell import join_command, quote_argument
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.toolchains import program_paths, system_directories
@@ -147,7 +147,7 @@ def export_statements(sandbox: Sandbox) -> str:
     # Loopback addresses lead to the sandbox itself, unless the owner has allowed the host's.
     direct_hosts = ",".join(host for host in _LOOPBACK_HOSTS if host not in sandbox.hosts)
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
-    return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
+    return "".join(f"export {name}={quote_argument(value)}\n" for name, value in variables.items())
 
 
 def in_directory(directory: str) -> list[str]:
@@ -160,8 +160,8 @@ def _build_script(sandbox: Sandbox, command: Sequence[str]) -> str:
     # status 0 for a command that SIGTERM or SIGINT has ended.
     return (
         f"{export_statements(sandbox)}"
-        f"cd {shlex.quote(sandbox.directory)} || exit 126\n"
-        f'{shlex.join(command)} "$@"\n'
+        f"cd {quote_argument(sandbox.directory)} || exit 126\n"
+        f'{join_command(command)} "$@"\n'
         "exit $?\n"
     )
 

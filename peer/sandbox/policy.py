@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import glob
 import os
-import shlex
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
+from peer.platform.shell import split_command
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.environment import allowed_environment
 from peer.storage.paths import get_default_home, get_home_root, list_identities
@@ -126,7 +126,7 @@ def _select_readable_paths(
     credential_paths = _credential_paths(peer)
     user_home = os.path.realpath(os.path.expanduser("~"))
     system = toolchains.system_directories()
-    configured = [os.path.expanduser(path) for path in shlex.split(peer.settings.work.read)]
+    configured = [os.path.expanduser(path) for path in split_command(peer.settings.work.read)]
     configured = [
         path for path in configured if os.path.exists(path) and not _is_below(path, peer_paths)
     ]

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shlex
 import subprocess
 import sys
 import tempfile
 
 from peer.core.context import Context
-from peer.core.programs import find_program, require_program
 from peer.core.text import one_line
+from peer.platform.programs import find_program, require_program
+from peer.platform.shell import join_command
 from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
 from peer.sandbox.policy import open_sandbox
 from soma_protocol import HOUR_MS
@@ -184,4 +184,4 @@ def install_srt() -> None:
             check=True,
         )
     except (OSError, subprocess.SubprocessError) as error:
-        raise SomaError(f"npm failed; run `npm {shlex.join(arguments)}` to see why") from error
+        raise SomaError(f"npm failed; run `npm {join_command(arguments)}` to see why") from error

@@ -10,7 +10,7 @@ import os
 import subprocess
 from pathlib import PurePath
 
-from peer.core.programs import absolute_path_entries, find_program, require_program
+from peer.platform.programs import absolute_path_entries, find_program, require_program
 from soma_protocol.errors import UsageError
 
 _TIMEOUT_S = 60

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from peer.core.programs import absolute_path_entries, find_program
+from peer.platform.programs import absolute_path_entries, find_program
 from peer.sandbox.environment import CERTIFICATE_VARIABLES, TOOLCHAIN_VARIABLES
 
 _UNIX_DIRECTORIES = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt")

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.core.programs import find_program, restrict_search_path
+from peer.platform.programs import find_program, restrict_search_path
 from peer.scheduling.plan import InstallStep, RemoveFile, RunCommand, SchedulerError
 from peer.storage.paths import expand_user_path
 

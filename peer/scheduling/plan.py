@@ -8,10 +8,10 @@ hand.
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import field
 from typing import Protocol
 
+from peer.platform.shell import join_command
 from peer.scheduling.cron_fields import CronFields, find_nearest_cron, parse_cron
 from peer.storage.paths import get_identity_dir_name
 from soma_protocol.errors import SomaError, UsageError
@@ -66,7 +66,7 @@ class SchedulePlan:
     @property
     def test_command_line(self) -> str:
         """The command that runs one tick immediately, quoted for a shell."""
-        return shlex.join(self.test_command)
+        return join_command(self.test_command)
 
     def expand_cron(self) -> tuple[CronFields, ...]:
         """Return the run times of the cron expression that lie within the active hours."""

@@ -7,8 +7,7 @@ shorten a failing run.
 
 from __future__ import annotations
 
-import shlex
-
+from peer.platform.shell import quote_argument
 from peer.simulation.faults import load_faults
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import Scenario
@@ -96,7 +95,7 @@ class Plan:
 
     def format_command(self) -> str:
         """Return the `peer simulate` command that repeats the run, ignoring minimiser overrides."""
-        argv = ["peer simulate", shlex.quote(self.scenario.name), f"--seed {self.seed}"]
+        argv = ["peer simulate", quote_argument(self.scenario.name), f"--seed {self.seed}"]
         argv += [f"--peers {self.peers}"] if self.peers is not None else []
         argv += [f"--ticks {self.ticks}"] if self.ticks is not None else []
         if self.faults is not None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
-from shlex import quote
 from typing import Any, Literal
 
 from peer.core import keys
 from peer.governance.authorization import apply_revocations
+from peer.platform.shell import quote_argument
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.signing import SigningSession, get_roster_and_draft
@@ -57,7 +57,7 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         data = peer_folder.fetch_card(signing.share, name)
         return verify_card(data, signing.identity.network, name, signing.identity.cluster)
     except MissingError as error:
-        share_path = quote(signing.identity.share)
+        share_path = quote_argument(signing.identity.share)
         raise NotFoundError(
             f"{name} has no card in the shared folder; it must first run `peer join {share_path} "
             f"--name {name}`"

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from shlex import quote
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import create_share, fetch_marker, open_share
 from peer.governance.verify_documents import open_marker
+from peer.platform.shell import quote_argument
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import DocumentArchive, FolderArchive
-from peer.storage.drive_type import check_home_location
+from peer.storage.location import check_home_location
 from peer.storage.paths import (
     Identity,
     get_identity_dir,
@@ -237,9 +237,10 @@ def check_not_a_network(path: str) -> None:
     """Raise UsageError, with instructions for joining, if a folder already holds a network."""
     if _has_marker(path):
         raise UsageError(
-            f"{path} is already a network; join it with `peer join {quote(path)} --code CODE`, "
+            f"{path} is already a network; join it with "
+            f"`peer join {quote_argument(path)} --code CODE`, "
             "using a code from a steward's `peer invite NAME`, or apply for admission with `peer "
-            f"join {quote(path)} --name NAME`"
+            f"join {quote_argument(path)} --name NAME`"
         )
 
 

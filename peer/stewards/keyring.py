@@ -19,7 +19,7 @@ from peer.governance.verify_documents import open_marker
 from peer.stewards.delegation import RootChange, sign_next_root
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
-from peer.storage.drive_type import check_home_location
+from peer.storage.location import check_home_location
 from peer.storage.paths import (
     Identity,
     get_identity_dir,

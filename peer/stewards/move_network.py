@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.platform.drives import is_inside
 from peer.stewards.admission import sign_next_roster
 from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
 from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
-from peer.storage.drive_type import is_inside
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.governance.documents import ROSTER, Roster
 from soma_protocol.records import record

@@ -18,7 +18,8 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from peer.storage.paths import make_private_folder, open_private, sync_folder, try_lock
+from peer.platform.locks import try_lock
+from peer.storage.paths import make_private_folder, open_private, sync_folder
 from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:

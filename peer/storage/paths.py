@@ -191,28 +191,6 @@ def diagnose_unwritable_disk(path: str) -> str | None:
     return _FIXES_BY_ERRNO[errno.ENOSPC] if is_full else None
 
 
-if sys.platform == "win32":
-    import msvcrt
-
-    def try_lock(descriptor: int) -> bool:
-        """Try to lock an open file exclusively without blocking, and return whether it worked."""
-        try:
-            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-        except OSError:
-            return False
-        return True
-else:
-    import fcntl
-
-    def try_lock(descriptor: int) -> bool:
-        """Try to lock an open file exclusively without blocking, and return whether it worked."""
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return False
-        return True
-
-
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
 MAX_FORMER_PATHS = 8
@@ -308,12 +286,15 @@ def check_owner(home: str) -> None:
         except OSError:
             continue
         if owner != 0:
-            from shlex import quote  # Deferred: every command runs this check.
+            from peer.platform.shell import (
+                quote_argument,  # Deferred: every command runs this check.
+            )
 
             user = _get_user_name(owner)
             raise HomeError(
                 f"{home} belongs to {user}, who could not modify files written by root; put `sudo "
-                f"-u {quote(user)}` before the command and `--home {quote(home)}` after it"
+                f"-u {quote_argument(user)}` before the command and "
+                f"`--home {quote_argument(home)}` after it"
             )
 
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import os
 import sys
-from shlex import quote, split
 from typing import Final
 
 from peer.core.context import Context
-from peer.core.programs import find_program
+from peer.platform.programs import find_program
+from peer.platform.shell import quote_argument, split_command
 from peer.tasks.environment import get_search_path
 from soma_protocol import DAY_MS
 
@@ -50,9 +50,12 @@ def has_available_engine(peer: Context) -> bool:
     path = get_search_path(peer)
     names = {entry.partition(":")[0] for entry in f"{work.light} {work.normal} {work.hard}".split()}
     if peer.settings.api.paid == "yes":
-        commands = {"api": quote(sys.executable), **commands}  # The API engine runs in Python.
+        commands = {
+            "api": quote_argument(sys.executable),
+            **commands,
+        }  # The API engine runs in Python.
     return any(
         get_cooldown(peer, name) is None
-        and find_program(os.path.expanduser(split(commands.get(name, name))[0]), path)
+        and find_program(os.path.expanduser(split_command(commands.get(name, name))[0]), path)
         for name in names
     )

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import os
 import re
-import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -23,8 +22,9 @@ from functools import cache
 from threading import Thread
 from typing import IO
 
-from peer.core.programs import absolute_path_entries, find_program
 from peer.core.text import one_line
+from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.programs import absolute_path_entries, find_program
 from peer.sandbox.environment import allowed_environment
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
@@ -158,7 +158,7 @@ class Git:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            start_new_session=True,
+            **get_detached_options(),
         )
         stdout = bytearray()
         stderr = bytearray()
@@ -305,9 +305,5 @@ def _wait_for_exit(process: subprocess.Popen[bytes], seconds: float) -> bool:
 
 
 def _kill_group(process: subprocess.Popen[bytes]) -> None:
-    with suppress(OSError):
-        if os.name == "posix":
-            os.killpg(process.pid, signal.SIGKILL)
-        else:
-            process.kill()
+    signal_process_tree(process, KILL)
     _wait_for_exit(process, _KILL_SECONDS)

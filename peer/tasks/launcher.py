@@ -13,6 +13,7 @@ from peer.core import lock
 from peer.core.context import Context
 from peer.core.settings import AGENT_MARKERS, effective_environment
 from peer.core.version import PEER_COMMAND
+from peer.platform.processes import get_detached_options
 from peer.storage.paths import get_home_root
 from peer.tasks.environment import (
     USER_PATH_KEY,
@@ -65,7 +66,7 @@ def start_worker(peer: Context) -> bool:
             stderr=devnull,
             env=environment,
             cwd=peer.folder,
-            start_new_session=True,
+            **get_detached_options(),
         )
     except OSError:
         return False  # The next tick tries again.

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from threading import Event, Thread
 
 from peer.core.version import PEER_COMMAND
+from peer.platform.processes import get_detached_options
 
 RESTART_DELAY_S = 10
 STOP_TIMEOUT_S = 5
@@ -47,7 +48,7 @@ def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
             [*PEER_COMMAND, "web", "--no-open", "--kept", *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
-            start_new_session=True,
+            **get_detached_options(),
         ) as process:
             while process.poll() is None and not stop.wait(1):
                 pass

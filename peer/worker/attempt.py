@@ -8,17 +8,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from shlex import split
 from typing import IO
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
-from peer.core.programs import require_program, restrict_search_path
 from peer.core.settings import strip_privileged_variables
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
+from peer.platform.programs import require_program, restrict_search_path
+from peer.platform.shell import split_command
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import Sandbox, open_sandbox
@@ -253,7 +253,7 @@ class Attempt:
             OSError: The program or the `work.wrap` command cannot be started.
         """
         environment = restrict_search_path({**launch.environment, TASK_VARIABLE: self.name})
-        wrap = _resolve_program(split(self.peer.settings.work.wrap), environment)
+        wrap = _resolve_program(split_command(self.peer.settings.work.wrap), environment)
         if wrap and self.lock_fd is not None:
             check_wrap_command(wrap, launch.directory, environment, self.lock_fd)
         # No argument can contain a NUL character.

@@ -19,6 +19,7 @@ from typing import Any
 
 from peer.core.deletion import delete_tree
 from peer.core.text import one_line
+from peer.platform.shell import build_shell_command
 from peer.storage.paths import write_private
 from peer.tasks import artifacts, workspace
 from peer.tasks.methods import uses_agent
@@ -197,7 +198,7 @@ def _run_check(
 
     with attempt.open_sandbox((), directory, git_directory) as sandbox:
         process = attempt.start_command(
-            ["sh", "-c", attempt.task.options.check], directory, sandbox
+            build_shell_command(attempt.task.options.check), directory, sandbox
         )
         process.write("", last=True)
         return follow_output(process, handle_line, check_interrupt) or (

@@ -10,13 +10,13 @@ import re
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
-from shlex import split
 
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.http import HttpRequestError, post_json
 from peer.core.settings import load_settings
 from peer.core.text import one_line
+from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
 from peer.tasks import brain
@@ -146,7 +146,9 @@ _BUILTIN_RUNNERS = {
 def _run_command(attempt: Attempt) -> AttemptOutcome:
     """Run a shell task or one of the owner's programs. Its output is the result."""
     task = attempt.task
-    command = ["sh", "-c", task.text] if task.method == SHELL else _get_method_command(attempt)
+    command = (
+        build_shell_command(task.text) if task.method == SHELL else _get_method_command(attempt)
+    )
     try:
         with (
             attempt.open_sandbox(command)
@@ -195,7 +197,7 @@ def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
 def _get_method_command(attempt: Attempt) -> list[str]:
     return [
         os.path.expanduser(word)
-        for word in split(attempt.peer.settings.methods[attempt.task.method])
+        for word in split_command(attempt.peer.settings.methods[attempt.task.method])
     ]
 
 

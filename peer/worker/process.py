@@ -7,8 +7,6 @@ that.
 
 from __future__ import annotations
 
-import os
-import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -17,6 +15,15 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import sleep_ms
+from peer.platform.processes import (
+    KILL,
+    TERMINATE,
+    find_processes_by_variable,
+    get_detached_options,
+    is_process_running,
+    signal_process,
+    signal_process_tree,
+)
 from peer.tasks.environment import TASK_VARIABLE
 
 MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
@@ -56,8 +63,7 @@ class TaskProcess:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            start_new_session=True,
-            pass_fds=() if lock_fd is None or os.name != "posix" else (lock_fd,),
+            **get_detached_options(lock_fd),
         )
         self._attempt_id = environment.get(TASK_VARIABLE, "")
         self._wrap = wrap
@@ -114,16 +120,16 @@ class TaskProcess:
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(1 if self._is_stdin_closed() else 0)
         if self._process.poll() is None:
-            self._send_signal(signal.SIGTERM)
+            self._send_signal(TERMINATE)
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_GRACE_S)
         kill_leftover_processes(self._attempt_id)
         self.write("", last=True)
         if self._process.poll() is None:
-            self._send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
+            self._send_signal(KILL)
         with suppress(subprocess.TimeoutExpired):
             return self._process.wait(_GRACE_S)
-        return -int(signal.SIGTERM)  # The process cannot be killed, and still holds the lock.
+        return -int(TERMINATE)  # The process cannot be killed, and still holds the lock.
 
     def _is_stdin_closed(self) -> bool:
         return self._process.stdin is None or self._process.stdin.closed
@@ -134,35 +140,18 @@ class TaskProcess:
             command = [*self._wrap, "sh", "-c", f"kill -{int(signal_number)} -{self._process.pid}"]
             with suppress(OSError, subprocess.TimeoutExpired):
                 subprocess.run(command, capture_output=True, timeout=_GRACE_S, check=False)
-        with suppress(OSError):
-            if os.name == "posix":
-                os.killpg(self._process.pid, signal_number)
-            else:
-                self._process.terminate()
+        signal_process_tree(self._process, signal_number)
 
 
 def kill_leftover_processes(attempt_id: str) -> None:
     """Kill all other processes that have an attempt's ID in their environment."""
-    for signal_number in (signal.SIGTERM, getattr(signal, "SIGKILL", signal.SIGTERM)):
-        pids = _find_processes(attempt_id)
+    if not attempt_id:
+        return
+    for signal_number in (TERMINATE, KILL):
+        pids = find_processes_by_variable(TASK_VARIABLE, attempt_id)
         for pid in pids:
-            with suppress(OSError):
-                os.kill(pid, signal_number)
+            signal_process(pid, signal_number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
-            if not (pids := [pid for pid in pids if os.path.exists(f"/proc/{pid}/environ")]):
+            if not any(map(is_process_running, pids)):
                 break
             sleep_ms(_STEP_MS)
-
-
-def _find_processes(attempt_id: str) -> list[int]:
-    """Return the PIDs of an attempt from /proc. Other systems rely on the process group alone."""
-    if not attempt_id or not os.path.isdir("/proc/self"):
-        return []
-    variable = f"{TASK_VARIABLE}={attempt_id}".encode()
-    pids = []
-    for name in os.listdir("/proc"):
-        if name.isdigit() and int(name) != os.getpid():
-            with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:
-                if variable in file.read().split(b"\0"):
-                    pids.append(int(name))
-    return pids

@@ -8,7 +8,7 @@ with the same engine.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.core.programs import find_program
+from peer.platform.programs import find_program
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox

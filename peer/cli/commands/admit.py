@@ -15,6 +15,7 @@ from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
 from peer.core.keys import list_public_keys
 from peer.formatting import output
+from peer.platform.terminal import is_terminal
 from peer.stewards.admission import admit_peer
 from peer.stewards.applicants import list_applicants
 from peer.stewards.describe import format_key_fingerprint
@@ -146,7 +147,7 @@ def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:
     """Return a prompt that confirms a fingerprint. It declines if there is no terminal."""
 
     def ask(fingerprint: str) -> bool:
-        if not sys.stdin.isatty():
+        if not is_terminal(sys.stdin):
             return False
         return click.confirm(
             f"Has the owner of {name} confirmed the fingerprint {fingerprint}?", err=True
@@ -160,6 +161,6 @@ def _make_lookalike_prompt(name: str) -> Callable[[str], bool]:
 
     def ask(member: str) -> bool:
         question = f"{name} looks like the existing member {member}. Admit it anyway?"
-        return not sys.stdin.isatty() or click.confirm(question, err=True)
+        return not is_terminal(sys.stdin) or click.confirm(question, err=True)
 
     return ask

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from shlex import quote
 from typing import Any
 
 import click
@@ -19,6 +18,8 @@ from peer.cli.signing import (
     scope_option,
 )
 from peer.formatting import output
+from peer.platform.shell import quote_argument
+from peer.platform.terminal import is_terminal
 from peer.stewards.charter_toml import CharterDraft, parse_draft, render_charter
 from peer.stewards.charters import compare_charters, make_empty_charter, sign_draft
 from peer.stewards.cosigning import (
@@ -174,7 +175,7 @@ def _sign_pending(
     """Add this steward's signature to the pending documents in the shared folder."""
 
     def confirm_signing(document: StewardDocument) -> bool:
-        return not sys.stdin.isatty() or click.confirm(
+        return not is_terminal(sys.stdin) or click.confirm(
             f"Sign {format_title(document.body)}?", err=True
         )
 
@@ -227,7 +228,7 @@ def _cosign_file(
     incomplete = (
         f"{missing_signatures.more} more of {', '.join(missing)} must sign it; send them the file"
     )
-    complete = f"fully signed; next: peer charter place {quote(to)}"
+    complete = f"fully signed; next: peer charter place {quote_argument(to)}"
     summary = (
         f"{format_title(document.body)} is in {to}: "
         f"{incomplete if missing_signatures.more else complete}"

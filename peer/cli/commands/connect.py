@@ -16,7 +16,6 @@ from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
 from peer.core import keys, settings
-from peer.core.programs import find_program
 from peer.formatting import output
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
@@ -27,6 +26,7 @@ from peer.integrations.agents.identity import (
     get_display_name,
     plan_identity,
 )
+from peer.platform.programs import find_program
 from peer.scheduling.install import (
     describe_cron,
     install_default_schedule,

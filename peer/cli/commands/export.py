@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 import click
 
 from peer.cli.invocation import Invocation
@@ -11,6 +9,7 @@ from peer.cli.options import common_options
 from peer.core.clock import SystemClock
 from peer.formatting import output
 from peer.membership.export import export_peer
+from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
 )
@@ -33,7 +32,7 @@ def command(invocation: Invocation, file: str) -> None:
             f"{output.bold(identity.name)} was exported to {output.sanitize_line(file)} and is "
             "stopped here"
         ),
-        f"next, on the other machine: peer import {quote(file)} --network DIR",
+        f"next, on the other machine: peer import {quote_argument(file)} --network DIR",
     ]
     output.print_committed(
         invocation,

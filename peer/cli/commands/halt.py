@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
-
 import click
 
 from peer.cli.arguments import because_option, require_single_line
@@ -12,6 +10,7 @@ from peer.cli.options import common_options
 from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.platform.shell import quote_argument
 from peer.stewards.halts import resolve_scope, sign_halt
 from soma_protocol.names import describe_scope
 
@@ -57,7 +56,7 @@ def command(
         "digest": order.digest,
     }
     subject = f"{describe_scope(resolved_scope)} is"
-    resume_command = f"peer resume {shlex.quote(scope)}" if scope else "peer resume"
+    resume_command = f"peer resume {quote_argument(scope)}" if scope else "peer resume"
     state = "halted" if duration_ms is None else f"paused for {duration}"
     lines = [
         f"{subject} {state}; peers obey at their next tick",
@@ -67,6 +66,6 @@ def command(
     if signing.is_offline:
         lines[:1] = [
             f"{subject} {state} for the peers of this machine",
-            "the shared folder is unavailable; these peers publish the order once it is back",
+            "the shared folder is unavailable or damaged; they publish the order once it is back",
         ]
     output.print_committed(invocation, value, lambda: lines)

@@ -17,6 +17,7 @@ from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from peer.platform.terminal import is_terminal
 from peer.tasks.environment import TASK_VARIABLE
 from soma_protocol.errors import UsageError
 
@@ -94,7 +95,7 @@ def _answer_hook(invocation: Invocation, event: str) -> None:
 
 def _read_hook_input() -> dict[str, Any]:
     """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
-    if sys.stdin.isatty():
+    if is_terminal(sys.stdin):
         return {}
     try:
         value = json.load(sys.stdin)

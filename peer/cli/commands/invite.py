@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 import click
 
 from peer.cli.arguments import parse_name
@@ -13,6 +11,7 @@ from peer.cli.signing import link_option, open_signing, passphrase_option, settl
 from peer.core.text import format_timestamp
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
+from peer.platform.shell import quote_argument
 from peer.stewards import invitations
 from peer.storage.paths import is_nats_url
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -68,7 +67,7 @@ def command(
     code, pending_error = invitations.create_invitation(signing, folder, name, lifetime_ms, link)
     share = signing.identity.share
     is_nats = is_nats_url(share)  # A NATS URL cannot be the current directory.
-    join_command = f"peer join {f'{quote(share)} ' if is_nats else ''}--code {code}"
+    join_command = f"peer join {f'{quote_argument(share)} ' if is_nats else ''}--code {code}"
     value = {
         "name": name,
         "code": str(code),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from shlex import quote
 
 import click
 
@@ -18,6 +17,7 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS
 from peer.membership.join import JoinResult, join_by_code, join_network
+from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     describe_cron,
 )
@@ -137,7 +137,7 @@ def _find_link_options(home: str, joined: JoinResult) -> str | None:
     )
     if agent is not None:
         return f"--as {agent.name}"
-    return f"--network {quote(linked_peers[0].share)}" if linked_peers else None
+    return f"--network {quote_argument(linked_peers[0].share)}" if linked_peers else None
 
 
 def _join_to_json(joined: JoinResult) -> dict[str, object]:
@@ -166,7 +166,7 @@ def _format_join(
         # Without a name, `peer connect` picks the agent.
         agent = f" {name}" if name in {program.name for program in AGENTS} else ""
         if link_options is not None:
-            share = quote(joined.identity.share)
+            share = quote_argument(joined.identity.share)
             yield f"next, to link the clusters: peer link add {share} {link_options}"
         else:
             yield f"next: peer inbox --as {name} · to connect an agent: peer connect{agent}"

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.membership.join import leave_network
+from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
     format_removal_reminder,
 )
@@ -26,7 +25,7 @@ def command(invocation: Invocation) -> None:
     peer = invocation.open_context()
     seq = leave_network(peer)
     value = {"peer": peer.name, "seq": seq, "state": "left"}
-    rejoin_command = f"peer join {quote(peer.identity.share)} --name {peer.name}"
+    rejoin_command = f"peer join {quote_argument(peer.identity.share)} --name {peer.name}"
     output.print_committed(
         invocation,
         value,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,6 +21,7 @@ from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
 from peer.membership.join import create_cluster_with_mailbox
+from peer.platform.shell import quote_argument
 from peer.stewards.confirmations import ConfirmationStatus, describe_confirmations
 from peer.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.stewards.move_network import move_network
@@ -139,10 +139,10 @@ def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Itera
     network_option = ""
     if "under" in summary:  # The home now has two clusters, so commands must select one.
         mailbox = f"{mailbox}@{summary['cluster']}"
-        network_option = f" --network {quote(summary['share'])}"
+        network_option = f" --network {quote_argument(summary['share'])}"
     yield f"  mailbox  {mailbox}; to read it: peer inbox --as {mailbox}"
     yield "next, for each peer:"
-    yield f"  peer join {quote(summary['share'])} --name core --root {summary['root']}"
+    yield f"  peer join {quote_argument(summary['share'])} --name core --root {summary['root']}"
     yield f"  peer admit core{network_option}"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from shlex import quote
 
 import click
 
@@ -16,6 +15,7 @@ from peer.core.clock import SystemClock
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import format_taken_task, format_task_details
+from peer.platform.shell import quote_argument
 from peer.storage.paths import make_private_folder
 from peer.tasks import queue
 from peer.tasks.paths import get_task_dir
@@ -248,8 +248,8 @@ def fetch_task_result(
     def format_fetched() -> Iterator[str]:
         yield from fetched.files
         if fetched.branch:
-            git = f"git -C {quote(fetched.repo)}"
-            name = quote(fetched.branch)
+            git = f"git -C {quote_argument(fetched.repo)}"
+            name = quote_argument(fetched.branch)
             yield f"branch {fetched.branch} in {fetched.repo}; review and merge it with:"
             yield f"  {git} diff HEAD...{name}"
             yield f"  {git} merge {name}"

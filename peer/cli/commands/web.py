@@ -15,6 +15,7 @@ from peer.cli.options import common_options
 from peer.core import lock
 from peer.formatting import output
 from peer.integrations import a2a
+from peer.platform.terminal import is_terminal
 from peer.web import auth, background
 
 DEFAULT_PORT = 8420
@@ -86,10 +87,10 @@ def command(
                 "peer: the dashboard is already running at another address; stop the `peer web` "
                 "or `peer run --web` that serves it, then try again"
             )
-        if not (no_open or for_a2a) and sys.stdout.isatty():
+        if not (no_open or for_a2a) and is_terminal(sys.stdout):
             _open_browser(credential["link"])
         if server_socket is not None:
-            if sys.stdin.isatty():
+            if is_terminal(sys.stdin):
                 output.print_note("press Ctrl-C to stop the dashboard")
             if kept:
                 background.exit_with_parent()

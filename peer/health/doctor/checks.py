@@ -30,7 +30,7 @@ from peer.health.doctor.findings import (
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
 from peer.storage import Home, open_home_in
-from peer.storage.drive_type import check_home_location, get_filesystem_type, get_network_drive_type
+from peer.storage.location import check_home_location, get_network_drive_type, get_storage_type
 from peer.storage.paths import Identity, diagnose_unwritable_disk, is_nats_url, list_identities
 from soma_protocol.errors import (
     HomeError,
@@ -346,7 +346,7 @@ def _probe_write(share: Share, identity: Identity) -> Findings:
 def _probe_drive(identity: Identity, clock: Clock) -> Findings:
     """Report the drive's type and any weaknesses compared with a local disk."""
     check = f"{identity.name}: drive"
-    filesystem = get_filesystem_type(identity.share)
+    filesystem = get_storage_type(identity.share)
     kind = drives.classify_drive(filesystem, identity.share)
     peer_path = os.path.join(identity.share, *layout.peer_folder(identity.name).split("/"))
     capabilities = probe_drive(peer_path, clock.monotonic_ms)

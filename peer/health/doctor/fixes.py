@@ -12,13 +12,13 @@ import re
 import stat
 from collections.abc import Iterator, Sequence
 from functools import partial
-from shlex import quote
 
 from peer.core import keys
 from peer.core.clock import Clock
 from peer.delivery.card import publish_card
 from peer.health.doctor import textfile
 from peer.health.doctor.findings import Findings, finding_bad, finding_ok, finding_warn
+from peer.platform.shell import quote_argument
 from peer.storage import Home
 from peer.storage.paths import Identity, is_nats_url
 from soma_protocol import limits
@@ -162,7 +162,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         return  # The key check reports this.
     expected_key = (next_signer or signer).key
     fix = partial(publish_card, identity, share, signer, clock, next_signer)
-    remedy = f"rewrite it with `peer join {quote(identity.share)} --name {identity.name}`"
+    remedy = f"rewrite it with `peer join {quote_argument(identity.share)} --name {identity.name}`"
     try:
         data = peer_folder.fetch_card(share, identity.name)
         card_key = verify_card(data, identity.network, identity.name, identity.cluster).key
@@ -310,7 +310,7 @@ def _is_unwritable_folder(path: str) -> bool:
 
 
 def _format_chown_command(path: str) -> str:
-    return f"`sudo chown -R {os.geteuid()} {quote(path)}`"
+    return f"`sudo chown -R {os.geteuid()} {quote_argument(path)}`"
 
 
 def _folder_exists(share: Share, path: str) -> bool:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from peer.core.context import Context, open_peer
-from peer.core.programs import find_program
 from peer.health.doctor.findings import Findings, finding_ok, finding_warn
+from peer.platform.programs import find_program
+from peer.platform.shell import split_command
 from peer.sandbox.probe import find_missing_programs, install_srt, run_probe, update_sandbox_notice
 from peer.storage.paths import Identity
 from soma_protocol.errors import SomaError
@@ -29,7 +29,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
         except SomaError:
             continue  # Other checks report a peer that cannot be opened.
         with closing(peer.home):
-            wrap = shlex.split(peer.settings.work.wrap)
+            wrap = split_command(peer.settings.work.wrap)
             if wrap and not find_program(wrap[0]):
                 yield finding_warn(
                     f"{identity.name}: {_CHECK}",

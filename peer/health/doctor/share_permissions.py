@@ -13,7 +13,6 @@ purpose, so it is reported but not opened to other accounts.
 from __future__ import annotations
 
 import os
-import shlex
 import stat
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,6 +24,7 @@ from typing import NamedTuple
 from peer.core.shared_folder import fetch_marker
 from peer.governance.verify_documents import open_marker
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_warn
+from peer.platform.shell import quote_argument
 from peer.storage.paths import Identity, is_nats_url
 from soma_protocol.errors import ShareDeniedError, ShareError
 from soma_registry import layout
@@ -110,7 +110,7 @@ def check_share_permissions(identity: Identity) -> Findings:
         yield finding_warn(
             _CHECK,
             f"only the owner can access the shared folder {root}",
-            f"if members use other accounts, its owner runs `chmod go+rx {shlex.quote(root)}`",
+            f"if members use other accounts, its owner runs `chmod go+rx {quote_argument(root)}`",
         )
     groups: dict[tuple[str, int, bool], list[_Defect]] = {}
     for defect in _find_defects(root):
@@ -161,7 +161,7 @@ def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool)
     shown = defects[:_MAX_PATHS_SHOWN]
     names = ", ".join("/".join(defect.parts) for defect in shown)
     commands = " && ".join(
-        f"chmod {defect.repaired_mode:o} {shlex.quote(os.path.join(root, *defect.parts))}"
+        f"chmod {defect.repaired_mode:o} {quote_argument(os.path.join(root, *defect.parts))}"
         for defect in shown
     )
     if len(defects) > len(shown):

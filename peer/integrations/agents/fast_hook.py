@@ -1,14 +1,17 @@
 """The fast path of the hook that runs before every tool call of a connected agent.
 
-It runs thousands of times a day, so it imports only SQLite and none of this project's modules. It
-never blocks an agent. In any doubtful case, such as when a local steward has signed a document
-since the last tick, the full `peer hook` command decides.
+It runs thousands of times a day, so it imports only SQLite and the terminal check. It never blocks
+an agent. In any doubtful case, such as when a local steward has signed a document since the last
+tick, the full `peer hook` command decides.
 """
 
 from __future__ import annotations
 
 import os
 import sqlite3
+import sys
+
+from peer.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
@@ -86,7 +89,7 @@ def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
 def _drain_stdin() -> None:
     """Read stdin to its end, so that the caller does not get a broken pipe."""
     try:
-        while not os.isatty(0) and os.read(0, 65_536):
+        while not is_terminal(sys.stdin) and os.read(0, 65_536):
             pass
     except OSError:  # There may be no stdin.
         pass

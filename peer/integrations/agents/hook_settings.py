@@ -9,7 +9,6 @@ For other events it exits with 1, because 2 would force the agent to continue it
 from __future__ import annotations
 
 import re
-import shlex
 from typing import Any
 
 from peer.core.version import PEER_COMMAND
@@ -20,6 +19,7 @@ from peer.integrations.agents.config_files import (
     invalid_file_error,
 )
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from peer.platform.shell import join_command, quote_argument
 from soma_protocol.records import record
 
 _OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
@@ -107,5 +107,5 @@ def _build_command(event: str, placeholders: Placeholders) -> str:
         f" delete the hooks that contain this message from {placeholders['file']}"
     )
     options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
-    hook = shlex.join([*PEER_COMMAND, "hook", event, *options])
-    return f"{hook} || {{ printf '%s\\n' {shlex.quote(message)} >&2; exit {exit_code}; }}"
+    hook = join_command([*PEER_COMMAND, "hook", event, *options])
+    return f"{hook} || {{ printf '%s\\n' {quote_argument(message)} >&2; exit {exit_code}; }}"

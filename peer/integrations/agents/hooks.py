@@ -22,6 +22,7 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
+from peer.platform.processes import get_detached_options
 from peer.storage.paths import get_home_root
 from peer.storage.statistics import SESSION_KEY
 from soma_protocol import HOUR_MS
@@ -203,7 +204,7 @@ def _start_background_tick(peer: Peer) -> None:
         stdout=devnull,
         stderr=devnull,
         env=environment,
-        start_new_session=True,
+        **get_detached_options(),
     )
 
 

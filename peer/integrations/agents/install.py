@@ -10,7 +10,6 @@ import os
 import re
 from collections.abc import Iterator
 
-from peer.core.programs import find_program
 from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.config_files import (
@@ -21,6 +20,7 @@ from peer.integrations.agents.config_files import (
 )
 from peer.integrations.agents.hook_settings import has_legacy_hook
 from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
+from peer.platform.programs import find_program
 from peer.storage.paths import Identity, expand_user_path
 from soma_protocol.records import record
 

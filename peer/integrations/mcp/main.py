@@ -17,6 +17,7 @@ from peer.core.version import VERSION
 from peer.formatting import output
 from peer.integrations.mcp import task_tools
 from peer.integrations.mcp.server import build_session_server
+from peer.platform.terminal import is_terminal
 from peer.tasks.environment import TASK_VARIABLE
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ SHUTDOWN_TIMEOUT_S = 2
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     server = build_server(locator)
-    if sys.stdin.isatty():
+    if is_terminal(sys.stdin):
         output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
     signal(SIGINT, SIG_DFL)  # Otherwise the SDK keeps running until stdin is closed.
     server.run("stdio")

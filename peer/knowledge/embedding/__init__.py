@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from importlib.util import find_spec
-from shlex import quote
 from typing import TYPE_CHECKING
 
 from peer.core.version import format_install_command
+from peer.platform.shell import quote_argument
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ def wrap_model_errors() -> Iterator[None]:
         raise ModelError(
             f"the embedding model failed ({reason}); check the packages with"
             f" `{format_install_command('embed')}` and download the model again with"
-            f" `{quote(sys.executable)} -m {__name__} --force`"
+            f" `{quote_argument(sys.executable)} -m {__name__} --force`"
         ) from error
 
 
@@ -82,7 +82,7 @@ def load_embedder() -> Embedder:
     """
     if missing := list_missing_requirements():
         names = ", ".join(name.replace("_", "-") for name in missing)
-        download_command = f"{quote(sys.executable)} -m {__name__}"
+        download_command = f"{quote_argument(sys.executable)} -m {__name__}"
         command = download_command if MODEL in missing else format_install_command("embed")
         raise SomaError(
             f"semantic search needs {names}; run `{command}`, or use full-text search only"

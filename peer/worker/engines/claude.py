@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from peer.core.programs import require_program
+from peer.platform.programs import require_program
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from shlex import split
 
+from peer.platform.shell import split_command
 from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.worker.engines.base import Engine, EngineEvent, Turn
 
@@ -30,7 +30,9 @@ class CommandEngine:
             built_in: The built-in engines by executable name. If the command runs one of them, its
                 rules for API keys apply.
         """
-        self.arguments: Sequence[str] = [os.path.expanduser(word) for word in split(command)]
+        self.arguments: Sequence[str] = [
+            os.path.expanduser(word) for word in split_command(command)
+        ]
         self.program = self.arguments[0]
         self._built_in = (built_in or {}).get(os.path.basename(self.program))
         self.paid_keys = self._built_in.paid_keys if self._built_in else ()

@@ -1,0 +1,12 @@
+"""Operations that differ between operating systems.
+
+    programs    finding an executable without searching the current directory
+    shell       quoting, splitting and running command lines
+    processes   starting, signalling and finding process trees
+    locks       exclusive file locks
+    terminal    terminal detection and width
+    drives      the file system type of a path
+
+All other packages use these modules instead of `shlex`, `fcntl`, `psutil` or `isatty`, so that
+support for an operating system is added in one place. This package imports no other part of `peer`.
+"""

@@ -1,0 +1,81 @@
+"""Start a child as the root of its own process tree, and signal or find that tree later.
+
+On POSIX systems, a tree is a process group. A descendant that leaves its group can still be found
+by an environment variable that it inherited. On Windows, only the child itself is signalled.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from typing import Any
+
+TERMINATE = signal.SIGTERM
+KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
+
+
+def get_detached_options(inherited_fd: int | None = None) -> dict[str, Any]:
+    """Return the `Popen` options that start a new process tree with no controlling terminal.
+
+    Args:
+        inherited_fd: A descriptor that the child keeps open, on systems that support this.
+    """
+    if inherited_fd is None or sys.platform == "win32":
+        return {"start_new_session": True}
+    return {"start_new_session": True, "pass_fds": (inherited_fd,)}
+
+
+def get_process_group_options() -> dict[str, Any]:
+    """Return the `Popen` options that keep the terminal's Ctrl-C from reaching a child."""
+    if sys.platform == "win32":
+        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
+    return {"process_group": 0}
+
+
+def signal_process_tree(process: subprocess.Popen[bytes], signal_number: int) -> None:
+    """Signal a child and its descendants, ignoring those that have already exited.
+
+    Args:
+        process: A child that was started with `get_detached_options`.
+        signal_number: `TERMINATE` or `KILL`.
+    """
+    with suppress(OSError):
+        if sys.platform == "win32":
+            process.terminate()
+        else:
+            os.killpg(process.pid, signal_number)
+
+
+def signal_process(pid: int, signal_number: int) -> None:
+    """Signal one process, unless it has already exited or belongs to another user."""
+    with suppress(OSError):
+        os.kill(pid, signal_number)
+
+
+def find_processes_by_variable(name: str, value: str) -> list[int]:
+    """Return the PIDs of the other processes whose environment has a variable with this value.
+
+    Processes whose environment cannot be read, such as those of other users, are not found.
+    """
+    import psutil
+
+    pids = []
+    with suppress(OSError):  # A container may hide the process table.
+        for pid in psutil.pids():
+            with suppress(psutil.Error, OSError):
+                if pid != os.getpid() and psutil.Process(pid).environ().get(name) == value:
+                    pids.append(pid)
+    return pids
+
+
+def is_process_running(pid: int) -> bool:
+    """Return whether a process exists and is not a zombie."""
+    import psutil
+
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except (psutil.Error, OSError):
+        return False

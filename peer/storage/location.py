@@ -1,0 +1,43 @@
+"""Classify the storage behind a home or shared folder, and check that a home is safe there.
+
+A home must be on a local disk, where SQLite's locking works.
+"""
+
+from __future__ import annotations
+
+from peer.platform.drives import get_filesystem_type, is_inside, is_network_filesystem
+from peer.storage.paths import is_nats_url
+from soma_protocol.errors import UsageError
+
+_NATS = "nats"
+
+
+def get_storage_type(location: str) -> str:
+    """Return "nats" for a NATS URL, else the file system type of the path, or "" if unknown."""
+    return _NATS if is_nats_url(location) else get_filesystem_type(location)
+
+
+def get_network_drive_type(location: str) -> str | None:
+    """Return the storage type of a path or URL if it is on the network, and None otherwise."""
+    storage_type = get_storage_type(location)
+    return storage_type if storage_type == _NATS or is_network_filesystem(storage_type) else None
+
+
+def check_home_location(home: str, share: str) -> str | None:
+    """Return a warning if the home directory is on a network drive, and None otherwise.
+
+    Raises:
+        UsageError: The home is inside the shared folder.
+    """
+    if is_inside(home, share):
+        raise UsageError(
+            f"the home {home} is inside the shared folder, where everyone could read its keys; "
+            "choose a local directory with --home or PEER_HOME"
+        )
+    kind = get_network_drive_type(home)
+    if kind is None:
+        return None
+    return (
+        f"the home {home} is on a network drive ({kind}), which can corrupt its database; move it "
+        "to a local disk"
+    )

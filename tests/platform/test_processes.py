@@ -1,0 +1,36 @@
+"""Process trees can be signalled as a whole and found by an inherited variable."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+from peer.platform.processes import (
+    KILL,
+    find_processes_by_variable,
+    get_detached_options,
+    is_process_running,
+    signal_process_tree,
+)
+from peer.platform.shell import build_shell_command
+
+
+def test_killing_a_process_tree_also_kills_its_descendants(tmp_path: Path) -> None:
+    with subprocess.Popen(
+        build_shell_command("sleep 600 & echo $!; wait"),
+        env={**os.environ, "TREE": str(tmp_path)},
+        stdout=subprocess.PIPE,
+        **get_detached_options(),
+    ) as shell:
+        assert shell.stdout is not None
+        try:
+            descendant = int(shell.stdout.readline())
+            assert is_process_running(descendant)
+            assert shell.pid in find_processes_by_variable("TREE", str(tmp_path))
+            assert find_processes_by_variable("TREE", str(tmp_path)[:-1]) == []
+        finally:
+            signal_process_tree(shell, KILL)
+        # The pipe closes only when the descendant, which inherited it, has exited too.
+        assert shell.stdout.read() == b""
+    assert not is_process_running(shell.pid)
