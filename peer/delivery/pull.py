@@ -111,12 +111,7 @@ def pull_outbox(
                 peer, authorization, report, name, recipient, should_report_damage
             ).has_unexplained_gap
         ]
-    for name in unexplained:
-        complete = False
-        report.problems.append(
-            f"{outbox.page_path(recipient, name)}: PAGE-7: an item is missing and its author has "
-            "not declared it erased; the page will be checked again"
-        )
+    report.problems.extend(_describe_gap(recipient, name) for name in unexplained)
     if not peer.should_continue():
         return False
     if is_truncated or reads < len(unread):
@@ -125,7 +120,14 @@ def pull_outbox(
             f"{folder} has too many files; expected pages are read first, and {deferred} files "
             "are deferred"
         )
-    return complete and reads == len(unread)
+    return complete and not unexplained and reads == len(unread)
+
+
+def _describe_gap(recipient: str | None, name: PageName) -> str:
+    return (
+        f"{outbox.page_path(recipient, name)}: PAGE-7: an item is missing and its author has "
+        "not declared it erased; the page will be checked again"
+    )
 
 
 def _list_outbox(
