@@ -30,7 +30,6 @@ from peer.governance.policy import evaluate_policy
 from peer.mail.attachments import register_attachments
 from peer.mail.send import resolve_recipient
 from peer.storage.neighbours import Neighbour
-from peer.storage.statistics import LEASE_EXPIRED_MARKER
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
 from peer.tasks import artifacts, assignee, budgets, queue, updates
@@ -399,12 +398,13 @@ def expire_leases(peer: Context) -> list[str]:
         age_ms = lease_ages[task.lease_id]
         if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):
             continue
-        reason = f"{name} {LEASE_EXPIRED_MARKER} for {age_ms // 60_000} minutes"
+        reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
         with peer.home.transaction():
             if queue.interrupt_attempt(peer, task, reason):
                 peer.home.tasks.end_session(
                     peer.home.tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms()
                 )
+                peer.home.tasks.mark_lease_expired(task)
                 # The assignee may only have been asleep.
                 updates.notify_assignee(peer, task, "cancelled", reason)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
