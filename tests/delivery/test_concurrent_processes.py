@@ -1,7 +1,4 @@
-"""Several processes at once.
-
-Ticks and sends of one identity, peers of one share, deaths, freezes.
-"""
+"""Delivery with real concurrent processes: parallel ticks and sends, kills and a hung share."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ from tests.support.network import FIVE_PEERS, FolderNetwork, open_folder_peer, r
 ROOT = Path(__file__).parents[2]
 
 
-def _start(base: Path, *arguments: object) -> subprocess.Popen[str]:
+def _start_driver(base: Path, *arguments: object) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "tests.support.process_driver", str(base), *map(str, arguments)],
         stdout=subprocess.PIPE,
@@ -31,14 +28,16 @@ def _start(base: Path, *arguments: object) -> subprocess.Popen[str]:
     )
 
 
-def _said(process: subprocess.Popen[str], code: int = 0) -> list[dict[str, object]]:
-    out, error = process.communicate(timeout=60)
-    assert process.returncode == code, error
-    return [json.loads(line) for line in out.splitlines() if line.endswith("}")]
+def _read_results(process: subprocess.Popen[str], code: int = 0) -> list[dict[str, object]]:
+    stdout, stderr = process.communicate(timeout=60)
+    assert process.returncode == code, stderr
+    return [json.loads(line) for line in stdout.splitlines() if line.endswith("}")]
 
 
-def _settle(base: Path, names: tuple[str, ...], rounds: int = 4) -> dict[str, list[str]]:
-    """Rounds of everybody, and what each has then; numbers have no gaps, nobody is accused."""
+def _run_until_consistent(
+    base: Path, names: tuple[str, ...], rounds: int = 4
+) -> dict[str, list[str]]:
+    """Tick all peers, check that they are consistent, and return each one's processed texts."""
     peers = [open_folder_peer(base, name) for name in names]
     try:
         for _ in range(rounds):
@@ -57,21 +56,21 @@ def _settle(base: Path, names: tuple[str, ...], rounds: int = 4) -> dict[str, li
             peer.home.close()
 
 
-def test_a_second_tick_at_the_same_time_does_nothing(tmp_path: Path) -> None:
-    """TICK-1: busy is no error, no message is read twice, no heartbeat is written."""
+def test_concurrent_tick_reports_busy_and_does_nothing(tmp_path: Path) -> None:
+    """TICK-1."""
     network = FolderNetwork(tmp_path)
     core, scout = (network.peers[name] for name in network.names)
     send_note(core, "scout", "one")
-    beat = Path(network.share, "peers/scout/heartbeat.json")
-    with try_acquire(scout.folder) as mine:
-        assert mine
+    heartbeat_file = Path(network.share, "peers/scout/heartbeat.json")
+    with try_acquire(scout.folder) as has_lock:
+        assert has_lock
         report = run_tick(scout)
         assert (report.state, report.received, report.seq) == ("busy", 0, 0)
         other = open_folder_peer(tmp_path, "scout")
         assert run_tick(other).state == "busy"
-        [said] = _said(_start(tmp_path, "ticks", "scout", 1))
-        assert said["state"] == "busy"
-        assert not beat.exists()
+        [result] = _read_results(_start_driver(tmp_path, "ticks", "scout", 1))
+        assert result["state"] == "busy"
+        assert not heartbeat_file.exists()
         send_note(other, "core", "sending is not locked")
         other.home.close()
     assert run_tick(scout).state == "idle"
@@ -79,11 +78,11 @@ def test_a_second_tick_at_the_same_time_does_nothing(tmp_path: Path) -> None:
     network.close()
 
 
-def test_a_dead_process_leaves_no_lock(tmp_path: Path) -> None:
-    """TICK-1, TICK-3: the kernel frees it, in whatever way the process ended."""
+def test_killed_process_releases_the_tick_lock(tmp_path: Path) -> None:
+    """TICK-1, TICK-3."""
     network = FolderNetwork(tmp_path)
     network.close()
-    process = _start(tmp_path, "ticks", "scout", 10_000)
+    process = _start_driver(tmp_path, "ticks", "scout", 10_000)
     assert process.stdout is not None
     process.stdout.readline()
     process.send_signal(signal.SIGKILL)
@@ -93,43 +92,43 @@ def test_a_dead_process_leaves_no_lock(tmp_path: Path) -> None:
     network.close()
 
 
-def test_one_identity_sends_from_three_processes_while_it_ticks(tmp_path: Path) -> None:
-    """SEND-10, TICK-1, EPOCH-2: no number twice, no gap, nothing lost, and it does not pause."""
+def test_concurrent_sends_and_ticks_of_one_identity_deliver_everything_once(tmp_path: Path) -> None:
+    """SEND-10, TICK-1, EPOCH-2."""
     names = ("core", "scout", "smith")
     network = FolderNetwork(tmp_path, names)
     network.run_rounds()
     network.close()
     processes = [
-        _start(tmp_path, "ticks", "core", 25),
-        _start(tmp_path, "send", "core", "scout", 100, 12),
-        _start(tmp_path, "send", "core", "scout,smith", 200, 12),
-        _start(tmp_path, "send", "core", "all", 300, 12),
-        _start(tmp_path, "ticks", "scout", 25),
+        _start_driver(tmp_path, "ticks", "core", 25),
+        _start_driver(tmp_path, "send", "core", "scout", 100, 12),
+        _start_driver(tmp_path, "send", "core", "scout,smith", 200, 12),
+        _start_driver(tmp_path, "send", "core", "all", 300, 12),
+        _start_driver(tmp_path, "ticks", "scout", 25),
     ]
-    said = [_said(process) for process in processes]
-    assert {line["state"] for line in said[0] + said[4]} == {"idle"}
-    got = _settle(tmp_path, names)
+    results = [_read_results(process) for process in processes]
+    assert {line["state"] for line in results[0] + results[4]} == {"idle"}
+    processed = _run_until_consistent(tmp_path, names)
     numbers = [*range(100, 112), *range(200, 212), *range(300, 312)]
-    assert got["scout"] == [f"core: {n}" for n in numbers]
-    assert got["smith"] == [f"core: {n}" for n in numbers if n >= 200]
+    assert processed["scout"] == [f"core: {number}" for number in numbers]
+    assert processed["smith"] == [f"core: {number}" for number in numbers if number >= 200]
 
 
 @pytest.mark.slow
-def test_five_peers_in_five_processes(tmp_path: Path) -> None:
-    """SEND-10, STREAM-6, TICK-3: everybody writes to everybody while everybody ticks."""
+def test_five_peers_in_parallel_processes_receive_every_message_once(tmp_path: Path) -> None:
+    """SEND-10, STREAM-6, TICK-3."""
     network = FolderNetwork(tmp_path, FIVE_PEERS)
     network.run_rounds()
     network.close()
     processes = []
     for number, name in enumerate(FIVE_PEERS):
         others = ",".join(other for other in FIVE_PEERS if other != name)
-        processes.append(_start(tmp_path, "send", name, others, 100 * number, 6))
-        processes.append(_start(tmp_path, "ticks", name, 12))
+        processes.append(_start_driver(tmp_path, "send", name, others, 100 * number, 6))
+        processes.append(_start_driver(tmp_path, "ticks", name, 12))
     for process in processes:
-        _said(process)
-    got = _settle(tmp_path, FIVE_PEERS)
+        _read_results(process)
+    processed = _run_until_consistent(tmp_path, FIVE_PEERS)
     for name in FIVE_PEERS:
-        assert got[name] == sorted(
+        assert processed[name] == sorted(
             f"{author}: {number}"
             for index, author in enumerate(FIVE_PEERS)
             if author != name
@@ -137,14 +136,14 @@ def test_five_peers_in_five_processes(tmp_path: Path) -> None:
         )
 
 
-def test_what_send_reported_survives_the_death_of_its_process(tmp_path: Path) -> None:
-    """SEND-1, SEND-2: processes that send in a loop are killed; every reported id arrives."""
+def test_messages_reported_as_sent_arrive_after_the_sender_is_killed(tmp_path: Path) -> None:
+    """SEND-1, SEND-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     network.close()
     reported: set[str] = set()
     for turn in range(4):
-        process = _start(tmp_path, "send", "core", "scout", 1_000 * turn, 1_000)
+        process = _start_driver(tmp_path, "send", "core", "scout", 1_000 * turn, 1_000)
         assert process.stdout is not None
         lines = [process.stdout.readline() for _ in range(3 + 2 * turn)]
         process.send_signal(signal.SIGKILL)
@@ -153,31 +152,31 @@ def test_what_send_reported_survives_the_death_of_its_process(tmp_path: Path) ->
             if line.strip().endswith("}"):
                 reported |= set(json.loads(line)["ids"])
     assert len(reported) >= 24
-    _settle(tmp_path, ("core", "scout"))
+    _run_until_consistent(tmp_path, ("core", "scout"))
     scout = open_folder_peer(tmp_path, "scout")
-    done = {one.id for one in homes.list_received(scout) if one.processed}
+    processed_ids = {item.id for item in homes.list_received(scout) if item.processed}
     scout.home.close()
-    assert reported <= done
+    assert reported <= processed_ids
 
 
-def test_a_share_that_freezes_ends_the_process(tmp_path: Path) -> None:
-    """TICK-6: exit 5 with a word to a person, and the next tick goes on from there."""
+def test_hung_shared_folder_makes_the_tick_exit_with_code_5(tmp_path: Path) -> None:
+    """TICK-6."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     send_note(network.peers["scout"], "core", "one")
     network.close()
-    began = time.monotonic()
-    process = _start(tmp_path, "stall")
-    out, error = process.communicate(timeout=30)
-    assert process.returncode == 5, error
-    assert out == ""
-    assert "has not answered" in error
-    assert time.monotonic() - began < 20
-    assert _settle(tmp_path, ("core", "scout"))["core"] == ["scout: one"]
+    started_s = time.monotonic()
+    process = _start_driver(tmp_path, "stall")
+    stdout, stderr = process.communicate(timeout=30)
+    assert process.returncode == 5, stderr
+    assert stdout == ""
+    assert "has not responded" in stderr
+    assert time.monotonic() - started_s < 20
+    assert _run_until_consistent(tmp_path, ("core", "scout"))["core"] == ["scout: one"]
 
 
-def test_leftover_temporaries_disturb_nobody(tmp_path: Path) -> None:
-    """TICK-3: what killed writers left in the folders is seen by nobody."""
+def test_leftover_temporary_files_are_ignored(tmp_path: Path) -> None:
+    """TICK-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     send_note(network.peers["core"], "scout", "one")

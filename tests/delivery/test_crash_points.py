@@ -1,9 +1,8 @@
-"""Killed at every call of the share and at every commit of the home: nothing lost, nothing doubled.
+"""Crash a peer at every shared-folder call and database commit: nothing is lost or duplicated.
 
-A scene is a network at a moment, who acts then, and what he does. The scene is played once without
-faults to count the calls of the share and the steps of the database; then once for each of them,
-dying there, with a new process over the same home and some rounds of everybody. `make test` takes
-some of them by chance, the check all.
+A scenario is a network in some state and one peer's next action. It first runs without faults, to
+count the calls and commits. It then runs once per crash point, followed by a restart and a few
+rounds of ticks. `make test` samples the crash points, and the full check tries them all.
 """
 
 from __future__ import annotations
@@ -36,26 +35,34 @@ from tests.support.network import (
 )
 from tests.support.strategies import sample_cases
 
-KINDS = ("kill_before", "kill_after", "kill_torn")
-CLOSED = deny_access("peers/scout/inbox*")
+KILL_FAULTS = ("kill_before", "kill_after", "kill_torn")
+CLOSED_INBOX = deny_access("peers/scout/inbox*")
 
 
-class Scene(NamedTuple):
-    """`act` is what `who` does; `sends` is the text that it may have written, or None (a tick)."""
+class Scenario(NamedTuple):
+    """A network and the action during which a peer crashes.
+
+    Attributes:
+        network: The network before the action.
+        actor: The peer that acts and crashes.
+        act: The action.
+        sends: The text that the action sends, or None for a tick.
+        faults: Faults that are active throughout the action.
+    """
 
     network: Network
-    who: str
+    actor: str
     act: Callable[[Network], object]
     sends: str | None = None
     faults: tuple[Fault, ...] = ()
 
 
-def _tick(name: str) -> Callable[[Network], object]:
+def _make_tick_action(name: str) -> Callable[[Network], object]:
     return lambda network: network.tick_on_current_share(name)
 
 
-def _busy() -> Network:
-    """Messages, knowledge, a question, receipts: everything is under way at once."""
+def _make_busy_network() -> Network:
+    """Return a network with messages, knowledge, a question and receipts in flight."""
     network = make_network("core", "scout", "smith")
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds()
@@ -71,98 +78,97 @@ def _busy() -> Network:
     return network
 
 
-def _reader_ticks() -> Scene:
-    return Scene(_busy(), "scout", _tick("scout"))
+def _recipient_ticks() -> Scenario:
+    return Scenario(_make_busy_network(), "scout", _make_tick_action("scout"))
 
 
-def _author_ticks() -> Scene:
-    network = _busy()
+def _author_ticks() -> Scenario:
+    network = _make_busy_network()
     network.tick("scout")
-    return Scene(network, "core", _tick("core"))
+    return Scenario(network, "core", _make_tick_action("core"))
 
 
-def _messages_are_put_back() -> Scene:
-    network = _busy()
+def _deleted_pages_are_rewritten() -> Scenario:
+    network = _make_busy_network()
     network.tick("core")
-    for path in network.list_files("peers/scout/inbox") + network.list_files(
-        "peers/core/outbox/feed"
-    ):
-        network.memory.remove(path)
-    return Scene(network, "core", _tick("core"))
+    for folder in ("peers/scout/inbox", "peers/core/outbox/feed"):
+        for path in network.list_files(folder):
+            network.memory.remove(path)
+    return Scenario(network, "core", _make_tick_action("core"))
 
 
-def _a_tick_keeps_mail_to_be_fetched() -> Scene:
-    return Scene(_busy(), "core", _tick("core"), faults=(CLOSED,))
+def _tick_falls_back_to_outbox() -> Scenario:
+    return Scenario(_make_busy_network(), "core", _make_tick_action("core"), faults=(CLOSED_INBOX,))
 
 
-def _fetched_mail_is_tidied() -> Scene:
+def _pulled_mail_is_cleaned_up() -> Scenario:
     network = make_network("core", "scout", "smith")
-    network.send("core", "scout", "one", CLOSED)
-    network.send("core", "scout", "two", CLOSED)
+    network.send("core", "scout", "one", CLOSED_INBOX)
+    network.send("core", "scout", "two", CLOSED_INBOX)
     network.tick("scout")
-    return Scene(network, "core", _tick("core"), faults=(CLOSED,))
+    return Scenario(network, "core", _make_tick_action("core"), faults=(CLOSED_INBOX,))
 
 
-def _mail_is_fetched() -> Scene:
+def _mail_is_pulled() -> Scenario:
     network = make_network("core", "scout", "smith")
-    network.send("core", "scout", "one", CLOSED)
-    return Scene(network, "scout", _tick("scout"))
+    network.send("core", "scout", "one", CLOSED_INBOX)
+    return Scenario(network, "scout", _make_tick_action("scout"))
 
 
-def _a_first_tick() -> Scene:
+def _first_tick() -> Scenario:
     network = Network(("core", "scout", "smith"))
     network.tick("core")
     network.send("core", "scout", "before scout's first tick")
-    return Scene(network, "scout", _tick("scout"))
+    return Scenario(network, "scout", _make_tick_action("scout"))
 
 
-def _new_documents_arrive() -> Scene:
-    network = _busy()
+def _new_documents_arrive() -> Scenario:
+    network = _make_busy_network()
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
     network.sign_roster(members)
     sign_halt(network.signing, f"smith@{CLUSTER}", "")
     network.tick("core")
     sign_resume(network.signing, "*")
-    return Scene(network, "scout", _tick("scout"))
+    return Scenario(network, "scout", _make_tick_action("scout"))
 
 
-def _a_halted_tick() -> Scene:
-    network = _busy()
+def _halted_tick() -> Scenario:
+    network = _make_busy_network()
     sign_halt(network.signing, f"scout@{CLUSTER}", "")
-    scene = Scene(network, "scout", _tick("scout"))
-    return scene._replace(
-        act=lambda n: (n.tick_on_current_share("scout"), sign_resume(n.signing, "*"))
+    scenario = Scenario(network, "scout", _make_tick_action("scout"))
+    return scenario._replace(
+        act=lambda net: (net.tick_on_current_share("scout"), sign_resume(net.signing, "*"))
     )
 
 
-def _a_first_tick_after_repair() -> Scene:
-    network = _busy()
+def _first_tick_after_repair() -> Scenario:
+    network = _make_busy_network()
     network.tick("core")
     network.repair("core")
     network.restart("core")
-    return Scene(network, "core", _tick("core"))
+    return Scenario(network, "core", _make_tick_action("core"))
 
 
-def _a_tick_that_changes_its_key() -> Scene:
-    """Messages under way both ways, and everything of `_busy`; the steward has admitted the key."""
-    network = _busy()
+def _tick_rotates_key() -> Scenario:
+    """Return a busy network in which a steward has just admitted core's new key."""
+    network = _make_busy_network()
     network.tick("core")
     network.send("scout", "core", "to the old key")
     network.admit_next_key("core")
-    return Scene(network, "core", _tick("core"))
+    return Scenario(network, "core", _make_tick_action("core"))
 
 
-def _a_send_that_changes_its_key() -> Scene:
-    network = _busy()
+def _send_rotates_key() -> Scenario:
+    network = _make_busy_network()
     network.admit_next_key("core")
-    return Scene(
-        network, "core", lambda n: n.send_on_current_share("core", "smith", "sent"), "sent"
+    return Scenario(
+        network, "core", lambda net: net.send_on_current_share("core", "smith", "sent"), "sent"
     )
 
 
-def _what_is_old_goes() -> Scene:
-    """A feed's first page and messages, some above a hole, have their time together."""
+def _old_pages_expire() -> Scenario:
+    """Return a network in which a feed page and messages around a gap expire together."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("ninety days old"))
     network.run_rounds(1, hours=24)
@@ -175,212 +181,238 @@ def _what_is_old_goes() -> Scene:
     network.tick("scout")
     network.run_rounds(30, hours=24, only=("core", "smith"))
     network.clock.advance(DAY_MS)
-    return Scene(network, "core", _tick("core"))
+    return Scenario(network, "core", _make_tick_action("core"))
 
 
-def _junk_lies_about() -> Scene:
-    network = _busy()
+def _junk_in_folders() -> Scenario:
+    network = _make_busy_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     nodes["core.abcdefgh.1.page"] = None
     nodes["smith.abcdefgh.1.page"] = {"a": b""}
     nodes["nobody.abcdefgh.1.page"] = b"{}"
     network.memory.remove("peers/scout/outbox")
     network.memory.write("peers/scout/outbox", b"")
-    return Scene(network, "scout", _tick("scout"))
+    return Scenario(network, "scout", _make_tick_action("scout"))
 
 
-def _send_a_message() -> Scene:
-    return Scene(
-        _busy(), "core", lambda n: n.send_on_current_share("core", "smith", "sent"), "sent"
-    )
-
-
-def _send_to_two() -> Scene:
-    return Scene(
-        _busy(),
+def _send_a_message() -> Scenario:
+    return Scenario(
+        _make_busy_network(),
         "core",
-        lambda n: n.send_on_current_share("core", ["scout", "smith"], "sent"),
+        lambda net: net.send_on_current_share("core", "smith", "sent"),
         "sent",
     )
 
 
-def _send_a_message_to_fetch() -> Scene:
+def _send_to_two() -> Scenario:
+    return Scenario(
+        _make_busy_network(),
+        "core",
+        lambda net: net.send_on_current_share("core", ["scout", "smith"], "sent"),
+        "sent",
+    )
+
+
+def _send_to_closed_inbox() -> Scenario:
     act = _send_to_two().act
-    return Scene(_busy(), "core", act, "sent", (CLOSED,))
+    return Scenario(_make_busy_network(), "core", act, "sent", (CLOSED_INBOX,))
 
 
-def _publish() -> Scene:
-    return Scene(
-        _busy(),
+def _publish_insight() -> Scenario:
+    return Scenario(
+        _make_busy_network(),
         "core",
-        lambda n: n.send_on_current_share("core", "all", make_insight("sent", "tin")),
+        lambda net: net.send_on_current_share("core", "all", make_insight("sent", "tin")),
         "sent",
     )
 
 
-SCENES: dict[str, Callable[[], Scene]] = {
-    scene.__name__.strip("_"): scene
-    for scene in (
-        _reader_ticks,
+SCENARIOS: dict[str, Callable[[], Scenario]] = {
+    scenario.__name__.strip("_"): scenario
+    for scenario in (
+        _recipient_ticks,
         _author_ticks,
-        _messages_are_put_back,
-        _a_tick_keeps_mail_to_be_fetched,
-        _fetched_mail_is_tidied,
-        _mail_is_fetched,
-        _a_first_tick,
+        _deleted_pages_are_rewritten,
+        _tick_falls_back_to_outbox,
+        _pulled_mail_is_cleaned_up,
+        _mail_is_pulled,
+        _first_tick,
         _new_documents_arrive,
-        _a_halted_tick,
-        _a_first_tick_after_repair,
-        _a_tick_that_changes_its_key,
-        _a_send_that_changes_its_key,
-        _what_is_old_goes,
-        _junk_lies_about,
+        _halted_tick,
+        _first_tick_after_repair,
+        _tick_rotates_key,
+        _send_rotates_key,
+        _old_pages_expire,
+        _junk_in_folders,
         _send_a_message,
         _send_to_two,
-        _send_a_message_to_fetch,
-        _publish,
+        _send_to_closed_inbox,
+        _publish_insight,
     )
 }
-# The ways of a message die in every run, the rest where there is time.
-USUAL = {"reader_ticks", "author_ticks", "send_a_message", "publish"}
-every_scene = pytest.mark.parametrize(
-    "make",
+# The main message paths are tested in every run, and the others are marked as slow.
+FAST_SCENARIOS = {"recipient_ticks", "author_ticks", "send_a_message", "publish_insight"}
+every_scenario = pytest.mark.parametrize(
+    "make_scenario",
     [
-        pytest.param(scene, id=name, marks=[] if name in USUAL else pytest.mark.slow)
-        for name, scene in SCENES.items()
+        pytest.param(scenario, id=name, marks=[] if name in FAST_SCENARIOS else pytest.mark.slow)
+        for name, scenario in SCENARIOS.items()
     ],
 )
 
 
-def _play(scene: Scene, network: Network, *faults: Fault) -> None:
-    with network.inject_faults(scene.who, *faults, *scene.faults):
-        scene.act(network)
+def _run_action(scenario: Scenario, network: Network, *faults: Fault) -> None:
+    with network.inject_faults(scenario.actor, *faults, *scenario.faults):
+        scenario.act(network)
 
 
-def _outcome(network: Network) -> dict[str, list[str]]:
-    """What everybody processed once all has settled; and that it *is* settled."""
+def _settle_and_collect(network: Network) -> dict[str, list[str]]:
+    """Run the network until it is idle, check its consistency, and return the processed texts."""
     network.resume_all()
     network.run_rounds(2)
     assert network.run_until_idle()
     names = sorted(network.peers)
     for name in names:
-        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
+        assert [
+            other for other in names if other != name and network.count_open_pages(name, other)
+        ] == []
         assert [key for key in network.notice_keys(name) if not key.startswith("expired:")] == []
         for seqs in homes.list_stream_seqs(network.peers[name]):
-            first = seqs[0]  # what was before is let go
-            assert seqs == list(range(first, first + len(seqs))), "a number was left out"
+            first = seqs[0]  # Earlier pages may have been pruned.
+            assert seqs == list(range(first, first + len(seqs))), "a sequence number was skipped"
     return {name: network.processed(name) for name in names}
 
 
-def _without(outcome: dict[str, list[str]], text: str | None) -> dict[str, list[str]]:
-    return {name: [t for t in texts if t != f"core: {text}"] for name, texts in outcome.items()}
+def _without_text(outcome: dict[str, list[str]], text: str | None) -> dict[str, list[str]]:
+    return {
+        name: [processed for processed in texts if processed != f"core: {text}"]
+        for name, texts in outcome.items()
+    }
 
 
-def _check(scene: Scene, network: Network, clean: dict[str, list[str]], where: str) -> None:
-    """All or nothing: a message that was being sent is there for everybody or for nobody."""
-    found = _outcome(network)
-    if scene.sends is None or found == clean:
-        assert found == clean, where
+def _assert_all_or_nothing(
+    scenario: Scenario, network: Network, clean: dict[str, list[str]], crash_point: str
+) -> None:
+    """Assert that an interrupted message reached either all its recipients or none."""
+    outcome = _settle_and_collect(network)
+    if scenario.sends is None or outcome == clean:
+        assert outcome == clean, crash_point
     else:
-        assert found == _without(clean, scene.sends), where
+        assert outcome == _without_text(clean, scenario.sends), crash_point
 
 
-@every_scene
-def test_killed_at_every_call_of_the_share(make: Callable[[], Scene]) -> None:
-    """TICK-3, SEND-1, SEND-2, SEND-3, RCPT-12, HB-6: before each, after and amid each write."""
-    scene = make()
-    played = scene.network.copy()
-    with played.inject_faults(scene.who, *scene.faults) as share:
-        scene.act(played)
+@every_scenario
+def test_crash_at_any_shared_folder_call_loses_and_duplicates_nothing(
+    make_scenario: Callable[[], Scenario],
+) -> None:
+    """Crash before each call, and during and after each write.
+
+    See TICK-3, SEND-1, SEND-2, SEND-3, RCPT-12, HB-6.
+    """
+    scenario = make_scenario()
+    played = scenario.network.copy()
+    with played.inject_faults(scenario.actor, *scenario.faults) as share:
+        scenario.act(played)
     calls = list(share.calls)
-    clean = _outcome(played)
-    faults = [Fault(name="kill_before", at=at) for at in range(1, len(calls) + 1)]
-    for op in WRITE_OPERATIONS:  # after a read is before the next call
+    clean = _settle_and_collect(played)
+    faults = [Fault(name="kill_before", at=call_number) for call_number in range(1, len(calls) + 1)]
+    for op in WRITE_OPERATIONS:  # A crash after a read is the same as one before the next call.
         times = sum(call.op == op for call in calls)
-        faults += [Fault(name="kill_after", op=op, at=at) for at in range(1, times + 1)]
+        faults += [
+            Fault(name="kill_after", op=op, at=call_number) for call_number in range(1, times + 1)
+        ]
         if op == "place":
-            faults += [Fault(name="kill_torn", op=op, at=at) for at in range(1, times + 1)]
+            faults += [
+                Fault(name="kill_torn", op=op, at=call_number)
+                for call_number in range(1, times + 1)
+            ]
     survived = 0
     seen = set[bytes]()
     for fault in sample_cases(faults):
-        network = scene.network.copy()
+        network = scenario.network.copy()
         try:
-            _play(scene, network, fault)
+            _run_action(scenario, network, fault)
         except Killed:
-            network.restart(scene.who)
+            network.restart(scenario.actor)
         else:
-            survived += 1  # the call itself failed, as it does without the fault
+            survived += 1  # The call failed anyway, as it does without the fault.
         if network.record_state_if_new(seen):
-            _check(scene, network, clean, f"{fault.name} at {fault.op} {fault.at}")
+            _assert_all_or_nothing(
+                scenario, network, clean, f"{fault.name} at {fault.op} {fault.at}"
+            )
     assert survived <= len(faults) // 4
 
 
-@every_scene
-def test_killed_at_every_step_of_the_home(make: Callable[[], Scene]) -> None:
-    """TICK-2, TICK-3, SEND-1, SEND-2: before and after every COMMIT."""
-    scene = make()
-    played = scene.network.copy(homes.CrashingDatabase)
-    database = homes.schedule_crash(played.peers[scene.who])
-    _play(scene, played)
+@every_scenario
+def test_crash_before_or_after_any_commit_loses_and_duplicates_nothing(
+    make_scenario: Callable[[], Scenario],
+) -> None:
+    """TICK-2, TICK-3, SEND-1, SEND-2."""
+    scenario = make_scenario()
+    played = scenario.network.copy(homes.CrashingDatabase)
+    database = homes.schedule_crash(played.peers[scenario.actor])
+    _run_action(scenario, played)
     steps = database.steps
-    clean = _outcome(played)
+    clean = _settle_and_collect(played)
     seen = set[bytes]()
-    for at in sample_cases(range(1, steps + 1)):
-        network = scene.network.copy(homes.CrashingDatabase)
-        database = homes.schedule_crash(network.peers[scene.who], at)
+    for step in sample_cases(range(1, steps + 1)):
+        network = scenario.network.copy(homes.CrashingDatabase)
+        database = homes.schedule_crash(network.peers[scenario.actor], step)
         with pytest.raises(Killed):
-            _play(scene, network)
+            _run_action(scenario, network)
         database.crash_at = 0
-        network.restart(scene.who)
+        network.restart(scenario.actor)
         if network.record_state_if_new(seen):
-            _check(scene, network, clean, f"step {at}")
+            _assert_all_or_nothing(scenario, network, clean, f"step {step}")
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
-def test_killed_again_and_again(seed: int) -> None:
-    """TICK-3: every tick of everybody dies somewhere, thirty times; then they live."""
-    base = _busy()
-    clean = _outcome(base.copy())
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(net, marks=pytest.mark.slow) for net in (1, 2))]
+)
+def test_repeated_random_crashes_lose_and_duplicate_nothing(seed: int) -> None:
+    """TICK-3."""
+    base = _make_busy_network()
+    clean = _settle_and_collect(base.copy())
     network = base.copy()
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     names = sorted(network.peers)
-    died = 0
+    crashes = 0
     for _ in range(60):
-        name = dice.choice(names)
+        name = rng.choice(names)
         network.clock.advance(60_000)
         try:
-            network.tick(name, Fault(name=dice.choice(KINDS), at=dice.randrange(1, 30)))
+            network.tick(name, Fault(name=rng.choice(KILL_FAULTS), at=rng.randrange(1, 30)))
         except Killed:
-            died += 1
+            crashes += 1
             network.restart(name)
-    assert died > 20
-    assert _outcome(network) == clean
+    assert crashes > 20
+    assert _settle_and_collect(network) == clean
 
 
-def test_numbers_are_durable_before_their_bytes_are_shared() -> None:
-    """SEND-2, RCPT-12, HB-6: at every write to the share the home already knows its number."""
-    network = _busy()
-    found = []
+def test_sequence_numbers_are_committed_before_their_files_are_written() -> None:
+    """SEND-2, RCPT-12, HB-6."""
+    network = _make_busy_network()
+    extensions = []
     for name in ("scout", "core"):
         peer = network.peers[name]
         with network.inject_faults(name) as share:
-            place = share.write
+            write = share.write
 
-            def watched(path: str, data: bytes, peer: Any = peer, place: Any = place) -> None:
+            def checked_write(path: str, data: bytes, peer: Any = peer, write: Any = write) -> None:
                 if not homes.in_transaction(peer) and path.startswith("peers/"):
-                    found.append(path.rpartition("/")[2].rpartition(".")[2])
+                    extensions.append(path.rpartition("/")[2].rpartition(".")[2])
                     signed = json.loads(data).get("signed") if b"signed" in data else None
-                    _check_number(peer, signed)
+                    _assert_number_committed(peer, signed)
                 else:
                     raise AssertionError(f"{path} is written inside a transaction")
-                place(path, data)
+                write(path, data)
 
-            share.write = watched  # type: ignore[method-assign]
+            share.write = checked_write  # type: ignore[method-assign]
             network.tick_on_current_share(name)
-    assert {"page", "json"} <= set(found)
+    assert {"page", "json"} <= set(extensions)
 
 
-def _check_number(peer: Any, signed: dict[str, Any] | None) -> None:
+def _assert_number_committed(peer: Any, signed: dict[str, Any] | None) -> None:
     if signed is None:
         return
     home = peer.home
@@ -400,10 +432,10 @@ def _check_number(peer: Any, signed: dict[str, Any] | None) -> None:
 
 @pytest.fixture
 def driver(tmp_path: Path) -> Callable[..., list[dict[str, Any]]]:
-    """Runs `tests/support/process_driver.py`; its last lines are what came of each trial."""
+    """Return a function that runs `process_driver` and returns its JSON results."""
 
     def run(*arguments: object) -> list[dict[str, Any]]:
-        done = subprocess.run(
+        process = subprocess.run(
             [
                 sys.executable,
                 "-m",
@@ -416,30 +448,30 @@ def driver(tmp_path: Path) -> Callable[..., list[dict[str, Any]]]:
             timeout=100,
             cwd=Path(__file__).parents[2],
         )
-        assert done.returncode == 0, done.stderr
-        return [json.loads(line) for line in done.stdout.splitlines()]
+        assert process.returncode == 0, process.stderr
+        return [json.loads(line) for line in process.stdout.splitlines()]
 
     return run
 
 
 @pytest.mark.parametrize("action", [pytest.param("tick", marks=pytest.mark.slow), "send"])
-@pytest.mark.parametrize("where", [pytest.param("share", marks=pytest.mark.slow), "home"])
-def test_real_processes_with_real_kills(
-    driver: Callable[..., list[dict[str, Any]]], action: str, where: str
+@pytest.mark.parametrize("target", [pytest.param("share", marks=pytest.mark.slow), "home"])
+def test_sigkill_at_any_point_of_a_real_process_loses_and_duplicates_nothing(
+    driver: Callable[..., list[dict[str, Any]]], action: str, target: str
 ) -> None:
-    """TICK-3, SEND-1, SEND-2.
-
-    SIGKILL at every call of the share and every step of the home, real homes, a real folder.
-    """
-    clean, *trials = driver("kill", action, where)
+    """TICK-3, SEND-1, SEND-2."""
+    clean, *trials = driver("kill", action, target)
     killed = [trial for trial in trials if trial["signal"] == signal.SIGKILL]
     assert len(killed) >= 4
-    assert len(killed) >= len(trials) * 3 // 4, "but for calls that fail by themselves"
+    assert len(killed) >= len(trials) * 3 // 4, "only calls that fail anyway may survive"
     for trial in trials:
         if action == "tick" or trial["processed"] == clean["processed"]:
             assert trial["processed"] == clean["processed"], trial["at"]
         else:
-            less = {n: [t for t in ts if t != "core: sent"] for n, ts in clean["processed"].items()}
-            assert trial["processed"] == less, trial["at"]
+            without_sent = {
+                name: [text for text in texts if text != "core: sent"]
+                for name, texts in clean["processed"].items()
+            }
+            assert trial["processed"] == without_sent, trial["at"]
         assert trial["open"] == 0
-        assert trial["concerns"] == []
+        assert trial["notices"] == []

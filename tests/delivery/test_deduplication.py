@@ -1,4 +1,4 @@
-"""Promise 2: nothing is done twice, whatever is replayed, duplicated or offered again."""
+"""Promise 2: nothing is processed twice, even if it is replayed, duplicated or resent."""
 
 from __future__ import annotations
 
@@ -23,39 +23,39 @@ from tests.support.network import (
 from tests.support.strategies import sample_cases
 
 
-def _answers(network: Network, name: str) -> list[str]:
+def _list_answers(network: Network, name: str) -> list[str]:
     return [message.kind for message in network.messages(name) if message.kind == "answer"]
 
 
-def _asked() -> Network:
-    """Scout knows something, and core asks for it: one message, one automatic answer."""
+def _make_network_with_question() -> Network:
+    """Return a network in which core has asked a question that scout will answer automatically."""
     network = make_network()
     network.send("scout", "all", make_insight("copper conducts"))
     network.send("core", "scout", Question(text="what conducts?", topics=("metal",)))
     return network
 
 
-def test_a_page_put_back_by_anybody_changes_nothing_but_the_receipt() -> None:
-    """STREAM-3: a page already held is dropped, and its author's receipt is written again."""
-    network = _asked()
+def test_replayed_page_only_causes_a_new_receipt() -> None:
+    """STREAM-3."""
+    network = _make_network_with_question()
     [path] = network.list_files("peers/scout/inbox")
     page = network.read_file(path)
     network.run_rounds(3)
-    assert _answers(network, "core") == ["answer"]
+    assert _list_answers(network, "core") == ["answer"]
     number = network.read_receipt("scout", "core")["n"]
-    for again in range(1, 4):
+    for replays in range(1, 4):
         network.memory.write(path, page)
         report = network.tick("scout")
         assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
-        assert network.read_receipt("scout", "core")["n"] == number + again
+        assert network.read_receipt("scout", "core")["n"] == number + replays
         assert network.list_files("peers/scout/inbox") == []
     network.run_rounds(3)
-    assert _answers(network, "core") == ["answer"]
+    assert _list_answers(network, "core") == ["answer"]
     assert network.processed("scout") == ["core: what conducts?"]
 
 
-def test_the_same_page_under_another_number_is_refused() -> None:
-    """PAGE-10: a copy cannot stand at another position of its stream."""
+def test_page_copied_to_another_sequence_number_is_rejected() -> None:
+    """PAGE-10."""
     network = make_network()
     network.send("core", "scout", "one")
     [path] = network.list_files("peers/scout/inbox")
@@ -69,8 +69,8 @@ def test_the_same_page_under_another_number_is_refused() -> None:
     assert network.list_files("peers/scout/inbox") == []
 
 
-def test_the_same_item_in_another_page_and_another_epoch_is_received_once() -> None:
-    """STREAM-6: items are known by their id, wherever they come again."""
+def test_item_repeated_in_another_page_and_epoch_is_received_once() -> None:
+    """STREAM-6."""
     network = make_network()
     item = network.forge_item("core", "only once")
     first, data, digest = network.forge_page("core", "scout", [item, "a"])
@@ -86,12 +86,12 @@ def test_the_same_item_in_another_page_and_another_epoch_is_received_once() -> N
     assert len(network.messages("scout")) == 4
 
 
-def test_an_item_that_was_processed_is_never_processed_again() -> None:
-    """STREAM-6, STREAM-3: the same page, another page, another epoch, a repair of either side."""
+def test_processed_item_is_not_handled_again_after_replay_or_repair() -> None:
+    """STREAM-6, STREAM-3."""
     network = make_network()
     item = network.forge_item("core", "only once")
     first = network.forge_page("core", "scout", [item])
-    with count_handler_calls() as seen:
+    with count_handler_calls() as handler_calls:
         network.put_in_inbox("scout", *first[:2])
         network.tick("scout")
         network.put_in_inbox("scout", *first[:2])
@@ -110,12 +110,12 @@ def test_an_item_that_was_processed_is_never_processed_again() -> None:
             network.repair(name)
             network.restart(name)
             network.run_rounds(3)
-    assert set(seen.values()) == {1}
-    assert len(seen) == 4
+    assert set(handler_calls.values()) == {1}
+    assert len(handler_calls) == 4
 
 
-def test_an_item_waiting_behind_a_hole_moves_to_the_page_that_brings_it_again() -> None:
-    """STREAM-5, STREAM-6: page 3 waits for page 2, and its item comes again in a new epoch."""
+def test_item_stuck_behind_a_gap_is_processed_when_resent_in_a_new_epoch() -> None:
+    """STREAM-5, STREAM-6."""
     network = make_network()
     item = network.forge_item("core", "held back")
     _, _, first = network.forge_page("core", "scout", ["x"])
@@ -129,8 +129,8 @@ def test_an_item_waiting_behind_a_hole_moves_to_the_page_that_brings_it_again() 
     assert network.processed("scout") == ["core: held back"]
 
 
-def test_an_old_heartbeat_changes_nothing() -> None:
-    """HB-5: a replayed heartbeat neither revives its author nor takes back what it said."""
+def test_replayed_heartbeat_does_not_revive_a_dead_peer() -> None:
+    """HB-5."""
     network = make_network()
     old = network.read_file(layout.heartbeat_path("core"))
     network.send("core", "all", make_insight("copper conducts"))
@@ -143,8 +143,8 @@ def test_an_old_heartbeat_changes_nothing() -> None:
     assert homes.get_neighbours(network.peers["scout"])["core"].seq == row.seq
 
 
-def test_an_old_receipt_changes_nothing() -> None:
-    """RCPT-7: of each epoch of a reader the furthest number counts."""
+def test_replayed_receipt_acknowledges_nothing() -> None:
+    """RCPT-7."""
     network = make_network()
     path = layout.receipt_path("scout", network.cluster, "core")
     network.send("core", "scout", "one")
@@ -158,28 +158,28 @@ def test_an_old_receipt_changes_nothing() -> None:
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1, "the old receipt closes nothing"
     assert network.notice_keys("core") == []
-    kept = [
-        one.n
-        for one in homes.list_receipts(network.peers["core"])
-        if one.reader == f"scout@{CLUSTER}" and not one.over
+    numbers = [
+        receipt.n
+        for receipt in homes.list_receipts(network.peers["core"])
+        if receipt.reader == f"scout@{CLUSTER}" and not receipt.over
     ]
-    assert kept[-1] > canonical.decode(old)["signed"]["n"]
+    assert numbers[-1] > canonical.decode(old)["signed"]["n"]
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_what_an_epoch_that_is_over_says_changes_nothing() -> None:
-    """EPOCH-5, RCPT-8, HB-5: heartbeats and receipts of before a repair are history."""
+def test_heartbeat_and_receipt_from_an_ended_epoch_are_ignored() -> None:
+    """EPOCH-5, RCPT-8, HB-5."""
     network = make_network()
     network.send("core", "scout", "one")
     network.run_rounds()
-    beat = network.read_file(layout.heartbeat_path("scout"))
+    heartbeat = network.read_file(layout.heartbeat_path("scout"))
     receipt = network.read_file(layout.receipt_path("scout", network.cluster, "core"))
     network.repair("scout")
     network.run_rounds(2)
     network.send("core", "scout", "two")
-    network.memory.write(layout.heartbeat_path("scout"), beat)
+    network.memory.write(layout.heartbeat_path("scout"), heartbeat)
     network.memory.write(layout.receipt_path("scout", network.cluster, "core"), receipt)
     before = homes.get_neighbours(network.peers["core"])["scout"]
     network.tick("core")
@@ -188,14 +188,14 @@ def test_what_an_epoch_that_is_over_says_changes_nothing() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_an_unread_receipt_of_an_epoch_that_is_over_ends_no_duty() -> None:
-    """RCPT-8: held back while its reader lost what it covers, and shown after the repair."""
+def test_delayed_receipt_from_an_ended_epoch_does_not_stop_resending() -> None:
+    """RCPT-8."""
     network = make_network()
     path = layout.receipt_path("scout", network.cluster, "core")
     backup = network.backup("scout")
     network.send("core", "scout", "one")
     network.tick("scout")
-    held_back = network.read_file(path)
+    delayed_receipt = network.read_file(path)
     network.memory.remove(path)
     network.restart("scout", backup)
     assert network.tick("scout").state == "paused"
@@ -204,7 +204,7 @@ def test_an_unread_receipt_of_an_epoch_that_is_over_ends_no_duty() -> None:
     network.tick("scout")
     network.tick("core")
     for _ in range(3):
-        network.memory.write(path, held_back)
+        network.memory.write(path, delayed_receipt)
         network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
     network.run_rounds(3)
@@ -212,8 +212,11 @@ def test_an_unread_receipt_of_an_epoch_that_is_over_ends_no_duty() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_a_heartbeat_of_an_epoch_that_i_never_saw_but_heard_to_be_over() -> None:
-    """HB-5, EPOCH-5: a newcomer hears the new epoch first; the old one is no newer epoch to it."""
+def test_heartbeat_from_an_unseen_but_ended_epoch_is_ignored() -> None:
+    """A newcomer sees the new epoch first, and must not take the old one for a newer one.
+
+    See HB-5, EPOCH-5.
+    """
     network = make_network("core", "scout")
     old = network.read_file(layout.heartbeat_path("core"))
     network.repair("core")
@@ -234,14 +237,14 @@ def test_a_heartbeat_of_an_epoch_that_i_never_saw_but_heard_to_be_over() -> None
     assert network.count_open_pages("core", "late") == 0
 
 
-def test_items_of_an_epoch_that_is_over_are_processed_holes_or_not() -> None:
-    """EPOCH-5, STREAM-5: the hole will not be filled any more, so what is held is processed."""
+def test_items_of_an_ended_epoch_are_processed_despite_gaps() -> None:
+    """EPOCH-5, STREAM-5."""
     network = make_network()
     epoch = homes.get_epoch(network.peers["core"])
-    one = network.forge_page("core", "scout", ["one"])
-    network.put_in_inbox("scout", *one[:2])
-    three = network.forge_page("core", "scout", ["three"], seq=3, prev="a" * 64)
-    network.put_in_inbox("scout", *three[:2])
+    page_1 = network.forge_page("core", "scout", ["one"])
+    network.put_in_inbox("scout", *page_1[:2])
+    page_3 = network.forge_page("core", "scout", ["three"], seq=3, prev="a" * 64)
+    network.put_in_inbox("scout", *page_3[:2])
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
     assert network.read_receipt("scout", "core")["streams"][0]["have"] == [[3, 3]]
@@ -256,33 +259,33 @@ def test_items_of_an_epoch_that_is_over_are_processed_holes_or_not() -> None:
     assert network.processed("scout") == ["core: five", "core: one", "core: three"]
 
 
-def test_effects_and_the_mark_processed_are_one_transaction() -> None:
-    """TICK-2: killed at every step of acting, the one answer is written exactly once."""
-    base = _asked()
+def test_handler_effects_commit_atomically_with_the_processed_mark() -> None:
+    """TICK-2."""
+    base = _make_network_with_question()
     clean = base.copy(homes.CrashingDatabase)
     database = homes.schedule_crash(clean.peers["scout"])
     clean.tick("scout")
-    for at in sample_cases(range(1, database.steps + 1)):
+    for step in sample_cases(range(1, database.steps + 1)):
         network = base.copy(homes.CrashingDatabase)
         home = network.peers["scout"].home
-        dying = homes.schedule_crash(home, at)
+        crashing = homes.schedule_crash(home, step)
         with pytest.raises(Killed):
             network.tick("scout")
-        dying.crash_at = 0
-        done = [one.processed for one in homes.list_received(home)]
-        assert len(homes.list_written(home, "answer")) == sum(done), f"step {at}"
+        crashing.crash_at = 0
+        processed = [item.processed for item in homes.list_received(home)]
+        assert len(homes.list_written(home, "answer")) == sum(processed), f"step {step}"
         network.restart("scout")
         network.run_rounds(3)
-        assert _answers(network, "core") == ["answer"], f"step {at}"
+        assert _list_answers(network, "core") == ["answer"], f"step {step}"
 
 
-def test_a_handler_that_fails_leaves_no_effect_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    """TICK-2, ACT-3: what it did before it raised is undone with it."""
+def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatch) -> None:
+    """TICK-2, ACT-3."""
 
-    def half(received: routing.Received, view: routing.HandlerView) -> list[Escalate]:
+    def fail_halfway(received: routing.Received, view: routing.HandlerView) -> list[Escalate]:
         return [Escalate(text="half", remedy="-"), Escalate(text=None, remedy="-")]  # type: ignore[arg-type]
 
-    monkeypatch.setitem(routing.HANDLERS, "note", half)
+    monkeypatch.setitem(routing.HANDLERS, "note", fail_halfway)
     network = make_network()
     network.send("core", "scout", "poison")
     network.run_rounds(process.MAX_ATTEMPTS + 1)
@@ -290,21 +293,24 @@ def test_a_handler_that_fails_leaves_no_effect_behind(monkeypatch: pytest.Monkey
     assert not [key for key in network.notice_keys("scout") if key.startswith("item:")]
 
 
-def test_a_reader_sees_stale_files_and_does_nothing_twice() -> None:
-    """HB-5, RCPT-7, STREAM-3: every read of a tick gives what stood there before (NFS, CIFS)."""
-    network = _asked()
+def test_stale_reads_cause_no_duplicate_processing() -> None:
+    """Every read returns the file's previous content, as NFS and CIFS can.
+
+    See HB-5, RCPT-7, STREAM-3.
+    """
+    network = _make_network_with_question()
     for _ in range(12):
         for name in network.peers:
             network.clock.advance(3_600_000)
             network.tick(name, Fault(name="stale", op="read", path="peers/*", times=-1))
     network.run_rounds(2)
-    assert _answers(network, "core") == ["answer"]
+    assert _list_answers(network, "core") == ["answer"]
     assert network.processed("scout") == ["core: what conducts?"]
     assert network.record_round_writes() == []
 
 
-def test_a_listing_that_hides_new_names_delays_and_repeats_nothing() -> None:
-    """SEND-3, STREAM-3: the sender does not see its own page, places it again; once is enough."""
+def test_stale_listing_delays_a_message_without_duplicating_it() -> None:
+    """SEND-3, STREAM-3."""
     network = make_network()
     network.send("core", "scout", "one")
     for _ in range(3):
@@ -315,8 +321,8 @@ def test_a_listing_that_hides_new_names_delays_and_repeats_nothing() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_five_peers_write_to_everybody_and_each_gets_each_once() -> None:
-    """STREAM-6, SEND-10: a clean run, as the measure of all the others."""
+def test_five_peers_without_faults_receive_each_message_once() -> None:
+    """STREAM-6, SEND-10."""
     network = make_network(*FIVE_PEERS)
     for author in FIVE_PEERS:
         network.send(author, [name for name in FIVE_PEERS if name != author], f"from {author}")

@@ -1,4 +1,4 @@
-"""Promise 3: nobody is impersonated. What is not signed as it must be changes nothing, visibly."""
+"""Promise 3: no peer can be impersonated. Forged files have no effect and are quarantined."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ import pytest
 
 from peer.delivery.write_heartbeat import build_heartbeat
 from peer.delivery.write_receipts import build_receipt
+from peer.stewards.halts import sign_halt
 from soma_protocol import canonical, peer_documents
+from soma_protocol.errors import WrongShareError
+from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Member, MemberKey, Order, Roster
 from soma_protocol.peer_documents import Receipt, StreamReceipt
 from soma_protocol.signing import Signer, sign_envelope
@@ -33,7 +36,7 @@ STRANGER = Signer(b"s" * 32)
 # ------------------------------------------------------------------------------ pages
 
 
-def _unsigned(network: Network) -> Forged:
+def _zero_signature(network: Network) -> Forged:
     name, data, _ = network.forge_page("core", "scout")
     value = canonical.decode(data)
     value["signatures"][0]["sig"] = canonical.encode_base64(bytes(64))
@@ -52,13 +55,13 @@ def _signed_by_stranger(network: Network) -> Forged:
     return name, data
 
 
-def _strangers_signature_under_cores_key(network: Network) -> Forged:
+def _wrong_signature_for_key(network: Network) -> Forged:
     name, data, _ = network.forge_page("core", "scout", signer=STRANGER)
     value = canonical.decode(data)
     value["signed"]["key"] = network.peers["core"].signer.key
-    body = {k: v for k, v in value["signed"].items() if k != "type"}
-    encrypted = canonical.decode(sign_envelope("soma/page/1", body, [STRANGER]))
-    return name, canonical.encode({**encrypted, "items": value["items"]})
+    body = {field: content for field, content in value["signed"].items() if field != "type"}
+    envelope = canonical.decode(sign_envelope("soma/page/1", body, [STRANGER]))
+    return name, canonical.encode({**envelope, "items": value["items"]})
 
 
 def _signed_by_another_member(network: Network) -> Forged:
@@ -84,7 +87,7 @@ def _other_cluster(network: Network) -> Forged:
     return name, data
 
 
-def _for_another_reader(network: Network) -> Forged:
+def _for_another_recipient(network: Network) -> Forged:
     name, data, _ = network.forge_page("core", "smith")
     return name, data
 
@@ -94,7 +97,7 @@ def _published_as_message(network: Network) -> Forged:
     return name, data
 
 
-def _struck_out(network: Network) -> Forged:
+def _item_nulled(network: Network) -> Forged:
     name, data, _ = network.forge_page("core", "scout", ["one", "two"])
     value = canonical.decode(data)
     value["items"][1] = None
@@ -122,61 +125,57 @@ def _not_canonical(network: Network) -> Forged:
 
 def _heartbeat_as_page(network: Network) -> Forged:
     core = network.peers["core"]
-    return PageName("core", homes.get_epoch(core)[:8], 1), network.read_file(
-        layout.heartbeat_path("core")
-    )
+    name = PageName("core", homes.get_epoch(core)[:8], 1)
+    return name, network.read_file(layout.heartbeat_path("core"))
 
 
-def _re_typed(network: Network) -> Forged:
-    """A page's own members, signed as another type."""
+def _signed_as_unknown_type(network: Network) -> Forged:
+    """Sign a page's fields as another document type."""
     core = network.peers["core"]
     name, data, _ = network.forge_page("core", "scout")
     value = canonical.decode(data)
-    body = {k: v for k, v in value["signed"].items() if k != "type"}
-    encrypted = canonical.decode(sign_envelope("soma/page/2", body, [core.signer]))
-    return name, canonical.encode({**encrypted, "items": value["items"]})
+    body = {field: content for field, content in value["signed"].items() if field != "type"}
+    envelope = canonical.decode(sign_envelope("soma/page/2", body, [core.signer]))
+    return name, canonical.encode({**envelope, "items": value["items"]})
 
 
 def _type_exchanged(network: Network) -> Forged:
-    """Signed as a card, relabelled as a page: the signature is over another encoding."""
+    """Sign a page as a card and relabel it, so that the signature covers other bytes."""
     core = network.peers["core"]
     name, data, _ = network.forge_page("core", "scout")
     value = canonical.decode(data)
-    body = {k: v for k, v in value["signed"].items() if k != "type"}
-    encrypted = canonical.decode(sign_envelope("soma/card/1", body, [core.signer]))
-    encrypted["signed"]["type"] = "soma/page/1"
-    return name, canonical.encode({**encrypted, "items": value["items"]})
+    body = {field: content for field, content in value["signed"].items() if field != "type"}
+    envelope = canonical.decode(sign_envelope("soma/card/1", body, [core.signer]))
+    envelope["signed"]["type"] = "soma/page/1"
+    return name, canonical.encode({**envelope, "items": value["items"]})
 
 
 FORGERIES: dict[Callable[[Network], Forged], str] = {
-    _unsigned: "PAGE-4",
+    _zero_signature: "PAGE-4",
     _no_signature: "ENV-4",
     _signed_by_stranger: "PAGE-11",
-    _strangers_signature_under_cores_key: "PAGE-4",
+    _wrong_signature_for_key: "PAGE-4",
     _signed_by_another_member: "PAGE-11",
     _other_network: "PAGE-2",
     _other_author: "PAGE-10",
     _other_cluster: "PAGE-10",
-    _for_another_reader: "PAGE-10",
+    _for_another_recipient: "PAGE-10",
     _published_as_message: "PAGE-10",
-    _struck_out: "PAGE-7",
+    _item_nulled: "PAGE-7",
     _item_exchanged: "PAGE-8",
     _item_left_out: "PAGE-5",
     _not_canonical: "CANON-6",
     _heartbeat_as_page: "ENV-7",
-    _re_typed: "ENV-7",
+    _signed_as_unknown_type: "ENV-7",
     _type_exchanged: "PAGE-4",
 }
 
 
 @pytest.mark.parametrize("forge", FORGERIES, ids=lambda forge: forge.__name__.strip("_"))
-def test_a_forged_page_is_set_aside_with_its_rule_and_the_true_one_arrives(
+def test_forged_page_is_quarantined_with_its_rule_and_the_genuine_one_arrives(
     forge: Callable[[Network], Forged],
 ) -> None:
-    """PAGE-10, PAGE-11, PAGE-15.
-
-    It stands where core's next message will stand, and harms nothing.
-    """
+    """The forgery has the name of core's next page (PAGE-10, PAGE-11, PAGE-15)."""
     network = make_network("core", "scout", "smith")
     name, data = forge(network)
     path = network.put_in_inbox("scout", name, data)
@@ -192,10 +191,10 @@ def test_a_forged_page_is_set_aside_with_its_rule_and_the_true_one_arrives(
 
 
 @pytest.mark.parametrize("forge", FORGERIES, ids=lambda forge: forge.__name__.strip("_"))
-def test_a_forgery_over_a_message_under_way_costs_time_only(
+def test_forgery_that_overwrites_a_message_only_delays_it(
     forge: Callable[[Network], Forged],
 ) -> None:
-    """SEND-3, PAGE-15: the true message was overwritten; core puts it back."""
+    """SEND-3, PAGE-15."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "true")
     [path] = network.list_files("peers/scout/inbox")
@@ -205,37 +204,38 @@ def test_a_forgery_over_a_message_under_way_costs_time_only(
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_two_thousand_mutations_are_refused() -> None:
-    """PAGE-15: one byte changed anywhere, or one cut off: never taken, always for a reason."""
+def test_randomly_mutated_pages_are_all_rejected() -> None:
+    """PAGE-15."""
     network = make_network()
-    dice = random.Random(7)
-    name, good, _ = network.forge_page("core", "scout", ["one", "two"])
+    rng = random.Random(7)
+    name, genuine, _ = network.forge_page("core", "scout", ["one", "two"])
     scout = network.peers["scout"]
     for number in range(2_000):
-        at = dice.randrange(len(good))
-        bad = [
-            good[:at] + bytes([good[at] ^ (1 << dice.randrange(8))]) + good[at + 1 :],
-            good[:at],
-            good[:at] + good[at + 1 :],
-            good[:at] + dice.randbytes(1) + good[at:],
-            good[at:] + good[:at],
+        offset = rng.randrange(len(genuine))
+        mutated = [
+            genuine[:offset]
+            + bytes([genuine[offset] ^ (1 << rng.randrange(8))])
+            + genuine[offset + 1 :],
+            genuine[:offset],
+            genuine[:offset] + genuine[offset + 1 :],
+            genuine[:offset] + rng.randbytes(1) + genuine[offset:],
+            genuine[offset:] + genuine[:offset],
         ][number % 5]
-        if bad != good:
-            network.put_in_inbox("scout", PageName("core", name.epoch8, number + 1), bad)
+        if mutated != genuine:
+            network.put_in_inbox("scout", PageName("core", name.epoch8, number + 1), mutated)
     for _ in range(2):
         network.tick("scout")
     assert network.processed("scout") == []
     assert homes.list_received_pages(scout) == []
     assert network.list_files("peers/scout/inbox") == []
-    assert all(caught.reason and caught.rule for caught in homes.list_quarantined(scout))
+    assert all(entry.reason and entry.rule for entry in homes.list_quarantined(scout))
 
 
 @pytest.mark.parametrize("state", ["retired", "compromised", None])
-def test_a_page_under_an_old_key(state: str | None) -> None:
-    """PAGE-11, PAGE-12.
-
-    Retired keys verify mail under way, compromised and dropped ones nothing.
-    """
+def test_in_flight_page_is_accepted_under_a_retired_key_but_not_a_revoked_one(
+    state: str | None,
+) -> None:
+    """PAGE-11, PAGE-12."""
     network = make_network()
     network.send("core", "scout", "under way")
     network.rekey("core", old_key_state="compromised" if state == "compromised" else "retired")
@@ -258,42 +258,44 @@ def test_a_page_under_an_old_key(state: str | None) -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_what_was_journalled_before_a_key_was_compromised_is_still_processed() -> None:
-    """PAGE-12: only what is not yet journalled is refused."""
+def test_page_stored_before_its_key_was_compromised_is_still_processed() -> None:
+    """PAGE-12."""
     network = make_network()
     _, _, first = network.forge_page("core", "scout", ["x"])
-    name, data, _ = network.forge_page("core", "scout", ["journalled"], seq=2, prev=first)
+    name, data, _ = network.forge_page("core", "scout", ["stored"], seq=2, prev=first)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
     assert network.processed("scout") == []
     network.rekey("core", old_key_state="compromised")
     network.run_rounds(3)
-    assert network.processed("scout") == ["core: journalled"]
+    assert network.processed("scout") == ["core: stored"]
 
 
 # ------------------------------------------------------------------------------ heartbeats
 
 
-def _beat(network: Network, name: str, signer: Signer | None = None, **members: object) -> bytes:
+def _forge_heartbeat(
+    network: Network, name: str, signer: Signer | None = None, **fields: object
+) -> bytes:
     peer = network.peers[name]
-    beat = replace(build_heartbeat(peer, "idle", 9_999, False), **members)  # type: ignore[arg-type]
-    return peer_documents.sign_peer_document(beat, signer or peer.signer)
+    heartbeat = replace(build_heartbeat(peer, "idle", 9_999, False), **fields)  # type: ignore[arg-type]
+    return peer_documents.sign_peer_document(heartbeat, signer or peer.signer)
 
 
-def test_a_heartbeat_under_a_foreign_key_changes_nothing() -> None:
-    """HB-4: signed by itself, but by nobody whom the roster knows."""
+def test_heartbeat_signed_with_another_key_is_quarantined() -> None:
+    """HB-4."""
     network = make_network("core", "scout", "smith")
     before = homes.get_neighbours(network.peers["scout"])["core"]
     for signer in (STRANGER, network.peers["smith"].signer):
-        bad = _beat(network, "core", signer, key=signer.key, lifecycle="left")
-        network.memory.write(layout.heartbeat_path("core"), bad)
+        forged = _forge_heartbeat(network, "core", signer, key=signer.key, lifecycle="left")
+        network.memory.write(layout.heartbeat_path("core"), forged)
         network.tick("scout")
     assert homes.get_neighbours(network.peers["scout"])["core"] == before
     assert network.quarantined("scout") == [("HB-4", "peers/core/heartbeat.json")] * 2
 
 
-def test_a_heartbeat_moved_to_another_folder_is_refused() -> None:
-    """HB-4, PAGE-15: smith's genuine heartbeat in core's folder."""
+def test_heartbeat_copied_to_another_peers_folder_is_rejected() -> None:
+    """HB-4, PAGE-15."""
     network = make_network("core", "scout", "smith")
     network.memory.write(
         layout.heartbeat_path("core"), network.read_file(layout.heartbeat_path("smith"))
@@ -303,8 +305,8 @@ def test_a_heartbeat_moved_to_another_folder_is_refused() -> None:
     assert network.neighbour_states("scout")["core"] == "alive"
 
 
-def test_a_torn_heartbeat_gets_a_second_look() -> None:
-    """PAGE-14: half a file may be under way; the same half at the next tick is refused."""
+def test_truncated_heartbeat_is_quarantined_only_on_the_second_read() -> None:
+    """PAGE-14."""
     network = make_network()
     good = network.read_file(layout.heartbeat_path("core"))
     network.memory.write(layout.heartbeat_path("core"), good[: len(good) // 2])
@@ -318,8 +320,8 @@ def test_a_torn_heartbeat_gets_a_second_look() -> None:
     assert report.problems == []
 
 
-def test_what_somebody_put_in_my_place_pauses_nobody() -> None:
-    """EPOCH-3: heartbeats, pages and receipts beyond my counters that my key did not sign."""
+def test_forged_files_in_own_folders_do_not_trigger_clone_detection() -> None:
+    """EPOCH-3."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
     epoch8 = homes.get_epoch(core)[:8]
@@ -327,7 +329,7 @@ def test_what_somebody_put_in_my_place_pauses_nobody() -> None:
         b"",
         b"{}",
         b"x" * 70_000,
-        _beat(network, "core", STRANGER, key=STRANGER.key),
+        _forge_heartbeat(network, "core", STRANGER, key=STRANGER.key),
         network.read_file(layout.heartbeat_path("smith")),
     ):
         network.memory.write(layout.heartbeat_path("core"), data)
@@ -336,7 +338,7 @@ def test_what_somebody_put_in_my_place_pauses_nobody() -> None:
         network.send("core", "scout", f"{len(data)}")
         network.send("core", "all", make_insight(f"{len(data)}"))
         assert network.tick("core").state == "idle"
-    for forged in (_strangers_signature_under_cores_key, _unsigned):
+    for forged in (_wrong_signature_for_key, _zero_signature):
         network.memory.write(f"peers/core/outbox/feed/{epoch8}.99.page", forged(network)[1])
         assert network.tick("core").state == "idle"
     network.run_rounds(3)
@@ -344,8 +346,8 @@ def test_what_somebody_put_in_my_place_pauses_nobody() -> None:
     assert "paused" not in network.notice_keys("core")
 
 
-def test_somebody_elses_page_about_me_pauses_nobody() -> None:
-    """EPOCH-3: an old genuine page of mine, copied to a higher number, proves nothing."""
+def test_own_page_copied_to_a_higher_number_does_not_trigger_clone_detection() -> None:
+    """EPOCH-3."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.send("core", "scout", "one")
@@ -362,10 +364,12 @@ def test_somebody_elses_page_about_me_pauses_nobody() -> None:
 # ------------------------------------------------------------------------------ receipts
 
 
-def _receipt(network: Network, reader: str, author: str, received: int, **more: object) -> Receipt:
-    peer = network.peers[reader]
+def _build_false_receipt(
+    network: Network, recipient: str, author: str, received: int, **fields: object
+) -> Receipt:
+    peer = network.peers[recipient]
     writer = network.peers[author]
-    line = StreamReceipt(
+    entry = StreamReceipt(
         key=writer.signer.key,
         epoch=homes.get_epoch(writer),
         audience=peer.address,
@@ -374,21 +378,21 @@ def _receipt(network: Network, reader: str, author: str, received: int, **more: 
         processed=received,
     )
     base = build_receipt(peer, writer.address, 500)
-    return replace(base, streams=(line,), **more)  # type: ignore[arg-type]
+    return replace(base, streams=(entry,), **fields)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("forger", ["stranger", "member"])
-def test_a_receipt_under_a_foreign_key_ends_no_duty(forger: str) -> None:
-    """RCPT-4: somebody who deletes messages cannot also sign for them."""
+def test_receipt_signed_with_another_key_does_not_stop_resending(forger: str) -> None:
+    """RCPT-4."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one")
     [path] = network.list_files("peers/scout/inbox")
     signer = STRANGER if forger == "stranger" else network.peers["smith"].signer
-    receipt = _receipt(network, "scout", "core", 1, key=signer.key)
+    receipt = _build_false_receipt(network, "scout", "core", 1, key=signer.key)
     network.memory.remove(path)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
-    where = layout.receipt_path("scout", CLUSTER, "core")
-    network.memory.write(where, peer_documents.sign_peer_document(receipt, signer))
+    receipt_path = layout.receipt_path("scout", CLUSTER, "core")
+    network.memory.write(receipt_path, peer_documents.sign_peer_document(receipt, signer))
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
     assert network.quarantine_rules("core") == {"RCPT-4"}
@@ -396,8 +400,8 @@ def test_a_receipt_under_a_foreign_key_ends_no_duty(forger: str) -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_a_receipt_for_somebody_else_ends_no_duty() -> None:
-    """RCPT-4, PAGE-15: scout's genuine receipt for smith, copied to where core looks."""
+def test_receipt_for_another_author_does_not_stop_resending() -> None:
+    """RCPT-4, PAGE-15."""
     network = make_network("core", "scout", "smith")
     network.send("smith", "scout", "one")
     network.run_rounds()
@@ -411,14 +415,14 @@ def test_a_receipt_for_somebody_else_ends_no_duty() -> None:
     assert network.quarantine_rules("core") == {"RCPT-2"}
 
 
-def test_a_receipt_that_claims_what_was_never_written_stops_one_stream() -> None:
-    """RCPT-10: told to a person; messages to others go on, and what waits is not lost."""
+def test_receipt_for_unwritten_pages_stops_only_that_stream() -> None:
+    """RCPT-10."""
     network = make_network("core", "scout", "smith")
-    receipt = _receipt(network, "scout", "core", 5)
+    receipt = _build_false_receipt(network, "scout", "core", 5)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
-    where = layout.receipt_path("scout", CLUSTER, "core")
+    receipt_path = layout.receipt_path("scout", CLUSTER, "core")
     network.memory.write(
-        where, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
+        receipt_path, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
     )
     assert network.send("core", "scout", "one").state == "queued"
     network.send("core", "smith", "two")
@@ -428,21 +432,22 @@ def test_a_receipt_that_claims_what_was_never_written_stops_one_stream() -> None
     assert any(key.startswith("claim:scout@") for key in network.notice_keys("core"))
     assert homes.get_pause_reason(network.peers["core"]) is None
     network.repair("core")
-    network.memory.remove(where)  # else its honest software takes it for the work of another scout
+    # Otherwise scout would take the forged receipt for the work of a clone.
+    network.memory.remove(receipt_path)
     network.repair("scout")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one"]
 
 
-def test_a_receipt_for_another_page_than_mine_covers_nothing() -> None:
-    """RCPT-10: the reader holds another page 1 under my key than this home wrote: a twin."""
+def test_receipt_with_a_different_head_hash_acknowledges_nothing() -> None:
+    """RCPT-10."""
     network = make_network()
     network.send("core", "scout", "one")
-    receipt = _receipt(network, "scout", "core", 1)
+    receipt = _build_false_receipt(network, "scout", "core", 1)
     network.memory.make_folder("peers/scout/receipts/lab.eu")
-    where = layout.receipt_path("scout", CLUSTER, "core")
+    receipt_path = layout.receipt_path("scout", CLUSTER, "core")
     network.memory.write(
-        where, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
+        receipt_path, peer_documents.sign_peer_document(receipt, network.peers["scout"].signer)
     )
     network.tick("core")
     assert network.count_open_pages("core", "scout") == 1
@@ -452,9 +457,11 @@ def test_a_receipt_for_another_page_than_mine_covers_nothing() -> None:
 # ------------------------------------------------------------------------------ documents
 
 
-def _agents_roster(network: Network) -> bytes:
+def _sign_roster_as_agent(network: Network) -> bytes:
     core = network.peers["core"]
-    newest = max(network.signing.list_documents("soma/roster/1"), key=lambda d: d.number)
+    newest = max(
+        network.signing.list_documents("soma/roster/1"), key=lambda document: document.number
+    )
     body = Roster(
         network=network.network,
         cluster=CLUSTER,
@@ -463,13 +470,10 @@ def _agents_roster(network: Network) -> bytes:
         at=1,
         members=(Member(name="core", keys=(MemberKey(key=core.signer.key),)),),
     )
-    from soma_protocol.governance import verify
-
     return verify.sign_document(body, network.network, core.signer)
 
 
-def _agents_halt(network: Network) -> bytes:
-    from soma_protocol.governance import verify
+def _sign_halt_as_agent(network: Network) -> bytes:
 
     body = Order(network=network.network, order="halt", scope="*", salt="a" * 26, at=1)
     return verify.sign_document(body, network.network, network.peers["core"].signer)
@@ -478,14 +482,14 @@ def _agents_halt(network: Network) -> bytes:
 @pytest.mark.parametrize(
     ("forge", "path"),
     [
-        (_agents_roster, "charter/3.roster.aaaaaaaa.json"),
-        (_agents_halt, "orders/aaaaaaaaaaaaaaaa.json"),
+        (_sign_roster_as_agent, "charter/3.roster.aaaaaaaa.json"),
+        (_sign_halt_as_agent, "orders/aaaaaaaaaaaaaaaa.json"),
     ],
 )
-def test_what_an_agent_signs_is_no_steward_document(
+def test_steward_document_signed_with_a_peer_key_is_quarantined(
     forge: Callable[[Network], bytes], path: str
 ) -> None:
-    """AUTH-8, HALT-8: a peer's key is in no role; the file is set aside and nothing changes."""
+    """AUTH-8, HALT-8."""
     network = make_network("core", "scout", "smith")
     network.memory.write(path, forge(network))
     reports = network.run_rounds(2)
@@ -496,10 +500,8 @@ def test_what_an_agent_signs_is_no_steward_document(
     assert network.processed("scout") == ["smith: still a member"]
 
 
-def test_a_document_of_another_network_changes_nothing() -> None:
-    """AUTH-8, ROOT-5: the same people may steward two networks; a halt there is none here."""
-    from peer.stewards.halts import sign_halt
-
+def test_halt_order_from_another_network_is_quarantined() -> None:
+    """AUTH-8, ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
     order = sign_halt(other.signing, "*", "")
@@ -508,10 +510,8 @@ def test_a_document_of_another_network_changes_nothing() -> None:
     assert network.quarantined("scout")[0][1] == get_document_path(order)
 
 
-def test_another_root_in_the_marker_is_refused_at_once() -> None:
-    """ROOT-5: exit 5 while it stands there, and all is as before when the true one is back."""
-    from soma_protocol.errors import WrongShareError
-
+def test_replaced_network_marker_stops_ticks_until_it_is_restored() -> None:
+    """ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
     network.send("core", "scout", "one")
@@ -526,18 +526,18 @@ def test_another_root_in_the_marker_is_refused_at_once() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_a_feed_page_refused_under_an_old_roster_is_taken_under_the_new_one() -> None:
-    """PAGE-11: scout saw the page before it saw the roster; nothing published is lost."""
+def test_feed_page_rejected_under_an_old_roster_is_accepted_under_the_new_one() -> None:
+    """PAGE-11."""
     network = make_network()
     network.send("core", "all", make_insight("old"))
-    old_beat = network.read_file(layout.heartbeat_path("core"))
+    old_heartbeat = network.read_file(layout.heartbeat_path("core"))
     roster = network.rekey("core")
     network.tick("core")
     network.send("core", "all", make_insight("new"))
-    new_beat = network.read_file(layout.heartbeat_path("core"))
-    network.memory.write(layout.heartbeat_path("core"), old_beat)
+    new_heartbeat = network.read_file(layout.heartbeat_path("core"))
+    network.memory.write(layout.heartbeat_path("core"), old_heartbeat)
     network.tick("scout", hide_path(get_document_path(roster)))
     assert network.quarantine_rules("scout") == {"PAGE-11"}
-    network.memory.write(layout.heartbeat_path("core"), new_beat)
+    network.memory.write(layout.heartbeat_path("core"), new_heartbeat)
     network.run_rounds(5)
     assert network.processed("scout") == ["core: new", "core: old"]

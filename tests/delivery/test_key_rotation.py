@@ -1,4 +1,4 @@
-"""A new key for the same peer: nothing lost, nothing twice, no stream and no epoch of two keys."""
+"""Key rotation loses and duplicates nothing, and no stream or epoch ever uses two keys."""
 
 from __future__ import annotations
 
@@ -49,41 +49,41 @@ from tests.support.network import (
     sign_halt,
 )
 from tests.support.peer_cli import PeerCli
-from tests.support.peer_cli import make_network as typed
+from tests.support.peer_cli import make_network as make_cli_network
 
 
-def never(shown: str) -> bool:
+def decline(prompt: str) -> bool:
     return False
 
 
-def keys_by_epoch(network: Network) -> dict[tuple[str, str], set[str]]:
-    """(author, epoch) → the keys of every page, receipt and heartbeat of it on the share."""
-    found: dict[tuple[str, str], set[str]] = {}
+def collect_keys_by_epoch(network: Network) -> dict[tuple[str, str], set[str]]:
+    """Return the keys of all published pages, receipts and heartbeats, by (author, epoch)."""
+    keys_by_epoch: dict[tuple[str, str], set[str]] = {}
     for path in network.list_files("peers"):
         if path.endswith("card.json"):
             continue
-        said = canonical.decode(network.read_file(path))["signed"]
-        who = said.get("author") if said["type"] != "soma/receipt/1" else said["reader"]
-        epoch = said.get("reader_epoch") or said["epoch"]
-        found.setdefault((who, epoch), set()).add(said["key"])
-    return found
+        signed = canonical.decode(network.read_file(path))["signed"]
+        signer = signed.get("author") if signed["type"] != "soma/receipt/1" else signed["reader"]
+        epoch = signed.get("reader_epoch") or signed["epoch"]
+        keys_by_epoch.setdefault((signer, epoch), set()).add(signed["key"])
+    return keys_by_epoch
 
 
-# ------------------------------------------------------------------------------ asking
+# Requesting a new key.
 
 
-def test_asking_changes_nothing_but_the_card(tmp_path: Path) -> None:
-    """REKEY-1: it goes on under its old key, and so does a new process of it."""
+def test_key_request_changes_only_the_card_until_it_is_admitted(tmp_path: Path) -> None:
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
     old = core.signer.key
     epoch = homes.get_epoch(core)
-    asked = request_new_key(core)
-    assert not asked.already_requested
-    assert request_new_key(core).fingerprint == asked.fingerprint
+    requested = request_new_key(core)
+    assert not requested.already_requested
+    assert request_new_key(core).fingerprint == requested.fingerprint
     assert request_new_key(core).already_requested
-    assert [c.key for c in homes.list_notices(core)] == ["rekey"]
+    assert [notice.key for notice in homes.list_notices(core)] == ["rekey"]
     for _ in range(2):
         send_note(core, "scout", "still the old key")
         network.run_rounds(2)
@@ -93,8 +93,8 @@ def test_asking_changes_nothing_but_the_card(tmp_path: Path) -> None:
     network.close()
 
 
-def test_a_change_of_key_from_asking_to_writing(tmp_path: Path) -> None:
-    """REKEY-2, REKEY-4: in its next tick; the files follow, the old key stays, messages go on."""
+def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: Path) -> None:
+    """REKEY-2, REKEY-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
@@ -102,35 +102,35 @@ def test_a_change_of_key_from_asking_to_writing(tmp_path: Path) -> None:
     old = core.signer.key
     send_note(scout, "core", "to the old key")
     send_note(core, "scout", "from the old key")
-    asked = request_new_key(core)
-    roster, changed = admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+    requested = request_new_key(core)
+    roster, changed = admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
     assert changed
     member = roster.get_member("core")
     assert member is not None
     assert member.get_key_state(old) == "retired"
     assert member.reused == 0
     network.run_rounds(3)
-    assert core.fingerprint == asked.fingerprint
+    assert core.fingerprint == requested.fingerprint
     folder = Path(network.folder("core"))
     assert read_identity(str(folder)).key == core.signer.key
     assert keys.load_key(str(folder)).key == core.signer.key
     assert keys.load_key(str(folder), "key.1").key == old
     assert not (folder / "key.next").exists()
-    assert {f.stat().st_mode & 0o777 for f in folder.glob("key*")} == {0o600}
+    assert {file.stat().st_mode & 0o777 for file in folder.glob("key*")} == {0o600}
     core = network.open("core")
     send_note(core, "scout", "from the new key")
     network.run_rounds(2)
     assert homes.list_processed_texts(scout) == ["core: from the new key", "core: from the old key"]
     assert homes.list_processed_texts(core) == ["scout: to the old key"]
     for peer in (core, scout):
-        assert [c.key for c in homes.list_notices(peer)] == []
+        assert [notice.key for notice in homes.list_notices(peer)] == []
         assert homes.list_quarantined(peer) == []
     network.close()
 
 
 @pytest.mark.parametrize("times", [1, 3])
-def test_again_and_again(tmp_path: Path, times: int) -> None:
-    """REKEY-2, REKEY-4: every former key stays, the oldest first."""
+def test_repeated_rotations_keep_every_former_key(tmp_path: Path, times: int) -> None:
+    """REKEY-2, REKEY-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     used = []
@@ -138,18 +138,18 @@ def test_again_and_again(tmp_path: Path, times: int) -> None:
         core = network.peers["core"]
         used.append(core.signer.key)
         request_new_key(core)
-        admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
         send_note(core, "scout", f"message {number}")
         network.run_rounds(2)
     folder = network.folder("core")
-    assert [keys.load_key(folder, f"key.{n + 1}").key for n in range(times)] == used
+    assert [keys.load_key(folder, f"key.{index + 1}").key for index in range(times)] == used
     assert keys.find_key(folder, used[0]).key == used[0]
     assert len(homes.list_processed_texts(network.peers["scout"])) == times
     network.close()
 
 
-def test_who_cannot_ask_now(tmp_path: Path) -> None:
-    """REKEY-1: while a tick runs, and where the peer has left."""
+def test_key_request_fails_during_a_tick_and_after_leaving(tmp_path: Path) -> None:
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
@@ -162,12 +162,12 @@ def test_who_cannot_ask_now(tmp_path: Path) -> None:
     network.close()
 
 
-def test_a_key_that_is_gone_is_told(tmp_path: Path) -> None:
-    """REKEY-3: nothing is signed with another one."""
+def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
+    """REKEY-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     request_new_key(network.peers["core"])
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
     network.run_rounds()
     folder = Path(network.folder("core"))
     (folder / "key").write_bytes((folder / "key.1").read_bytes())
@@ -178,19 +178,19 @@ def test_a_key_that_is_gone_is_told(tmp_path: Path) -> None:
         network.open("core")
     assert len(keys.list_public_keys(str(folder))) == 1
     network.peers.clear()
-    small = make_network()
-    small.admit_next_key("core")
-    small.tick("core")
-    small.peers["core"].signer = small.peers["scout"].signer
-    with pytest.raises(HomeError, match="is gone"):
-        small.tick("core")
+    memory_network = make_network()
+    memory_network.admit_next_key("core")
+    memory_network.tick("core")
+    memory_network.peers["core"].signer = memory_network.peers["scout"].signer
+    with pytest.raises(HomeError, match="is missing"):
+        memory_network.tick("core")
 
 
-# ------------------------------------------------------------------------------ the change
+# Switching keys.
 
 
-def test_nothing_is_lost_or_doubled_and_no_epoch_is_of_two_keys() -> None:
-    """REKEY-2, REKEY-3: messages both ways, queued, pushed, fetched, published; ids the same."""
+def test_rotation_delivers_in_flight_messages_once_and_starts_a_new_epoch() -> None:
+    """REKEY-2, REKEY-3."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("published before"))
     network.run_rounds()
@@ -212,18 +212,18 @@ def test_nothing_is_lost_or_doubled_and_no_epoch_is_of_two_keys() -> None:
     assert network.processed("scout") == texts
     assert network.processed("smith") == ["core: published before", "core: to be fetched"]
     assert network.processed("core") == ["smith: to core"]
-    assert [one.id for one in network.messages("smith")] == list(sent.ids)
+    assert [message.id for message in network.messages("smith")] == list(sent.ids)
     assert network.run_until_idle()
-    assert all(len(of) == 1 for of in keys_by_epoch(network).values())
+    assert all(len(epoch_keys) == 1 for epoch_keys in collect_keys_by_epoch(network).values())
     for name in network.peers:
         assert network.notice_keys(name) == []
-        assert network.quarantined(name) == [], "what the old key signed is seen old, and no fault"
+        assert network.quarantined(name) == [], "files under the retired key are stale, not invalid"
 
 
-def test_a_message_sent_between_admission_and_tick_goes_out_under_the_new_key() -> None:
-    """REKEY-2, SEND-9: `send` changes the key itself.
+def test_send_after_admission_rotates_the_key_or_queues_the_message() -> None:
+    """The message is queued if a tick holds the lock or the shared folder is unavailable.
 
-    Where a tick runs, or the share is away, it keeps the message, and the next tick brings it.
+    See REKEY-2, SEND-9.
     """
     network = make_network()
     network.admit_next_key("core")
@@ -242,39 +242,41 @@ def test_a_message_sent_between_admission_and_tick_goes_out_under_the_new_key() 
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_another_process_that_has_the_old_key_in_its_hands(
+def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-3: it asks in the transaction that takes the number, and signs with the new one."""
+    """REKEY-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
     request_new_key(core)
-    late = open_peer(*select_identity(network.home, "peers", "core", None), clock=network.clock)
-    old = late.signer.key
-    look = send._scan_before_signing
+    stale_peer = open_peer(
+        *select_identity(network.home, "peers", "core", None), clock=network.clock
+    )
+    old = stale_peer.signer.key
+    scan = send._scan_before_signing
 
-    def changed_meanwhile(*arguments: Any) -> Any:
-        seen = look(*arguments)  # the last thing before the transaction that takes the number
-        admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+    def scan_then_rotate(*arguments: Any) -> Any:
+        result = scan(*arguments)  # This is the last step before the transaction that signs.
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
         network.tick("core")
-        return seen
+        return result
 
     with monkeypatch.context() as patch:
-        patch.setattr(send, "_look_around", changed_meanwhile)
-        assert late.signer.key == old
-        send_note(late, "scout", "at that moment")
-    assert late.signer.key == core.signer.key != old
-    late.home.close()
+        patch.setattr(send, "_scan_before_signing", scan_then_rotate)
+        assert stale_peer.signer.key == old
+        send_note(stale_peer, "scout", "at that moment")
+    assert stale_peer.signer.key == core.signer.key != old
+    stale_peer.home.close()
     network.run_rounds(3)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: at that moment"]
     pages = homes.list_pages(core)
-    assert {canonical.decode(one.data)["signed"]["key"] for one in pages} == {core.signer.key}
+    assert {canonical.decode(page.data)["signed"]["key"] for page in pages} == {core.signer.key}
     network.close()
 
 
-def test_a_feed_that_is_older_than_what_is_published_again() -> None:
-    """REKEY-2: its head is of the old key, so it is not said under the new one."""
+def test_heartbeat_omits_a_feed_head_signed_with_the_old_key() -> None:
+    """REKEY-2."""
     network = make_network()
     network.send("core", "all", make_insight("long ago"))
     network.run_rounds(100, hours=24)
@@ -290,8 +292,8 @@ def test_a_feed_that_is_older_than_what_is_published_again() -> None:
     assert network.processed("scout") == ["core: long ago", "core: new"]
 
 
-def test_a_reader_that_has_not_seen_the_roster() -> None:
-    """REKEY-2, PAGE-11: what it refuses it takes when the roster has come."""
+def test_recipient_with_a_stale_roster_accepts_pages_once_it_updates() -> None:
+    """REKEY-2, PAGE-11."""
     network = make_network()
     network.send("core", "scout", "before")
     roster = network.admit_next_key("core")
@@ -304,60 +306,60 @@ def test_a_reader_that_has_not_seen_the_roster() -> None:
     assert network.neighbour_states("scout") == {"core": "alive"}
 
 
-def test_a_halted_peer_changes_its_key_and_says_no_head_of_the_old_one() -> None:
-    """REKEY-2, HALT-4: it beats under the new key, and sends nothing."""
+def test_halted_peer_rotates_its_key_without_announcing_the_old_feed() -> None:
+    """REKEY-2, HALT-4."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.run_rounds()
     sign_halt(network.signing, f"core@{CLUSTER}", "")
     network.admit_next_key("core")
     network.run_rounds(2)
-    beat = network.read_heartbeat("core")
-    assert beat["key"] == network.peers["core"].signer.key
-    assert beat["halted"]
-    assert "feed" not in beat
+    heartbeat = network.read_heartbeat("core")
+    assert heartbeat["key"] == network.peers["core"].signer.key
+    assert heartbeat["halted"]
+    assert "feed" not in heartbeat
     network.resume_all()
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one"]
 
 
-# ------------------------------------------------------------------------------ copies and faults
+# Backups and crashes.
 
 
-def test_a_backup_of_before_the_change_begins_after_it() -> None:
-    """REKEY-2, EPOCH-4, EPOCH-6: it changes once more; what went on in the other life is told."""
+def test_backup_from_before_rotation_rotates_again_and_ends_the_lost_epoch() -> None:
+    """REKEY-2, EPOCH-4, EPOCH-6."""
     network = make_network()
     network.admit_next_key("core")
     backup = network.backup("core")
     peer = network.peers["core"]
     old = peer.signer
     new = peer.next_signer
-    network.send("core", "scout", "of the life that is lost")
+    network.send("core", "scout", "from the lost epoch")
     network.run_rounds(2)
     lost = homes.get_epoch(network.peers["core"])
     network.restart("core", homes.copy_home(backup))
     restored = network.peers["core"]
     restored.signer = old
     restored.next_signer = new
-    network.send("core", "scout", "of the next life")
+    network.send("core", "scout", "from the next epoch")
     network.run_rounds(4)
     assert lost in network.read_heartbeat("core")["earlier_epochs"]
     assert network.processed("scout") == [
-        "core: of the life that is lost",
-        "core: of the next life",
+        "core: from the lost epoch",
+        "core: from the next epoch",
     ]
     assert network.notice_keys("scout") == []
 
 
-def test_a_receipt_under_a_retired_key_ends_no_duty() -> None:
-    """RCPT-4: whoever finds the key of before could else have messages given up."""
+def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:
+    """RCPT-4."""
     network = make_network()
     former = network.peers["scout"].signer
     network.rekey("scout")
     network.run_rounds(3)
     network.send("core", "scout", "never received")
     page = homes.list_pages(network.peers["core"], "scout@lab.eu")[-1]
-    line = StreamReceipt(
+    entry = StreamReceipt(
         key=network.peers["core"].signer.key,
         epoch=page.epoch,
         audience=page.audience,
@@ -365,7 +367,7 @@ def test_a_receipt_under_a_retired_key_ends_no_duty() -> None:
         head=page.digest,
         processed=page.seq,
     )
-    for signer, left in ((former, 1), (network.peers["scout"].signer, 0)):
+    for signer, open_pages in ((former, 1), (network.peers["scout"].signer, 0)):
         forged = Receipt(
             network=network.network,
             reader="scout@lab.eu",
@@ -374,16 +376,16 @@ def test_a_receipt_under_a_retired_key_ends_no_duty() -> None:
             n=1,
             at=network.clock.wall_ms(),
             author="core@lab.eu",
-            streams=(line,),
+            streams=(entry,),
         )
         path = layout.receipt_path("scout", CLUSTER, "core")
         network.memory.write(path, peer_documents.sign_peer_document(forged, signer))
         network.run_rounds(only=["core"])
-        assert network.count_open_pages("core", "scout") == left
+        assert network.count_open_pages("core", "scout") == open_pages
 
 
-def test_a_compromised_key_counts_no_more_and_the_peer_goes_on() -> None:
-    """REKEY-2, PAGE-12: what the old key signed is offered again under the new one."""
+def test_messages_under_a_compromised_key_are_resent_under_the_new_key() -> None:
+    """REKEY-2, PAGE-12."""
     network = make_network()
     network.send("core", "scout", "one")
     network.send("core", "all", make_insight("two"))
@@ -408,17 +410,17 @@ def test_feed_keeps_pages_of_a_former_key_unless_it_is_compromised(
     assert "PAGE-12" not in network.quarantine_rules("scout")
 
 
-def test_a_tick_that_died_before_the_files_followed(
+def test_crash_before_key_files_are_updated_recovers_from_the_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-2: the database says which key signs; repair and export know it, too."""
+    """REKEY-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     request_new_key(network.peers["core"])
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
     for step in ("load_seed", "store_key", "os.unlink"):
         with monkeypatch.context() as patch:
-            patch.setattr(f"peer.core.keys.{step}", _die)
+            patch.setattr(f"peer.core.keys.{step}", _raise_crash)
             with pytest.raises(RuntimeError):
                 network.tick("core")
         if step == "load_seed":
@@ -428,26 +430,26 @@ def test_a_tick_that_died_before_the_files_followed(
     assert core.signer.key in keys.list_public_keys(folder)
     epoch = homes.get_epoch(core)
     network.peers.pop("core").home.close()
-    again = repair_home(folder, read_identity(folder), network.clock, SeededEntropy("repair"))
+    repaired = repair_home(folder, read_identity(folder), network.clock, SeededEntropy("repair"))
     core = network.open("core")
     assert epoch in homes.get_earlier_epochs(core)
-    assert again.epoch == homes.get_epoch(core)
+    assert repaired.epoch == homes.get_epoch(core)
     network.run_rounds(3)
     assert read_identity(folder).key == core.signer.key == keys.load_key(folder).key
-    assert sorted(f.name for f in Path(folder).glob("key*")) == ["key", "key.1"]
+    assert sorted(file.name for file in Path(folder).glob("key*")) == ["key", "key.1"]
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: under the new key"]
     network.close()
 
 
-def _die(*arguments: object) -> None:
+def _raise_crash(*arguments: object) -> None:
     raise RuntimeError
 
 
-def test_a_death_at_every_step_of_the_files(
+def test_crash_at_any_key_file_operation_leaves_rotation_recoverable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-2, REKEY-4: before and after every file that is written, moved or removed."""
-    died = 0
+    """REKEY-2, REKEY-4."""
+    crashes = 0
     for step in range(1, 40):
         base = tmp_path / str(step)
         base.mkdir()
@@ -455,51 +457,54 @@ def test_a_death_at_every_step_of_the_files(
         network.run_rounds()
         send_note(network.peers["core"], "scout", "one")
         request_new_key(network.peers["core"])
-        admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
-        left = [step]
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
+        steps_left = [step]
         with monkeypatch.context() as patch:
             for name in ("replace", "unlink"):
-                patch.setattr(f"peer.storage.paths.os.{name}", _dying(getattr(os, name), left))
+                patch.setattr(
+                    f"peer.storage.paths.os.{name}",
+                    _with_crash_points(getattr(os, name), steps_left),
+                )
             try:
                 network.tick("core")
             except RuntimeError:
-                died += 1
-        wanted = homes.get_text(network.peers["core"], "key")
+                crashes += 1
+        expected_key = homes.get_text(network.peers["core"], "key")
         network.open("core")
         network.run_rounds(3)
         folder = network.folder("core")
-        assert keys.load_key(folder).key == read_identity(folder).key == wanted, step
-        assert sorted(f.name for f in Path(folder).glob("key*")) == ["key", "key.1"], step
+        assert keys.load_key(folder).key == read_identity(folder).key == expected_key, step
+        assert sorted(file.name for file in Path(folder).glob("key*")) == ["key", "key.1"], step
         assert homes.list_processed_texts(network.peers["scout"]) == ["core: one"]
         network.close()
-        if left[0] > 0:
+        if steps_left[0] > 0:
             break
-    assert left[0] > 0, "there are more steps"
-    assert died >= 8
+    assert steps_left[0] > 0, "the loop must cover every step"
+    assert crashes >= 8
 
 
-def _step(left: list[int]) -> None:
-    left[0] -= 1
-    if left[0] == 0:
+def _count_down(steps_left: list[int]) -> None:
+    steps_left[0] -= 1
+    if steps_left[0] == 0:
         raise RuntimeError
 
 
-def _dying(work: Any, left: list[int]) -> Any:
-    """A call that dies before it works, or right after."""
+def _with_crash_points(function: Any, steps_left: list[int]) -> Any:
+    """Wrap a file operation so that it can crash just before or after it runs."""
 
-    def call(*arguments: Any, **more: Any) -> Any:
-        if not any("peers/core." in str(one) for one in arguments):
-            return work(*arguments, **more)
-        _step(left)
-        done = work(*arguments, **more)
-        _step(left)
-        return done
+    def call(*arguments: Any, **options: Any) -> Any:
+        if not any("peers/core." in str(argument) for argument in arguments):
+            return function(*arguments, **options)
+        _count_down(steps_left)
+        result = function(*arguments, **options)
+        _count_down(steps_left)
+        return result
 
     return call
 
 
-def test_a_home_of_before_the_change_says_that_its_key_is_retired(tmp_path: Path) -> None:
-    """HB-4: without the next key; `peer admit` of the old one would help nobody."""
+def test_home_restored_with_a_retired_key_pauses_and_reports_it(tmp_path: Path) -> None:
+    """HB-4."""
     network = make_network()
     backup = network.backup("core")
     old = network.peers["core"].signer
@@ -513,30 +518,30 @@ def test_a_home_of_before_the_change_says_that_its_key_is_retired(tmp_path: Path
     assert "is retired" in report.human
 
 
-def test_all_keys_move_with_a_peer(tmp_path: Path) -> None:
-    """REKEY-4, MOVE-1: former ones, and the one that it asked for."""
+def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> None:
+    """REKEY-4, MOVE-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     request_new_key(network.peers["core"])
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=never)
+    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
     network.run_rounds()
-    asked = request_new_key(network.peers["core"])
+    requested = request_new_key(network.peers["core"])
     network.peers.pop("core").home.close()
     folder, identity = select_identity(network.home, "peers", "core", None)
     export_peer(folder, identity, str(tmp_path / "core.peer"), network.clock)
-    there, _ = import_peer(str(tmp_path / "other"), str(tmp_path / "core.peer"), None)
-    assert keys.list_public_keys(there) == keys.list_public_keys(folder)
-    assert len(keys.list_public_keys(there)) == 3
-    again = join_network(
+    imported_folder, _ = import_peer(str(tmp_path / "other"), str(tmp_path / "core.peer"), None)
+    assert keys.list_public_keys(imported_folder) == keys.list_public_keys(folder)
+    assert len(keys.list_public_keys(imported_folder)) == 3
+    rejoined = join_network(
         str(tmp_path / "other"), network.share, "core", None, network.clock, SeededEntropy("x")
     )
-    assert again.admit is None, "joining again keeps asking for the new key"
-    admit_peer(network.signing(), "core", asked.fingerprint, reuse=False, confirm=never)
+    assert rejoined.admit is None, "joining again keeps asking for the new key"
+    admit_peer(network.signing(), "core", requested.fingerprint, reuse=False, confirm=decline)
     network.close()
 
 
-def test_a_card_that_cannot_be_written_is_written_by_asking_again(tmp_path: Path) -> None:
-    """REKEY-1: and it is the same key."""
+def test_repeating_a_key_request_publishes_the_card_after_an_outage(tmp_path: Path) -> None:
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
@@ -544,184 +549,221 @@ def test_a_card_that_cannot_be_written_is_written_by_asking_again(tmp_path: Path
     with pytest.raises(ShareError):
         request_new_key(core)
     (tmp_path / "away").rename(network.share)
-    asked = request_new_key(core)
+    requested = request_new_key(core)
     card = Path(network.share, *layout.card_path("core").split("/"))
     assert canonical.decode(card.read_bytes())["signed"]["succeeds"]["key"] == core.signer.key
-    assert asked.old_fingerprint == core.fingerprint
+    assert requested.old_fingerprint == core.fingerprint
     network.close()
 
 
-# ------------------------------------------------------------------------------ the steward
+# Admitting the new key.
 
 
 @pytest.fixture
-def apart(tmp_path: Path) -> FolderNetwork:
-    """The steward's home is not that of the peers."""
+def network(tmp_path: Path) -> FolderNetwork:
+    """Return a network in which core has requested a new key."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     request_new_key(network.peers["core"])
     return network
 
 
-def _signing(network: FolderNetwork) -> Any:
+def _open_remote_steward(network: FolderNetwork) -> Any:
+    """Return a signing session for a steward whose home is separate from the peers'."""
     signing = network.signing()
     signing.home = str(network.base / "elsewhere")
     return signing
 
 
-def _state(roster: Roster, network: FolderNetwork) -> str | None:
+def _get_core_key_state(roster: Roster, network: FolderNetwork) -> str | None:
     member = roster.get_member("core")
     assert member is not None
     return member.get_key_state(network.peers["core"].signer.key)
 
 
-def test_a_key_that_the_old_one_vouches_for_needs_a_person_who_wants_it(
-    apart: FolderNetwork,
+def test_key_endorsed_by_its_predecessor_needs_rekey_flag_but_no_fingerprint(
+    network: FolderNetwork,
 ) -> None:
-    """JOIN-4, JOIN-2: and no fingerprint; the old key retires."""
+    """JOIN-4, JOIN-2."""
     with pytest.raises(HumanNeededError, match="--rekey"):
-        admit_peer(_signing(apart), "core", None, reuse=False, confirm=never)
+        admit_peer(_open_remote_steward(network), "core", None, reuse=False, confirm=decline)
     roster, changed = admit_peer(
-        _signing(apart), "core", None, reuse=False, rekey=True, confirm=never
+        _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
     )
     assert changed
-    assert _state(roster, apart) == "retired"
+    assert _get_core_key_state(roster, network) == "retired"
     assert not admit_peer(
-        _signing(apart), "core", None, reuse=False, rekey=True, confirm=lambda _: True
+        _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=lambda _: True
     )[1]
-    apart.close()
+    network.close()
 
 
-def test_a_forged_succession_is_none(apart: FolderNetwork) -> None:
-    """CARD-4, JOIN-4: somebody else's card, with the true succession of another key."""
-    card = Path(apart.share, *layout.card_path("core").split("/"))
-    true = canonical.decode(card.read_bytes())["signed"]["succeeds"]
+def test_card_with_a_copied_succession_is_not_admitted_automatically(
+    network: FolderNetwork,
+) -> None:
+    """CARD-4, JOIN-4."""
+    card = Path(network.share, *layout.card_path("core").split("/"))
+    succession = canonical.decode(card.read_bytes())["signed"]["succeeds"]
     thief = join_network(
-        str(apart.base / "thief"),
-        apart.share,
+        str(network.base / "thief"),
+        network.share,
         "core",
         None,
-        apart.clock,
+        network.clock,
         SeededEntropy("thief"),
         rekey=True,
     )
-    folder, _ = select_identity(str(apart.base / "thief"), "peers", "core", None)
+    folder, _ = select_identity(str(network.base / "thief"), "peers", "core", None)
     identity = thief.identity
-    mine = verify_card(card.read_bytes(), identity.network, "core", CLUSTER)
-    forged = replace(mine, succeeds=KeySuccession(**true))
+    thief_card = verify_card(card.read_bytes(), identity.network, "core", CLUSTER)
+    forged = replace(thief_card, succeeds=KeySuccession(**succession))
     card.write_bytes(peer_documents.sign_peer_document(forged, keys.load_key(folder)))
     assert find_predecessor_key(forged) is None
-    mending = f"peer admit core --rekey --fingerprint {thief.fingerprint}"
-    with pytest.raises(HumanNeededError, match=mending):
-        admit_peer(_signing(apart), "core", None, reuse=False, rekey=True, confirm=never)
-    with pytest.raises(HumanNeededError, match=mending):
-        admit_peer(_signing(apart), "core", None, reuse=False, confirm=never)
-    with pytest.raises(UsageError, match=mending):
-        admit_peer(_signing(apart), "core", thief.fingerprint, reuse=False, confirm=never)
-    apart.close()
-
-
-def test_a_compromised_key_vouches_for_nothing(apart: FolderNetwork) -> None:
-    """JOIN-4: whoever stole it could ask for any; the fingerprint decides."""
-    with pytest.raises(HumanNeededError, match="compare"):
+    suggested_command = f"peer admit core --rekey --fingerprint {thief.fingerprint}"
+    with pytest.raises(HumanNeededError, match=suggested_command):
         admit_peer(
-            _signing(apart), "core", None, reuse=False, rekey=True, compromised=True, confirm=never
+            _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
         )
-    asked = apart.peers["core"].next_signer
-    assert asked is not None
-    shown = request_new_key(apart.peers["core"]).fingerprint
+    with pytest.raises(HumanNeededError, match=suggested_command):
+        admit_peer(_open_remote_steward(network), "core", None, reuse=False, confirm=decline)
+    with pytest.raises(UsageError, match=suggested_command):
+        admit_peer(
+            _open_remote_steward(network), "core", thief.fingerprint, reuse=False, confirm=decline
+        )
+    network.close()
+
+
+def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) -> None:
+    """JOIN-4."""
+    with pytest.raises(HumanNeededError, match="confirm the fingerprint"):
+        admit_peer(
+            _open_remote_steward(network),
+            "core",
+            None,
+            reuse=False,
+            rekey=True,
+            compromised=True,
+            confirm=decline,
+        )
+    requested = network.peers["core"].next_signer
+    assert requested is not None
+    fingerprint = request_new_key(network.peers["core"]).fingerprint
     roster, _ = admit_peer(
-        _signing(apart), "core", shown, reuse=False, compromised=True, confirm=never
+        _open_remote_steward(network),
+        "core",
+        fingerprint,
+        reuse=False,
+        compromised=True,
+        confirm=decline,
     )
-    assert _state(roster, apart) == "compromised"
+    assert _get_core_key_state(roster, network) == "compromised"
     member = roster.get_member("core")
     assert member is not None
     assert member.reused == 0
-    apart.run_rounds(3)
-    assert apart.peers["core"].signer.key == asked.key
-    apart.close()
+    network.run_rounds(3)
+    assert network.peers["core"].signer.key == requested.key
+    network.close()
 
 
 @pytest.mark.parametrize("compromised", [False, True])
-def test_a_former_key_vouches_for_nobody(apart: FolderNetwork, compromised: bool) -> None:
-    """JOIN-4: whoever finds it in an old backup asks in vain, be it retired or compromised."""
-    former = apart.peers["core"].signer
-    shown = request_new_key(apart.peers["core"]).fingerprint
+def test_former_key_cannot_endorse_a_new_key(network: FolderNetwork, compromised: bool) -> None:
+    """JOIN-4."""
+    former = network.peers["core"].signer
+    fingerprint = request_new_key(network.peers["core"]).fingerprint
     roster, _ = admit_peer(
-        _signing(apart),
+        _open_remote_steward(network),
         "core",
-        shown,
+        fingerprint,
         reuse=False,
         rekey=True,
         compromised=compromised,
-        confirm=never,
+        confirm=decline,
     )
-    assert _state(roster, apart) == ("compromised" if compromised else "retired")
-    card = Path(apart.share, *layout.card_path("core").split("/"))
+    assert _get_core_key_state(roster, network) == ("compromised" if compromised else "retired")
+    card = Path(network.share, *layout.card_path("core").split("/"))
     thief = Signer(b"thief" * 6 + b"xx")
-    true = verify_card(card.read_bytes(), apart.peers["core"].identity.network, "core", CLUSTER)
-    forged = sign_succession(replace(true, key=thief.key), former)
+    genuine = verify_card(
+        card.read_bytes(), network.peers["core"].identity.network, "core", CLUSTER
+    )
+    forged = sign_succession(replace(genuine, key=thief.key), former)
     assert find_predecessor_key(forged) == former.key
     card.write_bytes(peer_documents.sign_peer_document(forged, thief))
-    with pytest.raises(HumanNeededError, match="compare"):
-        admit_peer(_signing(apart), "core", None, reuse=False, rekey=True, confirm=never)
-    apart.close()
+    with pytest.raises(HumanNeededError, match="confirm the fingerprint"):
+        admit_peer(
+            _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
+        )
+    network.close()
 
 
-def test_a_name_whose_keys_are_all_over_has_another_holder(apart: FolderNetwork) -> None:
-    """JOIN-3: admitted without a word of who it is, nobody takes them for one."""
-    shown = request_new_key(apart.peers["core"]).fingerprint
-    revoke_key(_signing(apart), apart.peers["core"].signer.key, "*", "stolen")
-    roster, _ = admit_peer(_signing(apart), "core", shown, reuse=False, confirm=never)
+def test_readmission_after_all_keys_are_revoked_counts_as_name_reuse(
+    network: FolderNetwork,
+) -> None:
+    """JOIN-3."""
+    fingerprint = request_new_key(network.peers["core"]).fingerprint
+    revoke_key(_open_remote_steward(network), network.peers["core"].signer.key, "*", "stolen")
+    roster, _ = admit_peer(
+        _open_remote_steward(network), "core", fingerprint, reuse=False, confirm=decline
+    )
     member = roster.get_member("core")
     assert member is not None
-    assert (member.reused, _state(roster, apart)) == (1, "compromised")
-    apart.close()
+    assert (member.reused, _get_core_key_state(roster, network)) == (1, "compromised")
+    network.close()
 
 
-def test_a_former_key_can_be_declared_compromised_later(apart: FolderNetwork) -> None:
-    """JOIN-4, PAGE-12: it admits nobody, so no fingerprint is needed; and again changes nothing."""
+def test_retired_key_can_later_be_marked_compromised_idempotently(network: FolderNetwork) -> None:
+    """JOIN-4, PAGE-12."""
     with pytest.raises(UsageError, match="rekey"):
-        admit_peer(_signing(apart), "scout", None, reuse=False, compromised=True, confirm=never)
-    admit_peer(_signing(apart), "core", None, reuse=False, rekey=True, confirm=never)
-    again = admit_peer(_signing(apart), "core", None, reuse=False, compromised=True, confirm=never)
-    assert (_state(again[0], apart), again[1]) == ("compromised", True)
-    roster, changed = admit_peer(
-        _signing(apart), "core", None, reuse=False, compromised=True, confirm=never
+        admit_peer(
+            _open_remote_steward(network),
+            "scout",
+            None,
+            reuse=False,
+            compromised=True,
+            confirm=decline,
+        )
+    admit_peer(
+        _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
     )
-    assert (_state(roster, apart), changed) == ("compromised", False)
-    apart.close()
+    result = admit_peer(
+        _open_remote_steward(network), "core", None, reuse=False, compromised=True, confirm=decline
+    )
+    assert (_get_core_key_state(result[0], network), result[1]) == ("compromised", True)
+    roster, changed = admit_peer(
+        _open_remote_steward(network), "core", None, reuse=False, compromised=True, confirm=decline
+    )
+    assert (_get_core_key_state(roster, network), changed) == ("compromised", False)
+    network.close()
 
 
-def test_a_name_has_no_more_keys_than_a_roster_holds(apart: FolderNetwork) -> None:
-    """JOIN-4, AUTH-1: the seventeenth key is refused before anything is signed."""
+def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> None:
+    """JOIN-4, AUTH-1."""
     for _ in range(15):
-        admit_peer(apart.signing(), "core", None, reuse=False, confirm=never)
-        apart.run_rounds()
-        request_new_key(apart.peers["core"])
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
+        network.run_rounds()
+        request_new_key(network.peers["core"])
     with pytest.raises(UsageError, match="16 keys"):
-        admit_peer(apart.signing(), "core", None, reuse=False, confirm=never)
-    apart.close()
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
+    network.close()
 
 
-# ------------------------------------------------------------------------------ as it is typed
+# The command line.
 
 
-def test_rekey_as_it_is_typed(tmp_path: Path) -> None:
-    """REKEY-1, REKEY-2, JOIN-4: from asking to a message under the new key."""
-    peer: PeerCli = typed(tmp_path)
-    said = peer("rekey", "--as", "core", "--json").json
-    assert said.keys() == {"name", "former", "fingerprint", "again", "admit"}
-    assert said["admit"] == f"peer admit core --rekey --fingerprint {said['fingerprint']}"
-    assert "still asks" in peer("rekey", "--as", "core").stdout
-    assert said["fingerprint"] in peer("attention", "--as", "core").stdout
+def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> None:
+    """REKEY-1, REKEY-2, JOIN-4."""
+    peer: PeerCli = make_cli_network(tmp_path)
+    request = peer("rekey", "--as", "core", "--json").json
+    assert request.keys() == {"name", "former", "fingerprint", "again", "admit"}
+    assert request["admit"] == f"peer admit core --rekey --fingerprint {request['fingerprint']}"
+    assert "already requested" in peer("rekey", "--as", "core").stdout
+    assert request["fingerprint"] in peer("attention", "--as", "core").stdout
     peer("tick", "--as", "core")
-    assert peer("status", "--as", "core", "--json").json["fingerprint"] == said["former"]
-    admitted = peer(*said["admit"].split()[1:], "--json").json
-    assert (admitted["fingerprint"], admitted["changed"]) == (said["fingerprint"], True)
+    assert peer("status", "--as", "core", "--json").json["fingerprint"] == request["former"]
+    admitted = peer(*request["admit"].split()[1:], "--json").json
+    assert (admitted["fingerprint"], admitted["changed"]) == (request["fingerprint"], True)
     assert "delivered" in peer("send", "--as", "core", "scout", "hello").stderr
     peer("tick", "--all")
-    assert peer("status", "--as", "core", "--json").json["fingerprint"] == said["fingerprint"]
+    assert peer("status", "--as", "core", "--json").json["fingerprint"] == request["fingerprint"]
     (message,) = peer("inbox", "--as", "scout", "--json").json
     assert (message["text"], message["trust"]) == ("hello", "admitted")
     assert peer("doctor", "--as", "core", "--json").json["ok"]

@@ -1,4 +1,4 @@
-"""A peer in a new epoch tells every member what it holds; they offer the rest again."""
+"""A peer in a new epoch sends every member a receipt, so that they resend what it lacks."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from tests.support import homes
 from tests.support.network import make_network
 
 
-def test_in_a_new_epoch_every_member_gets_a_receipt_in_the_first_tick() -> None:
-    """EPOCH-7: those, too, of whom the home knows nothing any more, and each only once."""
+def test_first_tick_of_a_new_epoch_writes_one_receipt_to_every_member() -> None:
+    """EPOCH-7."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one")
     network.run_rounds(2)

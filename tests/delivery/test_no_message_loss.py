@@ -1,4 +1,4 @@
-"""Promise 1: nothing is lost. Whatever happens to the share, every message arrives once it can."""
+"""Promise 1: nothing is lost. Whatever happens to the shared folder, every message arrives."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from tests.support.network import (
 )
 from tests.support.strategies import sample_cases
 
-# For a night: CAMPAIGN_ROUNDS=5000 CAMPAIGN_SEEDS=100 pytest tests/integration -k attacker
+# For a long run: CAMPAIGN_ROUNDS=5000 CAMPAIGN_SEEDS=100 pytest tests/delivery -k attacker
 ROUNDS = int(os.environ.get("CAMPAIGN_ROUNDS", "300"))
 SEEDS = [
     pytest.param(seed, marks=[pytest.mark.slow] if seed else [])
@@ -52,7 +52,7 @@ SEEDS = [
 ]
 
 
-# ------------------------------------------------------------------------------ staging
+# Queueing.
 
 
 @pytest.mark.parametrize(
@@ -63,34 +63,33 @@ SEEDS = [
         ("denied", ShareDeniedError),
     ],
 )
-def test_what_cannot_be_delivered_is_queued_and_delivered_later(
+def test_message_is_queued_while_the_share_fails_and_delivered_later(
     fault: str, error: type[ShareError]
 ) -> None:
-    """SEND-1, SEND-9.
-
-    Gone, full or read-only in the middle: queued, tick says exit 5, then sent.
-    """
+    """SEND-1, SEND-9."""
     network = make_network()
-    broken = fail_always(fault, None if fault == "unavailable" else "place")
-    sent = network.send("core", "scout", "one", broken)
+    failure = fail_always(fault, None if fault == "unavailable" else "place")
+    sent = network.send("core", "scout", "one", failure)
     assert sent.state == "queued"
-    with pytest.raises(error) as caught:
-        network.tick("core", broken)
-    assert caught.value.exit_code == 5
+    with pytest.raises(error) as raised:
+        network.tick("core", failure)
+    assert raised.value.exit_code == 5
     network.send("core", "scout", "two")
     network.run_rounds(2)
     assert network.processed("scout") == ["core: one", "core: two"]
 
 
-def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SEND-1, SEND-9: nothing of it is asked any more, and the message is kept all the same."""
+def test_send_to_a_hung_share_times_out_and_queues_the_message(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """SEND-1, SEND-9."""
     monkeypatch.setattr("peer.core.shared_folder.DEFAULT_TIMEOUT_S", 0.2)
     network = make_network()
     thawed = threading.Event()
     core = network.peers["core"]
-    foreseen = list[str]()
+    hints = list[str]()
     core.call_with_timeout = call_with_timeout
-    core.set_stall_hint = foreseen.append
+    core.set_stall_hint = hints.append
     slow = Fault(name="slow", seconds=60, times=-1)
 
     def freeze(seconds: float) -> None:
@@ -101,20 +100,24 @@ def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyP
     core.last_polled_ms = {}
     assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     assert len(share.calls) == 1
-    nothing, kept, after = foreseen
-    assert nothing == "nothing was sent"
-    assert "is kept" in kept
+    unsent_hint, queued_hint, final_hint = hints
+    assert unsent_hint == "nothing was sent"
+    assert "is stored" in queued_hint
     with pytest.raises(NotFoundError):
         send_items(core, ["nobody"], [Note(text="to nobody")])
-    assert foreseen[3:] == [nothing, after], "it is over with the send, also where that fails"
+    assert hints[3:] == [unsent_hint, final_hint], (
+        "the hint is reset after a send, even a failed one"
+    )
     thawed.set()
     core.share = network.memory
     network.run_rounds(2)
     assert network.processed("scout") == ["core: kept"]
 
 
-def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SEND-1: an NFS client answers for a file that never changes, while its server is frozen."""
+def test_send_times_out_when_a_hung_share_still_serves_its_cached_marker(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """An NFS client serves a file that never changes, even while its server is hung (SEND-1)."""
     monkeypatch.setattr("peer.core.shared_folder.DEFAULT_TIMEOUT_S", 0.2)
     network = make_network()
     thawed = threading.Event()
@@ -131,11 +134,10 @@ def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatc
     thawed.set()
 
 
-def test_a_share_that_vanished_and_came_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SEND-9.
-
-    Unmounted: messages are queued, nobody's inbox is "empty"; mounted again: delivered.
-    """
+def test_messages_sent_while_the_share_is_unmounted_arrive_after_remounting(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """SEND-9."""
     network = make_network()
     network.send("scout", "core", "before")
     network.memory.gone = True
@@ -149,8 +151,8 @@ def test_a_share_that_vanished_and_came_back(monkeypatch: pytest.MonkeyPatch) ->
     assert network.processed("core") == ["scout: before"]
 
 
-def test_an_empty_mount_point_is_no_network() -> None:
-    """TICK-4, SEND-9: an empty folder is "unavailable"; a filled one without marker is wrong."""
+def test_empty_mount_point_is_unavailable_and_unrelated_folder_is_wrong_share() -> None:
+    """TICK-4, SEND-9."""
     network = make_network()
     empty = Network(())
     for name in list(empty.memory.get_folder_nodes("")):
@@ -167,8 +169,8 @@ def test_an_empty_mount_point_is_no_network() -> None:
     assert empty.list_files() == ["holiday.txt"]
 
 
-def test_a_drive_that_went_away_a_moment_ago_is_not_filled() -> None:
-    """TICK-4, SEND-9: a resident peer sends twice in a second; between them the drive goes."""
+def test_send_writes_nothing_to_a_mount_point_that_just_became_empty() -> None:
+    """TICK-4, SEND-9."""
     network = make_network()
     empty = MemoryShare()
     core = network.peers["core"]
@@ -178,38 +180,38 @@ def test_a_drive_that_went_away_a_moment_ago_is_not_filled() -> None:
     assert empty.list_names("", 10) == []
 
 
-def test_a_folder_of_another_network_is_an_error_and_nothing_is_written() -> None:
-    """SEND-9, ROOT-5: another root is exit 5; nothing is read from it or written to it."""
+def test_shared_folder_of_another_network_raises_and_is_not_modified() -> None:
+    """SEND-9, ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
     before = other.list_files()
     other.send("core", "scout", "not yours")
-    there = other.list_files()
+    files = other.list_files()
     core = network.peers["core"]
     core.share = other.memory
     core.last_polled_ms.clear()
-    with pytest.raises(WrongShareError) as caught:
+    with pytest.raises(WrongShareError) as raised:
         send_items(core, ["scout"], [Note(text="x")])
-    assert caught.value.exit_code == 5
+    assert raised.value.exit_code == 5
     with pytest.raises(WrongShareError):
         network.tick_on_share("core", other.memory)
     network.peers["scout"].share = other.memory
     with pytest.raises(WrongShareError):
         network.tick_on_share("scout", other.memory)
-    assert other.list_files() == there
-    assert before != there
+    assert other.list_files() == files
+    assert before != files
     core.share = network.memory
     network.run_rounds(2)
     assert network.processed("scout") == []
     assert network.count_queued_items("core", "scout") == 0
 
 
-def test_recipients_are_members_or_nothing_is_written() -> None:
-    """SEND-5: one unknown name among several, and not even the known one gets a message."""
+def test_one_invalid_recipient_prevents_sending_to_all() -> None:
+    """SEND-5."""
     network = make_network()
     network.add_peer("stranger")
     core = network.peers["core"]
-    for to, error in (
+    for recipients, error in (
         (["scout", "nobody"], NotFoundError),
         (["scout", "stranger"], NotFoundError),
         (["scout", "Not A Name"], UsageError),
@@ -217,14 +219,14 @@ def test_recipients_are_members_or_nothing_is_written() -> None:
         (["scout@lab.us"], NotFoundError),
     ):
         with pytest.raises(error):
-            network.send("core", to, "x")
+            network.send("core", recipients, "x")
     assert homes.list_pending_audiences(core) == []
     network.run_rounds(2)
     assert network.processed("scout") == []
 
 
-def test_a_recipient_whose_only_key_is_retired_is_no_member() -> None:
-    """SEND-5: a name without an active key cannot be written to."""
+def test_send_to_a_peer_with_only_a_retired_key_raises_not_found() -> None:
+    """SEND-5."""
     network = make_network()
     members = network.members()
     members["scout"] = dict.fromkeys(members["scout"], "retired")
@@ -234,11 +236,11 @@ def test_a_recipient_whose_only_key_is_retired_is_no_member() -> None:
         network.send("core", "scout", "x")
 
 
-# ------------------------------------------------------------------------------ put back
+# Resending.
 
 
-def test_a_deleted_message_is_placed_again_byte_for_byte() -> None:
-    """SEND-3, SEND-2: what is put back are the stored bytes, until the receipt covers them."""
+def test_deleted_or_truncated_page_is_rewritten_byte_for_byte() -> None:
+    """SEND-3, SEND-2."""
     network = make_network()
     network.send("core", "scout", "one")
     [path] = network.list_files("peers/scout/inbox")
@@ -255,8 +257,8 @@ def test_a_deleted_message_is_placed_again_byte_for_byte() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_put_back_stops_when_the_receipt_covers() -> None:
-    """SEND-3, RCPT-5: after that the network is quiet: heartbeats and canaries, nothing else."""
+def test_resending_stops_after_the_receipt() -> None:
+    """SEND-3, RCPT-5."""
     network = make_network(*FIVE_PEERS)
     network.send("core", "scout", "one")
     network.send("smith", "all", make_insight("copper conducts"))
@@ -265,23 +267,23 @@ def test_put_back_stops_when_the_receipt_covers() -> None:
     assert network.record_round_writes() == []
 
 
-def test_a_feed_file_that_is_missing_or_shorter_is_put_back() -> None:
-    """SEND-8: authors put back their own feed files."""
+def test_missing_or_truncated_feed_page_is_rewritten() -> None:
+    """SEND-8."""
     network = make_network()
     for word in ("one", "two", "three"):
         network.send("core", "all", make_insight(word))
     files = network.list_files("peers/core/outbox/feed")
-    good = {path: network.read_file(path) for path in files}
+    originals = {path: network.read_file(path) for path in files}
     network.memory.remove(files[0])
-    network.memory.write(files[1], good[files[1]][:-1])
+    network.memory.write(files[1], originals[files[1]][:-1])
     network.tick("core")
-    assert {path: network.read_file(path) for path in files} == good
+    assert {path: network.read_file(path) for path in files} == originals
     network.run_rounds(2)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_a_feed_file_of_the_same_size_is_mended_too() -> None:
-    """SEND-8, RCPT-13: a reader names it as damaged, and the audit finds it anyway."""
+def test_corrupt_feed_page_of_the_same_size_is_rewritten() -> None:
+    """SEND-8, RCPT-13."""
     network = make_network()
     for number in range(20):
         network.send("core", "all", make_insight(f"number {number}"))
@@ -294,8 +296,8 @@ def test_a_feed_file_of_the_same_size_is_mended_too() -> None:
 
 
 @pytest.mark.parametrize("folder", ["peers/core/outbox/feed", "peers/core/outbox/mail/scout"])
-def test_junk_names_in_an_outbox_hide_nothing_for_ever(folder: str) -> None:
-    """SEND-7, SEND-8, PAGE-15: its owner clears them away, as it does in its inbox."""
+def test_junk_files_in_an_outbox_do_not_hide_pages_permanently(folder: str) -> None:
+    """SEND-7, SEND-8, PAGE-15."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
     network.send("core", "all", make_insight("published"))
@@ -309,11 +311,8 @@ def test_junk_names_in_an_outbox_hide_nothing_for_ever(folder: str) -> None:
     assert network.processed("scout") == ["core: message", "core: published"]
 
 
-def test_a_receipt_that_may_not_be_read_stops_nothing() -> None:
-    """SEND-3, PAGE-15.
-
-    Somebody's file of mode 0600 at its name; the reader writes its own again.
-    """
+def test_unreadable_receipt_does_not_stop_delivery() -> None:
+    """SEND-3, PAGE-15."""
     network = make_network()
     network.send("core", "scout", "one")
     network.run_rounds(2)
@@ -328,13 +327,13 @@ def test_a_receipt_that_may_not_be_read_stops_nothing() -> None:
     assert network.read_receipt("scout", "core")["n"] > number
 
 
-# ------------------------------------------------------------------------------ window
+# The send window.
 
 
-def test_a_hundred_messages_lie_there_when_they_were_sent_and_the_rest_travels_together() -> None:
-    """SEND-4: whatever its reader does meanwhile; what is beyond says that it is queued."""
+def test_messages_beyond_the_100_page_window_are_queued_and_batched() -> None:
+    """SEND-4."""
     network = make_network()
-    states = [network.send("core", "scout", f"number {n:03}").state for n in range(130)]
+    states = [network.send("core", "scout", f"number {number:03}").state for number in range(130)]
     assert states == ["delivered"] * 100 + ["queued"] * 30
     assert len(network.list_files("peers/scout/inbox")) == 100
     assert network.count_queued_items("core", "scout") == 30
@@ -343,31 +342,31 @@ def test_a_hundred_messages_lie_there_when_they_were_sent_and_the_rest_travels_t
     network.run_rounds(1, only=["scout", "core"])
     assert len(network.list_files("peers/scout/inbox")) == 1, "30 messages in one page"
     network.run_rounds(1, only=["scout", "core"])
-    assert network.processed("scout") == [f"core: number {n:03}" for n in range(130)]
+    assert network.processed("scout") == [f"core: number {number:03}" for number in range(130)]
     seqs = [message.seq for message in network.messages("scout")]
     assert seqs == [*range(1, 101), *[101] * 30]
 
 
-def test_who_fills_an_inbox_cannot_keep_others_from_writing_there() -> None:
-    """SEND-4: where 1,000 names lie a few messages are under way, and `outbox` says what waits."""
+def test_congested_inbox_shrinks_the_window_but_does_not_block_delivery() -> None:
+    """SEND-4."""
     network = make_network()
     for number in range(1_000):
         network.memory.write(f"peers/scout/inbox/{number}", b"")
-    states = [network.send("core", "scout", f"{n:02}").state for n in range(20)]
+    states = [network.send("core", "scout", f"{number:02}").state for number in range(20)]
     assert states == ["delivered"] * 16 + ["queued"] * 4
     assert {row.more["reason"] for row in list_pending_messages(network.peers["core"])[16:]} == {
         "window"
     }
     network.run_rounds(3)
-    assert network.processed("scout") == [f"core: {n:02}" for n in range(20)]
+    assert network.processed("scout") == [f"core: {number:02}" for number in range(20)]
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
-    states = [network.send("core", "scout", f"{n:02}").state for n in range(20)]
+    states = [network.send("core", "scout", f"{number:02}").state for number in range(20)]
     assert states == ["delivered"] * 20
 
 
-def test_a_big_backlog_fills_pages_up_to_their_size() -> None:
-    """SEND-4: 60 messages of 50 KB wait; they go out ten to a page, and none is lost."""
+def test_backlog_of_large_messages_is_packed_into_full_pages() -> None:
+    """SEND-4."""
     network = make_network()
     network.memory.gone = True
     for number in range(60):
@@ -375,14 +374,14 @@ def test_a_big_backlog_fills_pages_up_to_their_size() -> None:
     network.memory.gone = False
     network.run_rounds(3)
     texts = network.processed("scout")
-    assert [text[6:9] for text in texts] == [f"{n:03}" for n in range(60)]
+    assert [text[6:9] for text in texts] == [f"{number:03}" for number in range(60)]
     seqs = {message.seq for message in network.messages("scout")}
     assert seqs == set(range(1, len(seqs) + 1))
     assert len(seqs) <= 7
 
 
-def test_a_window_that_lost_its_receipt_still_moves() -> None:
-    """SEND-4, STREAM-3: a full window and a deleted receipt: duplicates make it come again."""
+def test_full_window_recovers_after_its_receipt_is_deleted() -> None:
+    """SEND-4, STREAM-3."""
     network = make_network()
     for number in range(120):
         network.send("core", "scout", f"{number:03}")
@@ -393,12 +392,14 @@ def test_a_window_that_lost_its_receipt_still_moves() -> None:
             network.memory.remove(path)
         network.tick("core")
     network.run_rounds(5)
-    assert network.processed("scout") == [f"core: {n:03}" for n in range(120)]
+    assert network.processed("scout") == [f"core: {number:03}" for number in range(120)]
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_the_window_holds_after_a_reader_lost_its_home(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SEND-4, RCPT-9: of pages opened again no more lie there than of others."""
+def test_resending_to_a_restored_recipient_respects_the_window(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """SEND-4, RCPT-9."""
     monkeypatch.setattr("soma_protocol.limits.stream_pages_unreceipted_max", 16)
     network = make_network()
     backup = network.backup("scout")
@@ -408,19 +409,19 @@ def test_the_window_holds_after_a_reader_lost_its_home(monkeypatch: pytest.Monke
     network.restart("scout", backup)
     assert network.tick("scout").state == "paused"
     network.repair("scout")
-    most = 0
+    max_pages = 0
     for _ in range(6):
         network.run_rounds(1, only=["scout", "core"])
-        most = max(most, len(network.list_files("peers/scout/inbox")))
-    assert most <= 16
-    assert network.processed("scout") == [f"core: {n:02}" for n in range(30)]
+        max_pages = max(max_pages, len(network.list_files("peers/scout/inbox")))
+    assert max_pages <= 16
+    assert network.processed("scout") == [f"core: {number:02}" for number in range(30)]
 
 
-# ------------------------------------------------------------------------------ every error
+# Errors during a tick.
 
 
-def _busy_network() -> Network:
-    """Everything at once: messages, knowledge, a question under way, a receipt due."""
+def _make_busy_network() -> Network:
+    """Return a network with messages and knowledge in flight and a receipt due."""
     network = make_network()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds()
@@ -432,30 +433,34 @@ def _busy_network() -> Network:
 
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "full", "torn", "lost", "missing"])
 @pytest.mark.parametrize("name", ["core", pytest.param("scout", marks=pytest.mark.slow)])
-def test_one_error_anywhere_in_a_tick_loses_nothing(fault: str, name: str) -> None:
-    """TICK-3, SEND-1: every call of a tick fails once; afterwards all is as without the error."""
-    base = _busy_network()
+def test_error_at_any_shared_folder_call_of_a_tick_loses_nothing(fault: str, name: str) -> None:
+    """TICK-3, SEND-1."""
+    base = _make_busy_network()
     clean = base.copy()
     calls = clean.record_calls(name, lambda: clean.tick_on_current_share(name))
     clean.run_rounds(4)
     expected = {peer: clean.processed(peer) for peer in clean.peers}
-    for at in sample_cases(range(1, len(calls) + 1)):
+    for call_number in sample_cases(range(1, len(calls) + 1)):
         network = base.copy()
-        with network.inject_faults(name, Fault(name=fault, at=at)) as share:
+        with network.inject_faults(name, Fault(name=fault, at=call_number)) as share:
             try:
                 network.tick_on_share(name, share)
             except ShareError as error:
                 assert str(error)
         network.run_rounds(4)
-        assert {peer: network.processed(peer) for peer in network.peers} == expected, calls[at - 1]
-        assert network.record_round_writes() == [], calls[at - 1]
-        assert not [c for peer in network.peers for c in network.notice_keys(peer)], calls[at - 1]
+        assert {peer: network.processed(peer) for peer in network.peers} == expected, calls[
+            call_number - 1
+        ]
+        assert network.record_round_writes() == [], calls[call_number - 1]
+        assert not [key for peer in network.peers for key in network.notice_keys(peer)], calls[
+            call_number - 1
+        ]
 
 
-# ------------------------------------------------------------------------------ a full home
+# A full disk under the home.
 
 
-def _with_big_letters() -> Network:
+def _make_network_with_large_messages() -> Network:
     network = make_network()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds()
@@ -466,9 +471,9 @@ def _with_big_letters() -> Network:
 
 
 @pytest.mark.parametrize("pages", range(0, 24, 2))
-def test_a_full_disk_under_the_home_of_a_reader(pages: int) -> None:
-    """TICK-3, ACT-3: the tick fails and says so; messages stay, and no item is blamed for it."""
-    network = _with_big_letters()
+def test_full_disk_at_the_recipient_loses_and_quarantines_nothing(pages: int) -> None:
+    """TICK-3, ACT-3."""
+    network = _make_network_with_large_messages()
     clean = network.copy()
     clean.run_rounds(4)
     homes.limit_growth(network.peers["scout"], pages)
@@ -484,80 +489,80 @@ def test_a_full_disk_under_the_home_of_a_reader(pages: int) -> None:
 
 
 @pytest.mark.parametrize("pages", range(0, 24, 4))
-def test_a_full_disk_under_the_home_of_an_author(pages: int) -> None:
-    """SEND-1: what send returned for arrives; what it raised for was not kept by half."""
+def test_full_disk_at_the_sender_delivers_exactly_the_successful_sends(pages: int) -> None:
+    """SEND-1."""
     network = make_network()
     homes.limit_growth(network.peers["core"], pages)
-    kept = []
+    sent = []
     for number in range(6):
         with suppress(HomeError):
             network.send("core", "scout", f"{number} " + "y" * 20_000)
-            kept.append(f"core: {number}")
-    assert len(kept) < 6
+            sent.append(f"core: {number}")
+    assert len(sent) < 6
     homes.limit_growth(network.peers["core"], None)
     network.restart("core")
     network.send("core", "scout", "after")
     network.run_rounds(3)
-    assert [text[:7] for text in network.processed("scout")] == [*kept, "core: a"]
+    assert [text[:7] for text in network.processed("scout")] == [*sent, "core: a"]
 
 
-# ------------------------------------------------------------------------------ campaigns
+# Random attacks.
 
 
 class Attacker:
-    """Somebody with write access to the drive and a die. Everything it does is legal for him."""
+    """An attacker with write access to the shared folder, who tampers with random files."""
 
     def __init__(self, network: Network, seed: int, tricks: tuple[str, ...]) -> None:
         self.network = network
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.tricks = tricks
-        self.seen: dict[str, list[bytes]] = {}
+        self.history: dict[str, list[bytes]] = {}
 
-    def look(self) -> None:
-        """Remember what lay there, to replay it later."""
+    def record_files(self) -> None:
+        """Record the current files for later replay."""
         for path in self.network.list_files("peers"):
             data = self.network.memory.get_folder_nodes(path.rpartition("/")[0])[
                 path.rpartition("/")[2]
             ]
             if isinstance(data, bytes):
-                self.seen.setdefault(path, []).append(data)
+                self.history.setdefault(path, []).append(data)
 
-    def strike(self) -> None:  # noqa: PLR0912, PLR0915 - one dice roll, one branch a deed
-        """One trick with one file."""
+    def tamper(self) -> None:  # noqa: PLR0912, PLR0915 - one branch per trick
+        """Apply one random trick to one random file."""
         files = [path for path in self.network.list_files() if path != "NETWORK.json"]
-        path = self.dice.choice(files)
+        path = self.rng.choice(files)
         folder, _, name = path.rpartition("/")
         nodes = self.network.memory.get_folder_nodes(folder)
         node = nodes[name]
         data = node if isinstance(node, bytes) else b""
-        match self.dice.choice(self.tricks):
+        match self.rng.choice(self.tricks):
             case "delete":
                 del nodes[name]
             case "flip" if data:
-                at = self.dice.randrange(len(data))
-                nodes[name] = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+                offset = self.rng.randrange(len(data))
+                nodes[name] = data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]
             case "garbage":
-                nodes[name] = self.dice.randbytes(len(data))
+                nodes[name] = self.rng.randbytes(len(data))
             case "truncate":
-                nodes[name] = data[: self.dice.randrange(len(data) + 1)]
+                nodes[name] = data[: self.rng.randrange(len(data) + 1)]
             case "empty":
                 nodes[name] = b""
             case "copy":
-                other = self.dice.choice(list(nodes))
+                other = self.rng.choice(list(nodes))
                 nodes[other] = node
             case "conflict" if "conflict" not in name:
                 nodes[name.replace(".", ".sync-conflict-20261121-015315-N3EJAFG.", 1)] = node
             case "swap":
-                other = self.dice.choice(list(nodes))
+                other = self.rng.choice(list(nodes))
                 nodes[name], nodes[other] = nodes[other], nodes[name]
-            case "replay" if path in self.seen:
-                nodes[name] = self.dice.choice(self.seen[path])
-            case "bring back" if self.seen:
-                old = self.dice.choice(sorted(self.seen))
-                where, _, what = old.rpartition("/")
-                with suppress(MissingError, SpecialFileError):  # something else stands there now
-                    self.network.memory.get_folder_nodes(where)[what] = self.dice.choice(
-                        self.seen[old]
+            case "replay" if path in self.history:
+                nodes[name] = self.rng.choice(self.history[path])
+            case "bring back" if self.history:
+                old = self.rng.choice(sorted(self.history))
+                old_folder, _, old_name = old.rpartition("/")
+                with suppress(MissingError, SpecialFileError):  # Its folder has been replaced.
+                    self.network.memory.get_folder_nodes(old_folder)[old_name] = self.rng.choice(
+                        self.history[old]
                     )
             case "special":
                 nodes[name] = None
@@ -570,65 +575,81 @@ class Attacker:
                 del self.network.memory.get_folder_nodes(parent)[last]
 
 
-MILD = ("delete", "flip", "garbage", "truncate", "empty", "copy", "conflict", "swap", "replay")
-WILD = (*MILD, "bring back", "special", "folder", "oversize", "no folder")
+MILD_TRICKS = (
+    "delete",
+    "flip",
+    "garbage",
+    "truncate",
+    "empty",
+    "copy",
+    "conflict",
+    "swap",
+    "replay",
+)
+ALL_TRICKS = (*MILD_TRICKS, "bring back", "special", "folder", "oversize", "no folder")
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
-    "tricks", [pytest.param(MILD, id="mild", marks=pytest.mark.slow), pytest.param(WILD, id="wild")]
+    "tricks",
+    [
+        pytest.param(MILD_TRICKS, id="mild", marks=pytest.mark.slow),
+        pytest.param(ALL_TRICKS, id="wild"),
+    ],
 )
-def test_after_the_attacker_stops_everything_was_processed_exactly_once(
+def test_every_message_is_processed_once_after_the_attacker_stops(
     tricks: tuple[str, ...], seed: int
 ) -> None:
-    """SEND-3, SEND-8, STREAM-5, TICK-3, PAGE-15: random sends, ticks and tricks; then quiet.
+    """Sends, ticks and tampering are interleaved at random. No tick may fail.
 
-    No tick fails, nothing is lost, nothing is doubled, receipts end the duty, put-back stops.
+    See SEND-3, SEND-8, STREAM-5, TICK-3, PAGE-15.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     attacker = Attacker(network, seed, tricks)
     names = sorted(network.peers)
     expected: dict[str, list[str]] = {name: [] for name in names}
-    with count_handler_calls() as seen:
+    with count_handler_calls() as handler_calls:
         for number in range(ROUNDS):
-            attacker.look()
-            author = dice.choice(names)
+            attacker.record_files()
+            author = rng.choice(names)
             others = [name for name in names if name != author]
-            if dice.random() < 0.5:
-                to = dice.choice(others)
-                network.send(author, to, f"{number}")
-                expected[to].append(f"{author}: {number}")
-            elif dice.random() < 0.4:
+            if rng.random() < 0.5:
+                recipient = rng.choice(others)
+                network.send(author, recipient, f"{number}")
+                expected[recipient].append(f"{author}: {number}")
+            elif rng.random() < 0.4:
                 network.send(author, "all", make_insight(f"{number}"))
                 for name in others:
                     expected[name].append(f"{author}: {number}")
-            for _ in range(dice.randrange(3)):
-                attacker.strike()
-            if dice.random() < 0.6:
-                network.clock.advance(dice.randrange(HOUR_MS))
-                network.tick(dice.choice(names))
+            for _ in range(rng.randrange(3)):
+                attacker.tamper()
+            if rng.random() < 0.6:
+                network.clock.advance(rng.randrange(HOUR_MS))
+                network.tick(rng.choice(names))
         network.run_rounds(10 + ROUNDS // 30)
     for name in names:
         assert network.processed(name) == sorted(expected[name])
-        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
-    assert sum(seen.values()) == len(seen) == sum(map(len, expected.values()))
+        assert [
+            other for other in names if other != name and network.count_open_pages(name, other)
+        ] == []
+    assert sum(handler_calls.values()) == len(handler_calls) == sum(map(len, expected.values()))
     assert network.record_round_writes() == []
     assert not [key for name in names for key in network.notice_keys(name) if "frozen" in key]
 
 
-class Meddled(FaultyShare):
-    """A share where somebody strikes between the calls of one tick, and the drive hiccups."""
+class TamperedShare(FaultyShare):
+    """A shared folder that is tampered with between calls, and that fails at random."""
 
-    def __init__(self, network: Network, attacker: Attacker, dice: random.Random) -> None:
+    def __init__(self, network: Network, attacker: Attacker, rng: random.Random) -> None:
         super().__init__(network.memory)
         self._attacker = attacker
-        self._dice = dice
+        self._rng = rng
 
     def _call(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
-        if self._dice.random() < 0.08:
-            self._attacker.strike()
-        match self._dice.randrange(100):
+        if self._rng.random() < 0.08:
+            self._attacker.tamper()
+        match self._rng.randrange(100):
             case 0:
                 raise ShareUnavailableError(f"{path}: hiccup")
             case 1 if op in WRITE_OPERATIONS:
@@ -639,38 +660,37 @@ class Meddled(FaultyShare):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
-    """TICK-3, SEND-3, STREAM-5, PAGE-15.
+def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed: int) -> None:
+    """A completed send is processed exactly once, and an interrupted one at most once.
 
-    Tricks between any two calls, errors, kills, closed inboxes.
-
-    What `send` returned for is processed exactly once by whom it was for; what it was killed in
-    may be or not be, and is never doubled.
+    See TICK-3, SEND-3, STREAM-5, PAGE-15.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice = random.Random(seed)
-    attacker = Attacker(network, seed, WILD)
+    rng = random.Random(seed)
+    attacker = Attacker(network, seed, ALL_TRICKS)
     names = sorted(network.peers)
-    sure: dict[str, set[str]] = {name: set() for name in names}
-    maybe: dict[str, set[str]] = {name: set() for name in names}
+    confirmed: dict[str, set[str]] = {name: set() for name in names}
+    attempted: dict[str, set[str]] = {name: set() for name in names}
     for number in range(ROUNDS // 2):
-        attacker.look()
-        author = dice.choice(names)
-        network.clock.advance(dice.randrange(HOUR_MS))
+        attacker.record_files()
+        author = rng.choice(names)
+        network.clock.advance(rng.randrange(HOUR_MS))
         others = [name for name in names if name != author]
-        to = dice.choice([*others, "all"])
+        audience = rng.choice([*others, "all"])
         peer = network.peers[author]
-        share = Meddled(network, attacker, dice)
+        share = TamperedShare(network, attacker, rng)
         peer.share = share
         try:
-            if dice.random() < 0.5:
-                for name in others if to == "all" else [to]:
-                    maybe[name].add(f"{author}: {number}")
+            if rng.random() < 0.5:
+                for name in others if audience == "all" else [audience]:
+                    attempted[name].add(f"{author}: {number}")
                 network.send_on_current_share(
-                    author, to, make_insight(f"{number}") if to == "all" else f"{number}"
+                    author,
+                    audience,
+                    make_insight(f"{number}") if audience == "all" else f"{number}",
                 )
-                for name in others if to == "all" else [to]:
-                    sure[name].add(f"{author}: {number}")
+                for name in others if audience == "all" else [audience]:
+                    confirmed[name].add(f"{author}: {number}")
             else:
                 network.tick_on_current_share(author)
         except (ShareError, Killed):
@@ -680,8 +700,10 @@ def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
     network.run_rounds(3)
     assert network.run_until_idle(10 + ROUNDS // 30)
     for name in names:
-        got = network.processed(name)
-        assert len(got) == len(set(got))
-        assert sure[name] <= set(got) <= sure[name] | maybe[name]
-        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
+        processed = network.processed(name)
+        assert len(processed) == len(set(processed))
+        assert confirmed[name] <= set(processed) <= confirmed[name] | attempted[name]
+        assert [
+            other for other in names if other != name and network.count_open_pages(name, other)
+        ] == []
         assert [key for key in network.notice_keys(name) if not key.startswith("hidden")] == []

@@ -1,4 +1,7 @@
-"""PAGE-17: whatever fills a member's outbox, a reader's tick stays bounded, and works it off."""
+"""A reader's tick stays bounded when a member floods its own outbox, and catches up.
+
+See PAGE-17.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +21,18 @@ from tests.support.network import Network, deny_access, make_insight, make_netwo
 
 @pytest.fixture(autouse=True)
 def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that 100 files are a flood."""
-    monkeypatch.setattr(pull, "vain_max", 20)
-    monkeypatch.setattr(pull, "turn_max", 5)
+    """Lower the limits so that 100 files are a flood."""
+    monkeypatch.setattr(pull, "MAX_WASTED_EXPECTED_READS", 20)
+    monkeypatch.setattr(pull, "MAX_WASTED_ROTATING_READS", 5)
 
 
-def flood(network: Network, count: int, to: str | None = None, epoch8: str = "") -> list[str]:
-    """So many pages that core signed with its own key, each in a place where it does not belong."""
+def flood_outbox(
+    network: Network, count: int, recipient: str | None = None, epoch8: str = ""
+) -> list[str]:
+    """Fill core's outbox with pages that it signed but stored under the wrong names."""
     epoch8 = epoch8 or homes.get_epoch(network.peers["core"])[:8]
     nodes = network.memory.get_folder_nodes(
-        "peers/core/outbox/" + ("feed" if to is None else f"mail/{to}")
+        "peers/core/outbox/" + ("feed" if recipient is None else f"mail/{recipient}")
     )
     for seq in range(2, count + 2):
         _, data, _ = network.forge_page("core", "all", [], seq=seq + 5_000, prev="0" * 64)
@@ -35,87 +40,87 @@ def flood(network: Network, count: int, to: str | None = None, epoch8: str = "")
     return [name for name in nodes if name.startswith(epoch8)]
 
 
-def announce(network: Network, seq: int) -> None:
-    """Core says, truly signed, that its feed reaches to page `seq`."""
+def announce_feed_head(network: Network, seq: int) -> None:
+    """Publish a valid heartbeat in which core announces feed page `seq`."""
     core = network.peers["core"]
     path = layout.heartbeat_path("core")
-    beat = verify_heartbeat(network.read_file(path), core.identity.network, core.address)
+    heartbeat = verify_heartbeat(network.read_file(path), core.identity.network, core.address)
     head = FeedHead(epoch=homes.get_epoch(core), seq=seq, hash="f" * 64)
     network.memory.write(
-        path, peer_documents.sign_peer_document(replace(beat, seq=999, feed=head), core.signer)
+        path, peer_documents.sign_peer_document(replace(heartbeat, seq=999, feed=head), core.signer)
     )
 
 
-def looks(network: Network, folder: str = "peers/core/outbox/") -> list[str]:
-    """What a tick of scout reads in core's outbox."""
+def record_reads(network: Network, folder: str = "peers/core/outbox/") -> list[str]:
+    """Run one tick of scout, and return the paths that it read in a folder."""
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     return [path for op, path in calls if op == "read" and path.startswith(folder)]
 
 
-def test_a_flooded_feed_costs_a_bound_and_hides_no_true_page() -> None:
-    """PAGE-17: names that nothing told of: the true page is read at once, all others in turn."""
+def test_unannounced_feed_pages_are_read_in_rotation_after_the_genuine_one() -> None:
+    """PAGE-17."""
     network = make_network()
     network.send("core", "all", make_insight("true"))
     network.tick("core")
-    flood(network, 100, epoch8="aaaaaaaa")
-    read = looks(network)
+    flood_outbox(network, 100, epoch8="aaaaaaaa")
+    reads = record_reads(network)
     assert network.processed("scout") == ["core: true"]
-    assert len(read) == 1 + 5
+    assert len(reads) == 1 + 5
     network.send("core", "all", make_insight("more"))
-    told = network.tick("scout").problems
-    assert any("files wait for their turn" in problem for problem in told), told
+    problems = network.tick("scout").problems
+    assert any("files are deferred" in problem for problem in problems), problems
     for _ in range(20):
-        assert len(looks(network)) <= 5
+        assert len(record_reads(network)) <= 5
     files = {file for _, file in network.quarantined("scout")}
-    assert len(files) == 100, "each had its turn"
+    assert len(files) == 100, "every file must be read eventually"
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
-def test_a_feed_of_bad_pages_that_its_author_announced_is_worked_off() -> None:
-    """PAGE-17: some at each tick, then a few of those known bad; what is mended comes through."""
+def test_announced_bad_feed_pages_are_read_in_bounded_batches_until_repaired() -> None:
+    """PAGE-17."""
     network = make_network()
     network.send("core", "all", make_insight("first"))
     network.run_rounds(1)
-    announce(network, 101)
-    flood(network, 100)
-    costs = [len(looks(network)) for _ in range(6)]
+    announce_feed_head(network, 101)
+    flood_outbox(network, 100)
+    costs = [len(record_reads(network)) for _ in range(6)]
     assert costs == [20, 25, 25, 25, 25, 5]
     assert len(network.quarantine_rules("scout")) == 1
     assert len(network.quarantined("scout")) == 100
     core = network.peers["core"]
-    name, data, _ = network.forge_page("core", "all", ["mended"], seq=77, prev="1" * 64)
+    name, data, _ = network.forge_page("core", "all", ["repaired"], seq=77, prev="1" * 64)
     network.memory.write(outbox.page_path(None, name), data)
     for _ in range(20):
-        assert len(looks(network)) <= 6
+        assert len(record_reads(network)) <= 6
     assert homes.filter_received_pages(network.peers["scout"], core.address, "all", [(name[1], 77)])
 
 
-def test_a_flood_in_the_mail_for_one_hides_no_message() -> None:
-    """PAGE-17: in the author's own epoch and far beyond what can be under way, and in others."""
+def test_flooded_pull_outbox_does_not_hide_a_message() -> None:
+    """PAGE-17."""
     network = make_network()
     network.send("core", "scout", "true", deny_access(f"{layout.inbox_folder('scout')}/*", "place"))
     for epoch8 in ("", "aaaaaaaa"):
-        flood(network, 60, "scout", epoch8)
-    assert len(looks(network)) < 60
+        flood_outbox(network, 60, "scout", epoch8)
+    assert len(record_reads(network)) < 60
     assert network.processed("scout") == ["core: true"]
     for _ in range(20):
-        assert len(looks(network)) <= 20 + 2 * 5
+        assert len(record_reads(network)) <= 20 + 2 * 5
 
 
-def test_reading_one_outbox_ends_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-17: on a slow drive the rest waits, and another author's page is read all the same."""
+def test_read_limit_on_one_outbox_does_not_block_other_authors(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """PAGE-17."""
     network = make_network("core", "scout", "smith")
     for number in range(3):
         network.send("core", "all", make_insight(f"{number}"))
     network.send("smith", "all", make_insight("here"))
-    monkeypatch.setattr(pull, "looks_max", 2)
-    told = network.tick("scout").problems
+    monkeypatch.setattr(pull, "MAX_READS", 2)
+    problems = network.tick("scout").problems
     assert network.processed("scout") == ["core: 0", "core: 1", "smith: here"]
-    assert (
-        "peers/core/outbox/feed is crowded; new pages are read before others, and 1 files"
-        in (told[0])
-    )
-    monkeypatch.setattr(pull, "outbox_ms_max", 0)
+    assert problems[0].startswith("peers/core/outbox/feed")
+    assert " 1 files are deferred" in problems[0]
+    monkeypatch.setattr(pull, "MAX_OUTBOX_MS", 0)
     network.tick("scout")
     assert len(network.processed("scout")) == 3
     monkeypatch.undo()
@@ -123,21 +128,21 @@ def test_reading_one_outbox_ends_in_time(monkeypatch: pytest.MonkeyPatch) -> Non
     assert network.processed("scout") == ["core: 0", "core: 1", "core: 2", "smith: here"]
 
 
-def test_what_is_remembered_of_bad_pages_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-17: also where ever new ones lie there."""
-    monkeypatch.setattr(pull, "damaged_max", 30)
+def test_number_of_recorded_damaged_pages_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PAGE-17."""
+    monkeypatch.setattr(pull, "MAX_DAMAGED_PAGES", 30)
     network = make_network()
     network.send("core", "all", make_insight("first"))
     network.run_rounds(1)
-    announce(network, 1_000)
+    announce_feed_head(network, 1_000)
     scout = network.peers["scout"]
-    flood(network, 100)
+    flood_outbox(network, 100)
     for _ in range(8):
         network.tick("scout")
     assert 30 <= len(homes.list_damaged_by(scout, "core@lab.eu")) < 30 + 25
     for _ in range(6):
-        assert len(looks(network)) <= 20 + 5
-    assert len(network.quarantined("scout")) == 100, "all had their turn nevertheless"
+        assert len(record_reads(network)) <= 20 + 5
+    assert len(network.quarantined("scout")) == 100, "every file must still be read"
     nodes = network.memory.get_folder_nodes("peers/core/outbox/feed")
     for name in [*nodes]:
         del nodes[name]
@@ -149,10 +154,12 @@ def test_what_is_remembered_of_bad_pages_is_bounded(monkeypatch: pytest.MonkeyPa
     assert {seq for _, _, seq in homes.list_damaged_by(scout, "core@lab.eu")} == {*range(700, 710)}
 
 
-def test_a_flood_by_one_pushes_out_nothing_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-15: in the quarantine whoever has most makes room; strangers count as one."""
-    monkeypatch.setattr(quarantine, "entries_max", 40)
-    monkeypatch.setattr(quarantine, "trimmed_every", 10)
+def test_quarantine_flood_does_not_evict_another_authors_entries(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """All non-members count as one author (PAGE-15)."""
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 40)
+    monkeypatch.setattr(quarantine, "TRIM_INTERVAL", 10)
     network = make_network("core", "scout", "smith")
     with network.peers["scout"].home.transaction():
         for number in range(6):
@@ -162,24 +169,24 @@ def test_a_flood_by_one_pushes_out_nothing_of_another(monkeypatch: pytest.Monkey
             )
     network.send("core", "all", make_insight("first"))
     network.run_rounds(1)
-    announce(network, 101)
-    flood(network, 100)
+    announce_feed_head(network, 101)
+    flood_outbox(network, 100)
     nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
-    nodes.update({f"nobody{n}.abcdefgh.1.page": b"{}" for n in range(100)})
+    nodes.update({f"nobody{index}.abcdefgh.1.page": b"{}" for index in range(100)})
     for _ in range(9):
         network.tick("scout")
-    kept = [caught.author for caught in homes.list_quarantined(network.peers["scout"])]
-    assert len(kept) == 40
-    assert kept.count("smith@lab.eu") == 6
-    assert kept.count("core@lab.eu") == 17
-    assert sum(str(author).startswith("nobody") for author in kept) == 17
+    authors = [entry.author for entry in homes.list_quarantined(network.peers["scout"])]
+    assert len(authors) == 40
+    assert authors.count("smith@lab.eu") == 6
+    assert authors.count("core@lab.eu") == 17
+    assert sum(str(author).startswith("nobody") for author in authors) == 17
 
 
-def test_the_bytes_of_others_stay_in_a_flood_of_large_files(
+def test_quarantine_byte_limit_keeps_another_authors_content(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """PAGE-15: the bound on bytes is shared out, too."""
-    monkeypatch.setattr(quarantine, "kept_bytes_max", 1_000)
+    """PAGE-15."""
+    monkeypatch.setattr(quarantine, "MAX_STORED_BYTES", 1_000)
     network = make_network("core", "scout", "smith")
     home = network.peers["scout"].home
     rule = RuleError("PAGE-8", "large")
@@ -188,15 +195,15 @@ def test_the_bytes_of_others_stay_in_a_flood_of_large_files(
         for number in range(50):
             home.quarantine.add(f"core's {number}", b"%100d" % number, rule, 1, "core@lab.eu")
         home.quarantine.trim(1)
-    kept = {caught.file for caught in homes.list_quarantined(home) if caught.data}
-    assert kept == {"smith's", *(f"core's {number}" for number in range(42, 50))}
+    files = {entry.file for entry in homes.list_quarantined(home) if entry.data}
+    assert files == {"smith's", *(f"core's {number}" for number in range(42, 50))}
 
 
-def test_of_too_many_files_to_look_at_again_the_bound_stays(
+def test_number_of_files_awaiting_a_second_read_is_limited(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """PAGE-14: a flood of one tick costs only what is beyond the bound its second look."""
-    monkeypatch.setattr(quarantine, "unripe_max", 20)
+    """PAGE-14."""
+    monkeypatch.setattr(quarantine, "MAX_INCOMPLETE_FILES", 20)
     network = make_network()
     home = network.peers["scout"].home
     with home.transaction():
@@ -212,19 +219,19 @@ def test_of_too_many_files_to_look_at_again_the_bound_stays(
 
 
 @pytest.mark.parametrize("seq", [2, 300])
-def test_a_crowd_beyond_my_counter_costs_a_bound_and_hides_no_twin(
+def test_clone_is_detected_with_bounded_reads_among_forged_pages(
     seq: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """EPOCH-2: in the inbox of a member that never sends a receipt; a twin is found in turn."""
-    monkeypatch.setattr(key_state, "suspects_max", 10)
+    """EPOCH-2."""
+    monkeypatch.setattr(key_state, "MAX_SUSPECT_PAGES", 10)
     network = make_network()
     network.send("scout", "core", "one")
     [message] = network.list_files(layout.inbox_folder("core"))
     nodes = network.memory.get_folder_nodes(layout.inbox_folder("core"))
     stem = message.rpartition("/")[2].removesuffix(".1.page")
-    nodes.update({f"{stem}.{n}.page": b"{}%d" % n for n in range(2, 400)})
+    nodes.update({f"{stem}.{index}.page": b"{}%d" % index for index in range(2, 400)})
     for _ in range(3):
-        assert len(looks(network, layout.inbox_folder("core"))) == 20
+        assert len(record_reads(network, layout.inbox_folder("core"))) == 20
     name, data, _ = network.forge_page("scout", "core", seq=seq, prev="0" * 64)
     network.put_in_inbox("core", name, data)
     ticks = 1

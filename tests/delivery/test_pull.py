@@ -1,4 +1,4 @@
-"""Pull delivery: where an inbox cannot be used the message waits at its author's and is fetched."""
+"""Pull delivery: if an inbox is unusable, the recipient fetches from the sender's outbox."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from tests.support.network import SIX_HOURS_MS, Network, deny_access, hide_path,
 INBOX = "peers/scout/inbox"
 MAIL = "peers/core/outbox/mail/scout"
 
-# A mount where nothing can be written; one where not even names can be read; no such folder.
+# The ways in which an inbox can be unusable.
 CLOSED = {
     "read-only": [deny_access(f"{INBOX}/*", "place")],
     "no access": [deny_access(f"{INBOX}*")],
     "missing": [Fault(name="missing", path=f"{INBOX}*", times=-1)],
 }
-closed = pytest.mark.parametrize("faults", CLOSED.values(), ids=CLOSED)
+with_closed_inbox = pytest.mark.parametrize("faults", CLOSED.values(), ids=CLOSED)
 
 
-def _turn(network: Network, faults: list[Fault], times: int = 1) -> None:
+def _run_rounds(network: Network, faults: list[Fault], times: int = 1) -> None:
     for _ in range(times):
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core", *faults)
         network.tick("scout")
 
 
-@closed
-def test_the_message_waits_in_the_own_outbox_and_the_heartbeat_says_so(faults: list[Fault]) -> None:
-    """SEND-6: at once, with a new `seq` and the same `tick`; and it is fetched, once (SEND-7)."""
+@with_closed_inbox
+def test_closed_inbox_falls_back_to_the_outbox_and_flags_the_heartbeat(faults: list[Fault]) -> None:
+    """SEND-6, SEND-7."""
     network = make_network()
     before = network.read_heartbeat("core")
     sent = network.send("core", "scout", "one", *faults)
@@ -42,7 +42,7 @@ def test_the_message_waits_in_the_own_outbox_and_the_heartbeat_says_so(faults: l
     assert after["tick"] == before["tick"]
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
-    _turn(network, faults, 3)
+    _run_rounds(network, faults, 3)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
     assert network.read_heartbeat("core").get("mail", []) == []
@@ -50,21 +50,21 @@ def test_the_message_waits_in_the_own_outbox_and_the_heartbeat_says_so(faults: l
     assert network.record_round_writes() == []
 
 
-@closed
-def test_a_tick_pulls_what_send_could_not_push(faults: list[Fault]) -> None:
-    """SEND-6, SEND-7: queued while the share was away, then kept to be fetched."""
+@with_closed_inbox
+def test_queued_message_falls_back_to_the_outbox_on_a_tick(faults: list[Fault]) -> None:
+    """SEND-6, SEND-7."""
     network = make_network()
     network.memory.gone = True
     network.send("core", "scout", "one")
     network.memory.gone = False
-    _turn(network, faults, 4)
+    _run_rounds(network, faults, 4)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
 
 
-@closed
-def test_back_to_push(faults: list[Fault]) -> None:
-    """SEND-6, SEND-7: the inbox opens again before it was fetched; nothing stays behind."""
+@with_closed_inbox
+def test_reopened_inbox_resumes_push_and_empties_the_outbox(faults: list[Fault]) -> None:
+    """SEND-6, SEND-7."""
     network = make_network()
     network.send("core", "scout", "one", *faults)
     network.tick("core")
@@ -77,21 +77,21 @@ def test_back_to_push(faults: list[Fault]) -> None:
     assert network.record_round_writes() == []
 
 
-def test_a_mixture_of_pushed_and_fetched_pages_is_one_stream() -> None:
-    """SEND-6, STREAM-5: in whatever way pages come, they are processed in their order."""
+def test_pushed_and_pulled_pages_are_processed_in_stream_order() -> None:
+    """SEND-6, STREAM-5."""
     network = make_network()
     for number in range(12):
         faults = list(CLOSED.values())[number % 3] if number % 2 else []
         network.send("core", "scout", f"{number:02}", *faults)
-    _turn(network, [], 4)
-    assert network.processed("scout") == [f"core: {n:02}" for n in range(12)]
+    _run_rounds(network, [], 4)
+    assert network.processed("scout") == [f"core: {number:02}" for number in range(12)]
     seqs = [message.seq for message in network.messages("scout")]
     assert seqs == list(range(1, 13))
     assert network.list_files(MAIL) == []
 
 
-def test_a_receipt_that_was_lost_is_written_again() -> None:
-    """SEND-7, STREAM-3: who still keeps mail for me has not seen my receipt."""
+def test_deleted_receipt_for_pulled_mail_is_written_again() -> None:
+    """SEND-7, STREAM-3."""
     network = make_network()
     faults = CLOSED["no access"]
     network.send("core", "scout", "one", *faults)
@@ -101,7 +101,7 @@ def test_a_receipt_that_was_lost_is_written_again() -> None:
             network.memory.remove(path)
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core", *faults)
-    _turn(network, faults, 4)
+    _run_rounds(network, faults, 4)
     assert network.count_open_pages("core", "scout") == 0
     assert network.list_files(MAIL) == []
 
@@ -117,8 +117,8 @@ def test_a_receipt_that_was_lost_is_written_again() -> None:
         "oversized",
     ],
 )
-def test_a_damaged_file_is_named_by_its_reader_and_mended_by_its_author(junk: str) -> None:
-    """SEND-6, SEND-3: in its author's folder only the author can mend a page."""
+def test_damaged_outbox_page_is_rewritten_by_its_author(junk: str) -> None:
+    """SEND-6, SEND-3."""
     network = make_network()
     faults = CLOSED["no access"]
     network.send("core", "scout", "one", *faults)
@@ -128,34 +128,34 @@ def test_a_damaged_file_is_named_by_its_reader_and_mended_by_its_author(junk: st
     size = len(network.read_file(path))
     del nodes[name]
     if junk != "gone":
-        things: dict[str, Node] = {
+        replacements: dict[str, Node] = {
             "same size": b"x" * size,
             "shorter": b"x",
             "special": None,
             "folder": {"junk": b""},
             "oversized": b"x" * 600_000,
         }
-        nodes[name] = things[junk]
-    _turn(network, faults, 6)
+        nodes[name] = replacements[junk]
+    _run_rounds(network, faults, 6)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
     assert network.count_open_pages("core", "scout") == 0
     assert network.record_round_writes(["scout"]) == []
 
 
-def test_mail_for_others_is_not_mine() -> None:
-    """SEND-7: a message for smith that lies in the mail for scout is refused, and both go on."""
+def test_page_for_another_recipient_in_the_pull_folder_is_rejected() -> None:
+    """SEND-7."""
     network = make_network("core", "scout", "smith")
     faults = [deny_access("peers/s*/inbox*")]
     network.send("core", "scout", "for scout", *faults)
     network.send("core", "smith", "for smith", *faults)
-    [theirs] = network.list_files("peers/core/outbox/mail/smith")
-    data = network.read_file(theirs)
-    [mine] = network.list_files(MAIL)
-    network.memory.write(mine, data)
+    [smith_path] = network.list_files("peers/core/outbox/mail/smith")
+    data = network.read_file(smith_path)
+    [scout_path] = network.list_files(MAIL)
+    network.memory.write(scout_path, data)
     network.tick("scout")
     assert network.processed("scout") == []
-    assert network.quarantined("scout") == [("PAGE-10", mine)]
+    assert network.quarantined("scout") == [("PAGE-10", scout_path)]
     for _ in range(5):
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core", *faults)
@@ -165,15 +165,15 @@ def test_mail_for_others_is_not_mine() -> None:
     assert network.processed("smith") == ["core: for smith"]
 
 
-def test_without_the_flag_nobody_lists_an_outbox() -> None:
-    """SEND-7: mail costs nothing where there is none."""
+def test_outbox_is_not_listed_without_the_heartbeat_flag() -> None:
+    """SEND-7."""
     network = make_network("core", "scout", "smith")
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     assert not [path for _, path in calls if "/outbox/mail" in path]
 
 
-def test_a_hidden_heartbeat_delays_the_mail_only() -> None:
-    """SEND-7: the flag is seen late (CIFS, NFS); the message arrives when it is seen."""
+def test_stale_heartbeat_only_delays_pulled_mail() -> None:
+    """SEND-7."""
     network = make_network()
     faults = CLOSED["read-only"]
     network.send("core", "scout", "one", *faults)
@@ -183,26 +183,26 @@ def test_a_hidden_heartbeat_delays_the_mail_only() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_a_hundred_pages_wait_to_be_fetched_and_no_more() -> None:
-    """SEND-4, SEND-6: the window is the same in both ways."""
+def test_pull_delivery_respects_the_100_page_window() -> None:
+    """SEND-4, SEND-6."""
     network = make_network()
     faults = CLOSED["no access"]
     for number in range(120):
         network.send("core", "scout", f"{number:03}", *faults)
     assert len(network.list_files(MAIL)) == 100
-    _turn(network, faults, 5)
-    assert network.processed("scout") == [f"core: {n:03}" for n in range(120)]
+    _run_rounds(network, faults, 5)
+    assert network.processed("scout") == [f"core: {number:03}" for number in range(120)]
     assert network.list_files(MAIL) == []
 
 
-def test_repair_leaves_no_mail_behind() -> None:
-    """SEND-7, EPOCH-4: pages of the epoch that is over leave the outbox, too."""
+def test_repair_removes_the_ended_epochs_pages_from_the_outbox() -> None:
+    """SEND-7, EPOCH-4."""
     network = make_network()
     faults = CLOSED["no access"]
     network.send("core", "scout", "one", *faults)
     network.repair("core")
     network.restart("core")
-    _turn(network, faults, 5)
+    _run_rounds(network, faults, 5)
     assert network.processed("scout") == ["core: one"]
     assert network.list_files(MAIL) == []
     assert network.read_heartbeat("core").get("mail", []) == []

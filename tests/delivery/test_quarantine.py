@@ -1,7 +1,4 @@
-"""Whatever stands on the share.
-
-The tick completes, it is set aside with its rule, the rest goes on.
-"""
+"""Invalid files in the shared folder are quarantined with their rule, and the tick continues."""
 
 from __future__ import annotations
 
@@ -14,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.storage import quarantine
+from peer.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect
 from soma_protocol.errors import ShareError
@@ -46,10 +45,10 @@ JUNK: dict[str, Junk] = {
     "surrogate": b'{"items":[],"signatures":"\\ud800","signed":{}}',
     "huge number": b'{"items":[],"signatures":[],"signed":' + b"9" * 10_000 + b"}",
 }
-AT_ONCE = {"special": "PAGE-13", "folder": "PAGE-13", "oversized": "PAGE-13"}
+IMMEDIATE_RULES = {"special": "PAGE-13", "folder": "PAGE-13", "oversized": "PAGE-13"}
 
 
-def _put(network: Network, path: str, junk: Junk) -> None:
+def _put_junk(network: Network, path: str, junk: Junk) -> None:
     folder, _, name = path.rpartition("/")
     network.memory.get_folder_nodes(folder)[name] = (
         junk if not isinstance(junk, dict) else dict(junk)
@@ -57,83 +56,83 @@ def _put(network: Network, path: str, junk: Junk) -> None:
 
 
 @pytest.mark.parametrize("kind", JUNK)
-def test_junk_at_a_messages_name(kind: str) -> None:
-    """PAGE-13, PAGE-14, PAGE-15: gone from the inbox at once, or at the second look; all listed."""
+def test_junk_with_a_page_name_is_quarantined_and_removed_from_the_inbox(kind: str) -> None:
+    """PAGE-13, PAGE-14, PAGE-15."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
     path = f"peers/scout/inbox/core.{homes.get_epoch(core)[:8]}.1.page"
-    _put(network, path, JUNK[kind])
+    _put_junk(network, path, JUNK[kind])
     network.send("smith", "scout", "meanwhile")
     first = network.tick("scout")
     assert network.processed("scout") == ["smith: meanwhile"]
-    if kind in AT_ONCE:
-        assert network.quarantined("scout") == [(AT_ONCE[kind], path)]
+    if kind in IMMEDIATE_RULES:
+        assert network.quarantined("scout") == [(IMMEDIATE_RULES[kind], path)]
         assert first.quarantined == 1
     network.tick("scout")
-    [(rule, where)] = network.quarantined("scout")
-    assert where == path
-    assert rule == AT_ONCE.get(kind, rule)
+    [(rule, file)] = network.quarantined("scout")
+    assert file == path
+    assert rule == IMMEDIATE_RULES.get(kind, rule)
     assert network.list_files("peers/scout/inbox") == []
     assert list(network.memory.get_folder_nodes("peers/scout/inbox")) == []
-    [caught] = homes.list_quarantined(network.peers["scout"])
-    assert caught.reason
-    assert caught.author == core.address
-    assert len(caught.data) <= limits.quarantine_bytes_max
+    [entry] = homes.list_quarantined(network.peers["scout"])
+    assert entry.reason
+    assert entry.author == core.address
+    assert len(entry.data) <= limits.quarantine_bytes_max
     network.send("core", "scout", "true")
     network.run_rounds(2)
     assert network.processed("scout") == ["core: true", "smith: meanwhile"]
 
 
 @pytest.mark.parametrize("kind", JUNK)
-def test_junk_over_a_message_under_way(kind: str) -> None:
-    """SEND-3, PAGE-13, PAGE-15: overwritten before it was read; the author puts it back."""
+def test_junk_that_overwrites_a_message_only_delays_it(kind: str) -> None:
+    """SEND-3, PAGE-13, PAGE-15."""
     network = make_network()
     network.send("core", "scout", "true")
     [path] = network.list_files("peers/scout/inbox")
-    _put(network, path, JUNK[kind])
+    _put_junk(network, path, JUNK[kind])
     network.run_rounds(4)
     assert network.processed("scout") == ["core: true"]
     assert network.count_open_pages("core", "scout") == 0
     assert network.record_round_writes() == []
 
 
-@pytest.mark.parametrize("part", [0, 1, 400])
-def test_a_message_that_is_still_being_written_gets_time(part: int) -> None:
-    """PAGE-14: half a file at the first look is left alone; whole at the second, it is taken."""
+@pytest.mark.parametrize("length", [0, 1, 400])
+def test_partially_written_message_is_accepted_once_complete(length: int) -> None:
+    """PAGE-14."""
     network = make_network()
     network.send("core", "scout", "slowly written")
     [path] = network.list_files("peers/scout/inbox")
-    whole = network.read_file(path)
-    network.memory.write(path, whole[:part])
+    complete = network.read_file(path)
+    network.memory.write(path, complete[:length])
     report = network.tick("scout")
     assert (report.quarantined, network.quarantined("scout")) == (0, [])
-    assert network.read_file(path) == whole[:part]
-    network.memory.write(path, whole[: part + 50])
+    assert network.read_file(path) == complete[:length]
+    network.memory.write(path, complete[: length + 50])
     network.tick("scout")
-    assert network.quarantined("scout") == [], "other bytes than before: it grows"
-    network.memory.write(path, whole)
+    assert network.quarantined("scout") == [], "a growing file is not quarantined"
+    network.memory.write(path, complete)
     network.tick("scout")
     assert network.processed("scout") == ["core: slowly written"]
     assert network.quarantined("scout") == []
 
 
-def test_a_feed_page_that_is_still_being_written_gets_time() -> None:
-    """PAGE-14, RCPT-13: neither refused nor named as damaged at the first look."""
+def test_partially_written_feed_page_is_not_reported_as_damaged() -> None:
+    """PAGE-14, RCPT-13."""
     network = make_network()
     network.send("core", "all", make_insight("slowly written"))
     [path] = network.list_files("peers/core/outbox/feed")
-    whole = network.read_file(path)
-    network.memory.write(path, whole[:300])
+    complete = network.read_file(path)
+    network.memory.write(path, complete[:300])
     network.tick("scout")
     assert network.quarantined("scout") == []
     assert homes.list_damaged(network.peers["scout"]) == []
-    network.memory.write(path, whole)
+    network.memory.write(path, complete)
     network.tick("scout")
     assert network.processed("scout") == ["core: slowly written"]
 
 
-def _own_places(network: Network) -> dict[str, str]:
-    """Everything that a tick of scout writes or lists in its own folder."""
+def _list_own_paths(network: Network) -> dict[str, str]:
+    """Return the paths that scout's tick writes or lists, by description."""
     scout = network.peers["scout"]
     core = network.peers["core"]
     epoch = homes.get_epoch(scout)[:8]
@@ -156,26 +155,25 @@ def _own_places(network: Network) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(
-    ("place", "kind"),
+    ("location", "kind"),
     pairwise_params(
-        _own_places(make_network()), ["special", "folder", "oversized", "binary", "nothing"]
+        _list_own_paths(make_network()), ["special", "folder", "oversized", "binary", "nothing"]
     ),
 )
-def test_whatever_takes_the_place_of_what_is_mine_makes_way(place: str, kind: str) -> None:
-    """PAGE-13, PAGE-15, TICK-3.
-
-    Files for folders, folders for files; a few ticks and all is well.
-    """
+def test_peer_restores_its_own_files_and_folders_after_they_are_replaced(
+    location: str, kind: str
+) -> None:
+    """PAGE-13, PAGE-15, TICK-3."""
     network = make_network()
     network.send("scout", "core", "message 1")
     network.send("core", "scout", "message 1")
     network.send("scout", "all", make_insight("public 1"))
     network.run_rounds(2)
-    path = _own_places(network)[place]
+    path = _list_own_paths(network)[location]
     folder, _, name = path.rpartition("/")
     network.memory.get_folder_nodes(folder).pop(name, None)
     if kind != "nothing":
-        _put(network, path, JUNK[kind])
+        _put_junk(network, path, JUNK[kind])
     network.send("core", "scout", "message 2")
     network.send("scout", "core", "message 2")
     network.send("scout", "all", make_insight("public 2"))
@@ -197,11 +195,11 @@ def test_whatever_takes_the_place_of_what_is_mine_makes_way(place: str, kind: st
 @pytest.mark.parametrize(
     ("path", "kind"), pairwise_params(["heartbeat.json", f"receipts/{CLUSTER}/core.json"], JUNK)
 )
-def test_junk_where_core_reads_scouts_documents(path: str, kind: str) -> None:
-    """PAGE-15: a neighbour's heartbeat or receipt that is none costs nothing but that news."""
+def test_invalid_heartbeat_or_receipt_does_not_stop_delivery(path: str, kind: str) -> None:
+    """PAGE-15."""
     network = make_network("core", "scout", "smith")
     network.memory.make_folder(f"peers/scout/receipts/{CLUSTER}")
-    _put(network, f"peers/scout/{path}", JUNK[kind])
+    _put_junk(network, f"peers/scout/{path}", JUNK[kind])
     network.send("core", "scout", "one")
     network.send("core", "smith", "two")
     report = network.tick("core")
@@ -213,7 +211,7 @@ def test_junk_where_core_reads_scouts_documents(path: str, kind: str) -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-NAMES = [
+INVALID_NAMES = [
     "core.abcdefgh.01.page",
     "core.abcdefgh.0.page",
     "core.abcdefgh.-1.page",
@@ -233,22 +231,22 @@ NAMES = [
 ]
 
 
-def test_junk_names_are_nobodys() -> None:
-    """PAGE-15: what is not exactly of the form is neither read nor removed nor in the way."""
+def test_files_with_invalid_page_names_are_neither_read_nor_removed() -> None:
+    """PAGE-15."""
     network = make_network()
     network.send("core", "scout", "one")
     [message] = network.list_files("peers/scout/inbox")
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
-    nodes.update(dict.fromkeys(NAMES, network.read_file(message)))
+    nodes.update(dict.fromkeys(INVALID_NAMES, network.read_file(message)))
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
-    assert [p for op, p in calls if op == "read" and "inbox" in p] == [message]
+    assert [path for op, path in calls if op == "read" and "inbox" in path] == [message]
     assert network.processed("scout") == ["core: one"]
-    assert sorted(nodes) == sorted(NAMES)
+    assert sorted(nodes) == sorted(INVALID_NAMES)
     assert network.quarantined("scout") == []
 
 
-def test_names_that_nothing_could_open_are_ignored() -> None:
-    """PAGE-15: control characters, other alphabets, device names, names of 200 characters."""
+def test_unsafe_file_names_in_the_inbox_are_ignored() -> None:
+    """PAGE-15."""
     network = make_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     for name in ("new\nline.page", "ä.abcdefgh.1.page", "con.abcdefgh.1.page", "x" * 200, " "):
@@ -259,8 +257,8 @@ def test_names_that_nothing_could_open_are_ignored() -> None:
     assert report.state == "idle"
 
 
-def test_an_unknown_author_is_refused_under_any_name() -> None:
-    """PAGE-11, PAGE-15: names of nobody, of Windows devices, of reserved words."""
+def test_page_stored_under_another_authors_name_is_rejected() -> None:
+    """PAGE-11, PAGE-15."""
     network = make_network()
     _, data, _ = network.forge_page("core", "scout")
     for author in ("nobody", "all", "nul", "a" * 32, "scout"):
@@ -273,45 +271,46 @@ def test_an_unknown_author_is_refused_under_any_name() -> None:
     assert network.quarantine_rules("scout") == {"PAGE-10"}
 
 
-def test_twenty_thousand_junk_names_do_not_hide_a_message() -> None:
-    """PAGE-15: they are said aloud and cleared away, and the message arrives."""
+def test_thousands_of_junk_files_do_not_hide_a_message() -> None:
+    """PAGE-15."""
     network = make_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     nodes.update({f"0junk{number}": b"" for number in range(25_000)})
     network.send("core", "scout", "one")
     problems = [problem for _ in range(6) for problem in network.run_rounds(1)[1].problems]
-    assert any("crowded" in problem for problem in problems)
+    assert any("junk files" in problem for problem in problems)
     assert network.processed("scout") == ["core: one"]
 
 
-def test_the_quarantine_has_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-15: junk under ever new names fills no disk; the newest are kept, with their reasons."""
-    from peer.storage import quarantine
-
-    monkeypatch.setattr(quarantine, "entries_max", 30)
-    monkeypatch.setattr(quarantine, "kept_bytes_max", 10_000)
+def test_quarantine_keeps_only_the_newest_entries_within_its_limits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """PAGE-15."""
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 30)
+    monkeypatch.setattr(quarantine, "MAX_STORED_BYTES", 10_000)
     network = make_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     for turn in range(5):
-        junk = {f"nobody.abcdefg{'abcde'[turn]}.{n}.page": b"{}" + b"x" * 700 for n in range(1, 21)}
+        junk = {
+            f"nobody.abcdefg{'abcde'[turn]}.{index}.page": b"{}" + b"x" * 700
+            for index in range(1, 21)
+        }
         nodes.update(junk)
         network.run_rounds(2, only=["scout"])
-    kept = homes.list_quarantined(network.peers["scout"])
-    assert len(kept) == 30
-    assert sum(len(caught.data) for caught in kept) <= 10_000
-    assert all(caught.reason and caught.size == 702 for caught in kept)
-    assert kept[-1].data
+    entries = homes.list_quarantined(network.peers["scout"])
+    assert len(entries) == 30
+    assert sum(len(entry.data) for entry in entries) <= 10_000
+    assert all(entry.reason and entry.size == 702 for entry in entries)
+    assert entries[-1].data
 
 
-def test_a_flood_hides_no_item_that_was_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
-    """ACT-3, PAGE-15: a person can still see it and let it be tried again."""
-    from peer.storage import quarantine
-    from peer.tick import routing
+def test_flood_does_not_evict_a_quarantined_item(monkeypatch: pytest.MonkeyPatch) -> None:
+    """ACT-3, PAGE-15."""
 
     def fail(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
         raise ValueError("poison")
 
-    monkeypatch.setattr(quarantine, "entries_max", 30)
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 30)
     network = make_network()
     network.send("core", "scout", "poison")
     with monkeypatch.context() as patch:
@@ -323,8 +322,8 @@ def test_a_flood_hides_no_item_that_was_set_aside(monkeypatch: pytest.MonkeyPatc
     assert "ACT-3" in network.quarantine_rules("scout")
 
 
-def test_a_flood_of_messages_by_nobody_is_worked_off() -> None:
-    """PAGE-15: 500 files by well-formed names: each is refused once and gone."""
+def test_flood_of_pages_from_a_non_member_is_cleared_in_one_tick() -> None:
+    """PAGE-15."""
     network = make_network()
     nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     nodes.update({f"nobody.abcdefgh.{number}.page": b"{}" for number in range(1, 501)})
@@ -337,8 +336,8 @@ def test_a_flood_of_messages_by_nobody_is_worked_off() -> None:
 # ------------------------------------------------------------------------------ items
 
 
-def test_a_bad_item_is_set_aside_alone() -> None:
-    """ITEM-6: its page is good, so the rest is taken, receipted, processed."""
+def test_invalid_item_is_quarantined_while_the_rest_of_its_page_is_processed() -> None:
+    """ITEM-6."""
     network = make_network()
     items: list[str | bytes] = [
         "first",
@@ -359,19 +358,19 @@ def test_a_bad_item_is_set_aside_alone() -> None:
     assert network.list_files("peers/scout/inbox") == []
 
 
-def test_bad_items_keep_their_own_bytes_only() -> None:
-    """PAGE-15: a page of 500 bad items must not fill the home with 500 copies of itself."""
+def test_quarantined_item_stores_only_its_own_bytes_not_its_page() -> None:
+    """PAGE-15."""
     network = make_network()
     items = [canonical.encode({"bad": number}) for number in range(500)]
     name, data, _ = network.forge_page("core", "scout", items)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    kept = homes.list_quarantined(network.peers["scout"])
-    assert len(kept) == 500
-    assert sum(len(caught.data) for caught in kept) <= len(data)
+    entries = homes.list_quarantined(network.peers["scout"])
+    assert len(entries) == 500
+    assert sum(len(entry.data) for entry in entries) <= len(data)
 
 
-UNKNOWN = [
+UNPARSABLE_ITEMS = [
     {"kind": "poem", "body": {"lines": ["a", "b"]}},
     {"kind": "note", "body": {"text": 7}},
     {"kind": "note", "body": "not an object"},
@@ -380,27 +379,29 @@ UNKNOWN = [
 ]
 
 
-@pytest.mark.parametrize("said", UNKNOWN, ids=lambda said: str(said)[:40])
-def test_what_is_not_understood_is_kept_and_receipted(said: dict[str, object]) -> None:
-    """ITEM-4: byte for byte, shown as not understood, processed by nothing, the duty ended."""
+@pytest.mark.parametrize("fields", UNPARSABLE_ITEMS, ids=lambda fields: str(fields)[:40])
+def test_item_of_unknown_kind_or_shape_is_stored_and_acknowledged(
+    fields: dict[str, object],
+) -> None:
+    """ITEM-4."""
     network = make_network()
     base = canonical.decode(network.forge_item("core", "x"))
     base.pop("body")
-    item = canonical.encode({**base, **said, "future": {"field": [1, 2]}})
+    item = canonical.encode({**base, **fields, "future": {"field": [1, 2]}})
     name, data, _ = network.forge_page("core", "scout", [item, "after it"])
     network.put_in_inbox("scout", name, data)
     report = network.tick("scout")
     assert report.processed == 2
     assert report.quarantined == 0
-    strange = network.messages("scout")[0]
-    assert strange.understood == 0
-    assert strange.data == item
+    message = network.messages("scout")[0]
+    assert message.understood == 0
+    assert message.data == item
     assert network.read_receipt("scout", "core")["streams"][0]["processed"] == 1
     assert network.record_round_writes(["scout"]) == []
 
 
-def test_unknown_members_of_a_known_kind_are_kept() -> None:
-    """ITEM-4: a newer author says more; the part that is known is understood."""
+def test_unknown_fields_of_a_known_item_kind_are_preserved() -> None:
+    """ITEM-4."""
     network = make_network()
     value = canonical.decode(network.forge_item("core", Note(text="hello")))
     value["body"]["mood"] = "bright"
@@ -416,43 +417,50 @@ def test_unknown_members_of_a_known_kind_are_kept() -> None:
 # ------------------------------------------------------------------------------ real files
 
 
-def _fifo(path: Path) -> None:
+def _make_fifo(path: Path) -> None:
     os.mkfifo(path)
 
 
-def _link(path: Path) -> None:
+def _make_symlink(path: Path) -> None:
     path.symlink_to("/etc/passwd")
 
 
-def _loop(path: Path) -> None:
+def _make_symlink_loop(path: Path) -> None:
     path.symlink_to(path.name)
 
 
-def _link_to_folder(path: Path) -> None:
+def _make_folder_symlink(path: Path) -> None:
     path.symlink_to("/tmp")
 
 
-def _full_folder(path: Path) -> None:
+def _make_nested_folder(path: Path) -> None:
     (path / "deep" / "er").mkdir(parents=True)
     (path / "deep" / "file").write_bytes(b"x")
 
 
-def _sparse(path: Path) -> None:
+def _make_sparse_file(path: Path) -> None:
     with path.open("wb") as file:
         file.truncate(1 << 40)
 
 
 @pytest.mark.parametrize(
-    ("make", "where"),
+    ("make", "location"),
     pairwise_params(
-        [_fifo, _link, _loop, _link_to_folder, _full_folder, _sparse],
+        [
+            _make_fifo,
+            _make_symlink,
+            _make_symlink_loop,
+            _make_folder_symlink,
+            _make_nested_folder,
+            _make_sparse_file,
+        ],
         ["message", "heartbeat", "receipt", "feed", "order", "own feed"],
     ),
 )
-def test_special_files_in_a_real_folder(
-    tmp_path: Path, make: Callable[[Path], None], where: str
+def test_special_files_in_a_real_folder_do_not_block_delivery(
+    tmp_path: Path, make: Callable[[Path], None], location: str
 ) -> None:
-    """PAGE-13, PAGE-15, HALT-8: FIFOs, links, sparse files: no tick hangs, follows or fails."""
+    """PAGE-13, PAGE-15, HALT-8."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     share = Path(network.share)
@@ -466,7 +474,7 @@ def test_special_files_in_a_real_folder(
             "feed": f"peers/core/outbox/feed/{core}.1.page",
             "order": "orders/aaaaaaaaaaaaaaaa.json",
             "own feed": f"peers/scout/outbox/feed/{scout}.1.page",
-        }[where]
+        }[location]
     )
     path.parent.mkdir(exist_ok=True)
     if path.exists():
@@ -482,86 +490,92 @@ def test_special_files_in_a_real_folder(
     network.close()
 
 
-def test_a_folder_of_ten_thousand_files_is_cleared_away(tmp_path: Path) -> None:
-    """PAGE-13, TICK-3: not in one go, but in the end."""
+def test_large_folder_in_place_of_the_canary_is_removed_over_several_ticks(tmp_path: Path) -> None:
+    """PAGE-13, TICK-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    heap = Path(network.share, "peers/core/canary")
-    heap.mkdir()
+    folder = Path(network.share, "peers/core/canary")
+    folder.mkdir()
     for number in range(10_050):
-        (heap / str(number)).touch()
+        (folder / str(number)).touch()
     for _ in range(3):
         with suppress(ShareError):
             network.tick("core")
     assert network.tick("core").state == "idle"
-    assert not heap.exists()
+    assert not folder.exists()
     network.close()
 
 
-def _strike(share: Path, dice: random.Random, seen: dict[Path, bytes]) -> None:
-    """One trick with one path of a real folder."""
+def _tamper_with_file(share: Path, rng: random.Random, history: dict[Path, bytes]) -> None:
+    """Damage or replace one random file in a real shared folder."""
     paths = sorted(path for path in share.rglob("*") if path.name != "NETWORK.json")
     files = [path for path in paths if path.is_symlink() or not path.is_dir()]
-    path = dice.choice(files)
+    path = rng.choice(files)
     if path.is_file() and not path.is_symlink() and path.stat().st_size < 1_000_000:
-        seen[path] = path.read_bytes()
-    old = seen.get(path, b"")
+        history[path] = path.read_bytes()
+    old = history.get(path, b"")
     if not path.is_symlink() and path.is_dir():
         return
     path.unlink()
-    steward = path.parent.name in ("charter", "orders")
-    match dice.randrange(10):
+    is_steward_document = path.parent.name in ("charter", "orders")
+    match rng.randrange(10):
         case 0:
-            path.write_bytes(old[: dice.randrange(len(old) + 1)])
+            path.write_bytes(old[: rng.randrange(len(old) + 1)])
         case 1:
-            path.write_bytes(dice.randbytes(len(old)))
-        case 2 if not steward:
+            path.write_bytes(rng.randbytes(len(old)))
+        case 2 if not is_steward_document:
             (path / "a" / "b").mkdir(parents=True)
             (path / "a" / "c").write_bytes(b"junk")
         case 3:
             os.mkfifo(path)
         case 4:
-            path.symlink_to(dice.choice(["/etc/passwd", path.name, "..", "/dev/zero", "/tmp"]))
+            path.symlink_to(rng.choice(["/etc/passwd", path.name, "..", "/dev/zero", "/tmp"]))
         case 5:
             with path.open("wb") as file:
                 file.truncate(1 << 33)
         case 6:
-            path.write_bytes(dice.choice(sorted(seen.values())))
+            path.write_bytes(rng.choice(sorted(history.values())))
         case 7:
             os.link(share / "NETWORK.json", path)
         case 8:
             folder = path.parent
             if folder.parent.parent.name == "peers":
                 shutil.rmtree(folder)
-                dice.choice([lambda: None, lambda: folder.write_bytes(b""), folder.mkdir])()
+                rng.choice([lambda: None, lambda: folder.write_bytes(b""), folder.mkdir])()
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_an_attacker_in_a_real_folder(tmp_path: Path, seed: int) -> None:
-    """PAGE-13, PAGE-15, SEND-3, SEND-8, TICK-3: FIFOs, links, devices, holes; then all is well."""
+def test_every_message_arrives_despite_random_tampering_in_a_real_folder(
+    tmp_path: Path, seed: int
+) -> None:
+    """PAGE-13, PAGE-15, SEND-3, SEND-8, TICK-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    dice = random.Random(seed)
-    seen: dict[Path, bytes] = {}
+    rng = random.Random(seed)
+    history: dict[Path, bytes] = {}
     expected: dict[str, list[str]] = {name: [] for name in network.names}
     for number in range(60):
-        author, reader = dice.sample(network.names, 2)
+        author, recipient = rng.sample(network.names, 2)
         peer = network.peers[author]
         peer.last_polled_ms.clear()
-        if dice.random() < 0.5:
-            to = dice.choice([reader, "all"])
+        if rng.random() < 0.5:
+            audience = rng.choice([recipient, "all"])
             send_items(
-                peer, [to], [make_insight(f"{number}") if to == "all" else Note(text=f"{number}")]
+                peer,
+                [audience],
+                [make_insight(f"{number}") if audience == "all" else Note(text=f"{number}")],
             )
-            expected[reader].append(f"{author}: {number}")
-        for _ in range(dice.randrange(3)):
-            _strike(Path(network.share), dice, seen)
-        if dice.random() < 0.5:
+            expected[recipient].append(f"{author}: {number}")
+        for _ in range(rng.randrange(3)):
+            _tamper_with_file(Path(network.share), rng, history)
+        if rng.random() < 0.5:
             network.clock.advance(60_000)
             network.tick(author)
     network.run_rounds(12)
     for name in network.names:
         assert homes.list_processed_texts(network.peers[name]) == sorted(expected[name])
-        assert not [c for c in homes.list_notices(network.peers[name]) if "frozen" in c.key]
+        assert not [
+            notice for notice in homes.list_notices(network.peers[name]) if "frozen" in notice.key
+        ]
     assert Path("/etc/passwd").stat().st_size > 0
     network.close()

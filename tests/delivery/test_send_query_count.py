@@ -1,4 +1,4 @@
-"""What a process does that did it before: the next message asks the home little."""
+"""Repeated sends from one process run few SQL statements."""
 
 from __future__ import annotations
 
@@ -12,52 +12,53 @@ from peer.governance import policy
 from peer.governance.authorization import Authorization
 from tests.support import homes
 
-STATEMENTS_MAX = 16  # of a message that needs no new look at the share; 6 of them write it
+# For a send that need not poll the shared folder; six of them write the message.
+MAX_STATEMENTS = 16
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Network]:
-    """Peers on disk, as only they have other processes to ask for."""
-    with network(("core", "librarian")) as found:
-        yield found
+def cluster() -> Iterator[Network]:
+    """Return on-disk peers, since only those check for other processes' writes."""
+    with network(("core", "librarian")) as created:
+        yield created
 
 
-def statements(made: Network, work: Callable[[], object]) -> list[str]:
-    """What `work` asks of core's database."""
-    return homes.trace_statements(made.peers["core"], work)
+def trace_statements(cluster: Network, action: Callable[[], object]) -> list[str]:
+    """Return the SQL statements that `action` runs on core's database."""
+    return homes.trace_statements(cluster.peers["core"], action)
 
 
-def test_a_warm_message_takes_few_statements(made: Network) -> None:
-    core = made.peers["core"]
-    librarian = made.peers["librarian"]
+def test_repeated_send_runs_few_sql_statements(cluster: Network) -> None:
+    core = cluster.peers["core"]
+    librarian = cluster.peers["librarian"]
     counts = []
-    for _ in range(3):  # one of them may come when a new look is due
+    for _ in range(3):  # One attempt may coincide with a poll of the shared folder.
         deliver(core, librarian, messages(1))
-        counts.append(len(statements(made, lambda: deliver(core, librarian, messages(1)))))
-    assert min(counts) <= STATEMENTS_MAX
+        counts.append(len(trace_statements(cluster, lambda: deliver(core, librarian, messages(1)))))
+    assert min(counts) <= MAX_STATEMENTS
 
 
-def test_many_messages_in_a_call_ask_as_much_as_one(
-    made: Network, monkeypatch: pytest.MonkeyPatch
+def test_batch_send_adds_only_one_sql_statement_per_message(
+    cluster: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each is written, and nothing else is asked for each: no policy, no change of a table."""
-    core = made.peers["core"]
-    librarian = made.peers["librarian"]
-    judged: list[str] = []
-    judge = policy._evaluate_kind
 
-    def noted(
-        peer: Context, holds: Authorization, kind: str, audience: str
+    core = cluster.peers["core"]
+    librarian = cluster.peers["librarian"]
+    evaluated: list[str] = []
+    evaluate = policy._evaluate_kind
+
+    def record_and_evaluate(
+        peer: Context, authorization: Authorization, kind: str, audience: str
     ) -> policy.PolicyDecision:
-        judged.append(kind)
-        return judge(peer, holds, kind, audience)
+        evaluated.append(kind)
+        return evaluate(peer, authorization, kind, audience)
 
-    monkeypatch.setattr(policy, "_judge_one", noted)
+    monkeypatch.setattr(policy, "_evaluate_kind", record_and_evaluate)
     counts = []
     for _ in range(3):
         deliver(core, librarian, messages(1))
-        judged.clear()
-        said = statements(made, lambda: deliver(core, librarian, messages(200)))
-        counts.append(len(said) - 200)
-        assert judged == [], "what is known holds until a document changes"
-    assert min(counts) <= STATEMENTS_MAX
+        evaluated.clear()
+        statements = trace_statements(cluster, lambda: deliver(core, librarian, messages(200)))
+        counts.append(len(statements) - 200)
+        assert evaluated == [], "policy decisions are cached until a document changes"
+    assert min(counts) <= MAX_STATEMENTS

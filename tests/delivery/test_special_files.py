@@ -1,7 +1,7 @@
-"""Files that are none, on a real folder: no tick hangs, follows, fills the memory or fails.
+"""Special files in a real shared folder never make a tick hang, fail, follow links or fill memory.
 
-Links, FIFOs, sockets, devices, sparse files of 10 GB, folders for files and files for folders,
-unreadable files, names of every kind, and a crowd of junk files in one inbox.
+Covered are links, FIFOs, sockets, devices, 10 GB sparse files, swapped files and folders,
+unreadable files, unusual names, and an inbox full of junk.
 """
 
 from __future__ import annotations
@@ -28,101 +28,101 @@ from soma_registry import layout
 from tests.support import homes
 from tests.support.network import CLUSTER, FolderNetwork, make_insight, run_tick, send_items
 from tests.support.peer_cli import PeerCli
-from tests.support.peer_cli import make_network as typed
+from tests.support.peer_cli import make_network as make_cli_network
 from tests.support.strategies import pairwise_params
 
 TEN_GB = 10 * 1000**3
 DATA = b"attached"
 FILE = sha256(DATA).hexdigest()
-pytestmark = pytest.mark.skipif(os.name == "nt", reason="made with POSIX calls")
+pytestmark = pytest.mark.skipif(os.name == "nt", reason="needs POSIX file types")
 
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[FolderNetwork]:
-    made = FolderNetwork(tmp_path)
-    made.run_rounds(2)
-    yield made
-    made.close()
+    network = FolderNetwork(tmp_path)
+    network.run_rounds(2)
+    yield network
+    network.close()
 
 
-def _secret() -> Path:
-    """A file of the person's own, outside the share."""
+def _get_secret_file() -> Path:
+    """Return a private file of the user, outside the shared folder."""
     secret = Path(os.environ["HOME"], "secret")
     if not secret.exists():
         secret.write_bytes(b"mine")
     return secret
 
 
-def _symbolic(path: Path) -> None:
-    path.symlink_to(_secret())
+def _make_symlink(path: Path) -> None:
+    path.symlink_to(_get_secret_file())
 
 
-def _dangling(path: Path) -> None:
+def _make_dangling_symlink(path: Path) -> None:
     path.symlink_to("nowhere")
 
 
-def _hard(path: Path) -> None:
-    os.link(_secret(), path)
+def _make_hard_link(path: Path) -> None:
+    os.link(_get_secret_file(), path)
 
 
-def _fifo(path: Path) -> None:
+def _make_fifo(path: Path) -> None:
     os.mkfifo(path)
 
 
-def _socket(path: Path) -> None:
-    here = os.getcwd()
-    os.chdir(path.parent)  # the address of a socket is short
+def _make_socket(path: Path) -> None:
+    previous_dir = os.getcwd()
+    os.chdir(path.parent)  # Socket paths have a short length limit.
     try:
-        with socket.socket(socket.AF_UNIX) as made:
-            made.bind(path.name)
+        with socket.socket(socket.AF_UNIX) as server:
+            server.bind(path.name)
     finally:
-        os.chdir(here)
+        os.chdir(previous_dir)
 
 
-def _device(minor: int) -> Callable[[Path], None]:
+def _get_device_maker(minor: int) -> Callable[[Path], None]:
     def make(path: Path) -> None:
         try:
             os.mknod(path, stat.S_IFCHR | 0o666, os.makedev(1, minor))
         except PermissionError:
-            pytest.skip("devices are made by root")
+            pytest.skip("creating devices requires root")
 
     return make
 
 
-def _sparse(path: Path) -> None:
+def _make_sparse_file(path: Path) -> None:
     with path.open("wb") as file:
         file.truncate(TEN_GB)
 
 
-def _folder(path: Path) -> None:
+def _make_folder(path: Path) -> None:
     (path / "a" / "b").mkdir(parents=True)
     (path / "a" / "file").write_bytes(b"x")
 
 
-def _deep(path: Path) -> None:
+def _make_deep_folder(path: Path) -> None:
     (path / "/".join("d" * 60)).mkdir(parents=True)
 
 
-def _unreadable(path: Path) -> None:
+def _make_unreadable_file(path: Path) -> None:
     path.write_bytes(b"{}")
     path.chmod(0)
 
 
 SPECIAL: dict[str, Callable[[Path], None]] = {
-    "symbolic link": _symbolic,
-    "dangling link": _dangling,
-    "hard link": _hard,
-    "FIFO": _fifo,
-    "socket": _socket,
-    "zero device": _device(5),
-    "full device": _device(7),
-    "sparse": _sparse,
-    "folder": _folder,
-    "deep folder": _deep,
-    "unreadable": _unreadable,
+    "symbolic link": _make_symlink,
+    "dangling link": _make_dangling_symlink,
+    "hard link": _make_hard_link,
+    "FIFO": _make_fifo,
+    "socket": _make_socket,
+    "zero device": _get_device_maker(5),
+    "full device": _get_device_maker(7),
+    "sparse": _make_sparse_file,
+    "folder": _make_folder,
+    "deep folder": _make_deep_folder,
+    "unreadable": _make_unreadable_file,
 }
 ENDLESS = ("sparse", "zero device")
-PLACES = (
+LOCATIONS = (
     "message",
     "next message",
     "heartbeat",
@@ -139,17 +139,17 @@ PLACES = (
 )
 
 
-def _peak_bytes(work: Callable[[], object]) -> int:
-    """The most memory that Python held at once for this."""
+def _measure_peak_bytes(action: Callable[[], object]) -> int:
+    """Return the peak memory that Python allocates while running `action`."""
     tracemalloc.start()
     try:
-        work()
+        action()
         return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
 
 
-def _path(network: FolderNetwork, place: str) -> Path:
+def _get_location_path(network: FolderNetwork, location: str) -> Path:
     core = homes.get_epoch(network.peers["core"])[:8]
     return (
         Path(network.share)
@@ -167,32 +167,34 @@ def _path(network: FolderNetwork, place: str) -> Path:
             "card": layout.card_path("core"),
             "attachment": f"{layout.blobs_folder('core')}/{FILE}",
             "stale attachment": f"{layout.blobs_folder('core')}/{'0' * 64}",
-        }[place]
+        }[location]
     )
 
 
-# Every kind and every place; the check has half of their pairs, `make floods` all.
+# Every kind and location is covered. The check runs half of the pairs, and `make floods` all.
 PAIRS = [
     pair
-    for at, pair in enumerate(pairwise_params(SPECIAL, PLACES))
-    if not pair.marks or at % 2 or "JUNK" in os.environ
+    for index, pair in enumerate(pairwise_params(SPECIAL, LOCATIONS))
+    if not pair.marks or index % 2 or "JUNK" in os.environ
 ]
 
 
-@pytest.mark.parametrize(("kind", "place"), PAIRS)
-def test_whatever_stands_in_a_files_place(network: FolderNetwork, kind: str, place: str) -> None:
-    """PAGE-13, LAYOUT-9, SHARE-2, SHARE-6, SHARE-7, TICK-3: all goes on; nothing is followed."""
-    for author, reader in (("core", "scout"), ("scout", "core")):
+@pytest.mark.parametrize(("kind", "location"), PAIRS)
+def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_continues(
+    network: FolderNetwork, kind: str, location: str
+) -> None:
+    """PAGE-13, LAYOUT-9, TICK-3."""
+    for author, recipient in (("core", "scout"), ("scout", "core")):
         files = [AttachmentSource("data", lambda: [DATA])]
-        send_items(network.peers[author], [reader], [Note(text="message")], files=files)
+        send_items(network.peers[author], [recipient], [Note(text="message")], files=files)
         send_items(network.peers[author], ["all"], [make_insight("published")])
-    path = _path(network, place)
+    path = _get_location_path(network, location)
     path.parent.mkdir(parents=True, exist_ok=True)
     if path.exists():
         path.unlink()
     SPECIAL[kind](path)
     if kind in ENDLESS:
-        assert _peak_bytes(lambda: network.run_rounds(5)) < 20_000_000
+        assert _measure_peak_bytes(lambda: network.run_rounds(5)) < 20_000_000
     else:
         network.run_rounds(5)
     assert homes.list_processed_texts(network.peers["scout"]) == [
@@ -206,21 +208,23 @@ def test_whatever_stands_in_a_files_place(network: FolderNetwork, kind: str, pla
     for peer in network.peers.values():
         assert peer.blobs.list_sizes() == {FILE: len(DATA)}
     assert not list(Path(network.share).glob(f"peers/*/blobs/{FILE}"))
-    assert _secret().read_bytes() == b"mine"
+    assert _get_secret_file().read_bytes() == b"mine"
 
 
 @pytest.mark.parametrize(
-    ("kind", "place"),
+    ("kind", "location"),
     pairwise_params(
         ["symbolic link", "FIFO", "socket", "sparse", "file"],
         ["inbox", "outbox", "outbox/feed", "outbox/mail", "receipts", f"receipts/{CLUSTER}", ""],
     ),
 )
-def test_whatever_stands_in_a_folders_place(network: FolderNetwork, kind: str, place: str) -> None:
-    """LAYOUT-7, PAGE-13, TICK-3: the owner makes way for it, and nothing is lost."""
+def test_special_file_in_place_of_a_folder_is_replaced_and_delivery_continues(
+    network: FolderNetwork, kind: str, location: str
+) -> None:
+    """LAYOUT-7, PAGE-13, TICK-3."""
     send_items(network.peers["core"], ["scout"], [Note(text="message")])
     send_items(network.peers["scout"], ["core"], [Note(text="message")])
-    path = Path(network.share, layout.peer_folder("scout"), place)
+    path = Path(network.share, layout.peer_folder("scout"), location)
     if path.exists():
         shutil.rmtree(path)
     make = {**SPECIAL, "file": lambda path: path.write_bytes(b"x")}[kind]
@@ -270,31 +274,33 @@ FOLDERS = (
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
-def test_names_that_are_not_ours(network: FolderNetwork, folder: str) -> None:
-    """LAYOUT-2: control characters, invalid UTF-8, 255 bytes: nobody's, read by nobody."""
-    place = os.path.join(os.fsencode(network.share), folder.encode())
-    os.makedirs(place, exist_ok=True)
+def test_files_with_unusual_names_are_ignored_and_left_in_place(
+    network: FolderNetwork, folder: str
+) -> None:
+    """LAYOUT-2."""
+    folder_path = os.path.join(os.fsencode(network.share), folder.encode())
+    os.makedirs(folder_path, exist_ok=True)
     for name in NAMES:
-        with open(os.path.join(place, name), "wb") as file:
+        with open(os.path.join(folder_path, name), "wb") as file:
             file.write(b"{}")
     send_items(network.peers["core"], ["scout"], [Note(text="message")])
     network.run_rounds(3)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: message"]
     assert [homes.list_quarantined(peer) for peer in network.peers.values()] == [[], []]
-    assert set(NAMES) <= set(os.listdir(place)), "what is nobody's is left alone"
+    assert set(NAMES) <= set(os.listdir(folder_path)), "unknown files must be left alone"
 
 
-def test_commands_print_such_names_without_harm(tmp_path: Path) -> None:
-    """LAYOUT-2: whatever a name or a file holds, a terminal shows codes."""
-    typist = typed(tmp_path)
-    box = typist.share / layout.inbox_folder("scout")
+def test_commands_escape_control_characters_from_file_names_and_contents(tmp_path: Path) -> None:
+    """LAYOUT-2."""
+    cli = make_cli_network(tmp_path)
+    inbox = cli.share / layout.inbox_folder("scout")
     for name in NAMES:
-        (box / os.fsdecode(name)).write_bytes(b"{}")
-    (box / "core.aaaaaaaa.1.page").write_bytes(b'{"\x1b[2J\x07":1}')
-    (typist.share / layout.ORDERS / "0123456789abcdef.json").write_bytes(b"\x1b[2J")
+        (inbox / os.fsdecode(name)).write_bytes(b"{}")
+    (inbox / "core.aaaaaaaa.1.page").write_bytes(b'{"\x1b[2J\x07":1}')
+    (cli.share / layout.ORDERS / "0123456789abcdef.json").write_bytes(b"\x1b[2J")
     for _ in range(2):
-        typist("tick", "--as", "scout")
-    for words in (
+        cli("tick", "--as", "scout")
+    for command in (
         ("tick",),
         ("status",),
         ("peers",),
@@ -306,97 +312,109 @@ def test_commands_print_such_names_without_harm(tmp_path: Path) -> None:
         ("quarantine", "show", "2"),
     ):
         for extra in ((), ("--json",)):
-            said = typist.run([*words, "--as", "scout", *extra])
-            assert said.exit_code == 0, said
-            for text in (said.stdout, said.stderr):
-                assert not [c for c in text if c != "\n" and (c < " " or "\x7f" <= c < "\xa0")]
+            result = cli.run([*command, "--as", "scout", *extra])
+            assert result.exit_code == 0, result
+            for text in (result.stdout, result.stderr):
+                assert not [
+                    char
+                    for char in text
+                    if char != "\n" and (char < " " or "\x7f" <= char < "\xa0")
+                ]
 
 
 # `make floods` makes 200,000 of each.
-JUNK = int(os.environ.get("JUNK", "20000"))
+JUNK_FILES = int(os.environ.get("JUNK", "20000"))
 
 
 @pytest.fixture(scope="module")
 def memory() -> Iterator[Path]:
-    """Where so many files are made in seconds."""
-    place = Path("/dev/shm")
-    if not os.access(place, os.W_OK):
+    """Return a directory on a RAM disk, where many files can be created quickly."""
+    location = Path("/dev/shm")
+    if not os.access(location, os.W_OK):
         pytest.skip("no memory-backed disk here")
-    folder = place / f"soma-junk-{os.getpid()}"
+    folder = location / f"soma-junk-{os.getpid()}"
     folder.mkdir()
     yield folder
     shutil.rmtree(folder)
 
 
-def _fill(box: Path, form: str) -> None:
-    handle = os.open(box, os.O_RDONLY)
+def _fill_with_junk(inbox: Path, name_pattern: str) -> None:
+    handle = os.open(inbox, os.O_RDONLY)
     try:
-        for number in range(1, JUNK + 1):
-            os.close(os.open(form.format(number), os.O_CREAT | os.O_WRONLY, dir_fd=handle))
+        for number in range(1, JUNK_FILES + 1):
+            os.close(os.open(name_pattern.format(number), os.O_CREAT | os.O_WRONLY, dir_fd=handle))
     finally:
         os.close(handle)
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    ("form", "ticks", "pages"),
+    ("name_pattern", "ticks", "pages"),
     [
-        # 5,000 go in a tick, hidden names from the second one on that meets them.
-        pytest.param("0junk{}", JUNK // 5_000, "no", id="names of no form", marks=pytest.mark.slow),
-        pytest.param(".core.{}", JUNK // 5_000 + 1, "no", id="hidden names"),
-        # 100,000 are read in a tick; what is empty goes when it is read again.
+        # A tick removes 5,000 files. Hidden files are removed from the second tick on.
+        pytest.param(
+            "0junk{}", JUNK_FILES // 5_000, "no", id="invalid names", marks=pytest.mark.slow
+        ),
+        pytest.param(".core.{}", JUNK_FILES // 5_000 + 1, "no", id="hidden names"),
+        # A tick reads 100,000 files. An empty one is removed on its second read.
         pytest.param(
             "core.abcdefgh.{}.page",
-            5 if JUNK == 200_000 else 2,
+            5 if JUNK_FILES == 200_000 else 2,
             "messages",
             id="names of messages",
             marks=pytest.mark.slow,
         ),
     ],
 )
-def test_a_crowd_of_junk_files_in_an_inbox(memory: Path, form: str, ticks: int, pages: str) -> None:
-    """LAYOUT-8, PAGE-14, PAGE-15: messages pass, ticks are bounded, say what waits, work it off."""
-    base = memory / form[:4]
+def test_inbox_with_thousands_of_junk_files_is_cleared_in_bounded_ticks(
+    memory: Path, name_pattern: str, ticks: int, pages: str
+) -> None:
+    """LAYOUT-8, PAGE-14, PAGE-15."""
+    base = memory / name_pattern[:4]
     base.mkdir()
-    typist = typed(base)
-    box = typist.share / layout.inbox_folder("scout")
-    _fill(box, form)
-    typist("send", "--as", "core", "scout", "message")
-    told, peak_mib = _tick_in_a_process(typist)
+    cli = make_cli_network(base)
+    inbox = cli.share / layout.inbox_folder("scout")
+    _fill_with_junk(inbox, name_pattern)
+    cli("send", "--as", "core", "scout", "message")
+    problems, peak_mib = _tick_in_subprocess(cli)
     assert peak_mib < 200
-    waits = [p for p in told if "inbox" in p and ("put off" in p or "crowded" in p)]
-    assert waits or (JUNK <= 100_000 and "messages" in pages)
-    assert len(told) <= 1_001
-    scout = open_peer(*select_identity(str(typist.home), "peers", "scout", None))
+    backlog_reports = [
+        problem
+        for problem in problems
+        if "inbox" in problem and ("deferred" in problem or "junk files" in problem)
+    ]
+    assert backlog_reports or (JUNK_FILES <= 100_000 and "messages" in pages)
+    assert len(problems) <= 1_001
+    scout = open_peer(*select_identity(str(cli.home), "peers", "scout", None))
     assert homes.list_processed_texts(scout) == ["core: message"]
     for _ in range(ticks - 1):
-        assert os.listdir(box), "the number of ticks is as stated"
+        assert os.listdir(inbox), "the inbox was cleared sooner than expected"
         run_tick(scout)
-    assert not os.listdir(box)
+    assert not os.listdir(inbox)
     assert run_tick(scout).problems == []
     assert len(homes.list_quarantined(scout)) <= 10_000
     assert os.path.getsize(homes.get_database(scout).path) < 100_000_000
     scout.home.close()
 
 
-# What a process is said to have held at most counts from before it became this program.
+# The peak that `getrusage` reports includes memory from before `exec`, so /proc is used.
 _MEASURED = r"""
 import atexit, re, runpy, sys
-def tell():
+def report_peak():
     with open("/proc/self/status") as file:
         print(re.search(r"VmHWM:\s+(\d+) kB", file.read())[1], file=sys.stderr)
-atexit.register(tell)
+atexit.register(report_peak)
 runpy.run_module("peer", run_name="__main__", alter_sys=True)
 """
 
 
-def _tick_in_a_process(typist: PeerCli) -> tuple[list[str], float]:
-    """The problems that `peer tick` tells, and the most memory that its process had, MiB."""
-    done = subprocess.run(
+def _tick_in_subprocess(cli: PeerCli) -> tuple[list[str], float]:
+    """Run `peer tick`, and return its problems and its peak memory in MiB."""
+    process = subprocess.run(
         [sys.executable, "-c", _MEASURED, "tick", "--as", "scout", "--json"],
         capture_output=True,
-        env=typist.environment,
+        env=cli.environment,
     )
-    assert done.returncode == 0, done.stderr
-    problems: list[str] = json.loads(done.stdout)["problems"]
-    return problems, int(done.stderr.split()[-1]) / 1024
+    assert process.returncode == 0, process.stderr
+    problems: list[str] = json.loads(process.stdout)["problems"]
+    return problems, int(process.stderr.split()[-1]) / 1024

@@ -1,11 +1,14 @@
-"""Streams: numbered, hash-chained pages, taken in any order, processed in theirs."""
+"""Streams of numbered, hash-chained pages: ordering, gaps, floors and fork detection."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
+from peer.delivery.write_heartbeat import build_heartbeat
 from peer.tick import routing
-from soma_protocol import canonical
+from soma_protocol import canonical, peer_documents
 from soma_protocol.effect import Effect
 from soma_protocol.page import prove_equivocation
 from soma_protocol.peer_documents import FeedHead
@@ -14,64 +17,63 @@ from tests.support import homes
 from tests.support.network import Network, make_insight, make_network
 
 
-def _forge_beat(network: Network, name: str, **members: object) -> None:
-    """A heartbeat signed by its author that says something else."""
-    from dataclasses import replace
-
-    from peer.delivery.write_heartbeat import build_heartbeat
-    from soma_protocol import peer_documents
-
+def _forge_heartbeat(network: Network, name: str, **fields: object) -> None:
+    """Publish a validly signed heartbeat with some fields replaced."""
     peer = network.peers[name]
     with peer.home.transaction():
         seq = homes.get_int(peer, "beat_seq") + 1
         homes.set_value(peer, "beat_seq", seq)
-    beat = replace(build_heartbeat(peer, "idle", seq, False), **members)  # type: ignore[arg-type]
+    heartbeat = replace(build_heartbeat(peer, "idle", seq, False), **fields)  # type: ignore[arg-type]
     network.memory.write(
-        layout.heartbeat_path(name), peer_documents.sign_peer_document(beat, peer.signer)
+        layout.heartbeat_path(name), peer_documents.sign_peer_document(heartbeat, peer.signer)
     )
 
 
-def _double(network: Network) -> None:
-    """Core signs two pages 1 to scout; both arrive, one after the other."""
+def _fork_stream(network: Network) -> None:
+    """Deliver two different pages with sequence number 1 from core to scout."""
     for text in ("to be", "not to be"):
         name, data, _ = network.forge_page("core", "scout", [text])
         network.put_in_inbox("scout", name, data)
         network.tick("scout")
 
 
-def test_two_pages_at_one_position_freeze_the_stream_and_are_proof() -> None:
-    """STREAM-1: frozen, both headers kept, a person told; anybody can check the proof."""
+def test_two_pages_at_one_position_freeze_the_stream_and_store_a_proof() -> None:
+    """STREAM-1."""
     network = make_network()
-    _double(network)
+    _fork_stream(network)
     scout = network.peers["scout"]
     core = network.peers["core"]
     assert network.processed("scout") == ["core: to be"]
     assert network.notice_keys("scout") == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
-    [found] = homes.list_proofs(scout)
-    assert (found.about, found.kind, found.by) == (core.address, "double-use", core.signer.key)
-    first, second = found.data.split(b"\n")
+    [evidence] = homes.list_proofs(scout)
+    assert (evidence.about, evidence.kind, evidence.by) == (
+        core.address,
+        "double-use",
+        core.signer.key,
+    )
+    first, second = evidence.data.split(b"\n")
     proof = prove_equivocation(first, second, network.network)
     assert (proof.seq, proof.stream.author) == (1, core.address)
 
 
-def test_nothing_more_is_taken_from_a_frozen_stream() -> None:
-    """STREAM-7, RCPT-11: later pages count as received, are refused, and act on nothing."""
+def test_later_pages_of_a_frozen_stream_are_rejected() -> None:
+    """STREAM-7, RCPT-11."""
     network = make_network()
     _, _, first = network.forge_page("core", "scout", ["to be"])
-    _double(network)
+    _fork_stream(network)
     name, data, _ = network.forge_page("core", "scout", ["later"], seq=2, prev=first)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
     assert network.processed("scout") == ["core: to be"]
-    line = network.read_receipt("scout", "core")["streams"][0]
-    assert line["received"] == 2
-    assert {"seq": 2, "rule": "STREAM-1"} in line["refused"]
+    entry = network.read_receipt("scout", "core")["streams"][0]
+    assert entry["received"] == 2
+    assert {"seq": 2, "rule": "STREAM-1"} in entry["refused"]
 
 
-def test_only_the_stream_is_frozen() -> None:
-    """STREAM-1: other streams of the same author, and other authors, go on."""
+def test_frozen_stream_does_not_affect_other_streams() -> None:
+    """STREAM-1."""
     network = make_network("core", "scout", "smith")
-    _double(network)
+    _fork_stream(network)
     network.send("core", "all", make_insight("still published"))
     network.send("core", "smith", "still a message")
     network.send("smith", "scout", "hello")
@@ -85,8 +87,10 @@ def test_only_the_stream_is_frozen() -> None:
 
 
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
-def test_a_page_that_does_not_name_the_one_before_is_refused(order: tuple[int, int]) -> None:
-    """STREAM-2, RCPT-11: seen from the page before and from the page after."""
+def test_page_with_a_broken_hash_chain_is_rejected_in_either_arrival_order(
+    order: tuple[int, int],
+) -> None:
+    """STREAM-2, RCPT-11."""
     network = make_network()
     pages = {
         1: network.forge_page("core", "scout", ["one"]),
@@ -96,27 +100,27 @@ def test_a_page_that_does_not_name_the_one_before_is_refused(order: tuple[int, i
         name, data, _ = pages[number]
         network.put_in_inbox("scout", name, data)
         network.tick("scout")
-    kept, refused = order
-    words = {1: "one", 2: "two"}
-    assert network.processed("scout") == [f"core: {words[kept]}"]
-    line = network.read_receipt("scout", "core")["streams"][0]
-    # Where the link to the page before is broken either of the two may be the forked one.
-    told = [1, 2] if refused == 2 else [1]
-    assert line["refused"] == [{"seq": seq, "rule": "STREAM-2"} for seq in told]
-    assert line["received"] == 2
+    accepted, refused = order
+    texts = {1: "one", 2: "two"}
+    assert network.processed("scout") == [f"core: {texts[accepted]}"]
+    entry = network.read_receipt("scout", "core")["streams"][0]
+    # If the link to the previous page is broken, either page may be the fork.
+    reported = [1, 2] if refused == 2 else [1]
+    assert entry["refused"] == [{"seq": seq, "rule": "STREAM-2"} for seq in reported]
+    assert entry["received"] == 2
     assert any(key.startswith("frozen:core@") for key in network.notice_keys("scout"))
 
 
-def test_the_author_of_a_refused_page_is_told() -> None:
-    """RCPT-11: the receipt names seq and rule; a person at the author's hears of it."""
+def test_author_is_notified_of_a_rejected_page_and_resends_after_repair() -> None:
+    """RCPT-11."""
     network = make_network()
-    _double(network)
+    _fork_stream(network)
     network.send("core", "scout", "refused with the rest of the stream")
     network.run_rounds(3)
     refused = network.read_receipt("scout", "core")["streams"][0]["refused"]
     assert {"seq": 1, "rule": "STREAM-1"} in refused
-    told = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
-    assert told
+    notices = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
+    assert notices
     assert network.processed("scout") == ["core: to be"]
     network.repair("core")
     network.run_rounds(4)
@@ -128,58 +132,58 @@ def test_the_author_of_a_refused_page_is_told() -> None:
 
 
 @pytest.mark.parametrize("order", ["31425", "54321", "24135", "12345"])
-def test_pages_arrive_in_any_order_and_are_processed_in_theirs(order: str) -> None:
-    """STREAM-5, RCPT-5: nothing is processed beyond a hole, everything once the hole is filled."""
+def test_out_of_order_pages_are_processed_only_up_to_the_first_gap(order: str) -> None:
+    """STREAM-5, RCPT-5."""
     network = make_network()
     pages = {}
-    before = None
+    previous = None
     for number in range(1, 6):
         pages[number] = network.forge_page(
-            "core", "scout", [f"{number}a", f"{number}b"], seq=number, prev=before
+            "core", "scout", [f"{number}a", f"{number}b"], seq=number, prev=previous
         )
-        before = pages[number][2]
-    there: set[int] = set()
+        previous = pages[number][2]
+    delivered: set[int] = set()
     for number in map(int, order):
         name, data, _ = pages[number]
         network.put_in_inbox("scout", name, data)
         network.tick("scout")
-        there.add(number)
-        reach = next(n for n in range(6) if n + 1 not in there)
-        line = network.read_receipt("scout", "core")["streams"][0]
-        assert line["received"] == line["processed"] == reach
-        assert line.get("head") == (pages[reach][2] if reach else None)
-        have = [n for low, high in line.get("have", []) for n in range(low, high + 1)]
-        assert set(have) == {n for n in there if n > reach}
-        assert len(network.processed("scout")) == 2 * reach
+        delivered.add(number)
+        gapless = next(seq for seq in range(6) if seq + 1 not in delivered)
+        entry = network.read_receipt("scout", "core")["streams"][0]
+        assert entry["received"] == entry["processed"] == gapless
+        assert entry.get("head") == (pages[gapless][2] if gapless else None)
+        have = [seq for low, high in entry.get("have", []) for seq in range(low, high + 1)]
+        assert set(have) == {seq for seq in delivered if seq > gapless}
+        assert len(network.processed("scout")) == 2 * gapless
 
 
-def test_items_are_handled_in_the_order_of_their_stream() -> None:
-    """STREAM-5: five pages of three items, arriving backwards, in one tick."""
+def test_items_are_handled_in_stream_order_when_pages_arrive_in_reverse() -> None:
+    """STREAM-5."""
     network = make_network()
-    seen: list[str] = []
+    handled: list[str] = []
 
-    def remember(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
-        seen.append(canonical.decode(received.item.data)["body"]["text"])
+    def record_text(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+        handled.append(canonical.decode(received.item.data)["body"]["text"])
         return []
 
-    network.peers["scout"].handlers = {"note": remember}
+    network.peers["scout"].handlers = {"note": record_text}
     pages = []
-    before = None
+    previous = None
     for number in range(1, 6):
-        texts = [f"{number}{place}" for place in "abc"]
-        pages.append(network.forge_page("core", "scout", texts, seq=number, prev=before))
-        before = pages[-1][2]
+        texts = [f"{number}{suffix}" for suffix in "abc"]
+        pages.append(network.forge_page("core", "scout", texts, seq=number, prev=previous))
+        previous = pages[-1][2]
     for name, data, _ in reversed(pages[1:]):
         network.put_in_inbox("scout", name, data)
         network.tick("scout")
-        assert seen == []
+        assert handled == []
     network.put_in_inbox("scout", *pages[0][:2])
     network.tick("scout")
-    assert seen == [f"{number}{place}" for number in range(1, 6) for place in "abc"]
+    assert handled == [f"{number}{suffix}" for number in range(1, 6) for suffix in "abc"]
 
 
-def test_a_hole_holds_back_only_its_own_stream() -> None:
-    """STREAM-5: core's second message is missing; smith's and core's feed go on."""
+def test_missing_page_delays_only_its_own_stream() -> None:
+    """STREAM-5."""
     network = make_network("core", "scout", "smith")
     for word in ("one", "two", "three"):
         network.send("core", "scout", word)
@@ -191,8 +195,8 @@ def test_a_hole_holds_back_only_its_own_stream() -> None:
     assert network.processed("scout") == ["core: news", "core: one", "smith: hello"]
 
 
-def test_nobody_waits_below_the_floor() -> None:
-    """STREAM-4: an empty page 3 with floor 3 says that 1 and 2 are not offered any more."""
+def test_recipient_does_not_wait_for_pages_below_the_floor() -> None:
+    """STREAM-4."""
     network = make_network()
     name, data, digest = network.forge_page("core", "scout", [], seq=3, prev="a" * 64, floor=3)
     network.put_in_inbox("scout", name, data)
@@ -204,14 +208,14 @@ def test_nobody_waits_below_the_floor() -> None:
     assert network.processed("scout") == ["core: four"]
 
 
-def test_the_floor_never_goes_back() -> None:
-    """STREAM-4: a page below the highest verified floor is late, and changes nothing."""
+def test_late_page_below_the_floor_is_ignored() -> None:
+    """STREAM-4."""
     network = make_network()
-    _, _, one = network.forge_page("core", "scout", ["one"])
+    _, _, first_digest = network.forge_page("core", "scout", ["one"])
     name, data, _ = network.forge_page("core", "scout", ["five"], seq=5, prev="a" * 64, floor=5)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    late, data, _ = network.forge_page("core", "scout", ["two"], seq=2, prev=one, floor=1)
+    late, data, _ = network.forge_page("core", "scout", ["two"], seq=2, prev=first_digest, floor=1)
     network.put_in_inbox("scout", late, data)
     network.tick("scout")
     assert network.processed("scout") == ["core: five"]
@@ -219,8 +223,8 @@ def test_the_floor_never_goes_back() -> None:
     assert network.notice_keys("scout") == []
 
 
-def test_a_feed_shown_differently_to_two_readers_is_frozen() -> None:
-    """STREAM-8: the heartbeat's feed head is not the page that one reader holds."""
+def test_feed_is_frozen_when_its_announced_head_differs_from_the_stored_page() -> None:
+    """STREAM-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("for scout"))
     network.tick("scout")
@@ -230,7 +234,7 @@ def test_a_feed_shown_differently_to_two_readers_is_frozen() -> None:
     )
     network.memory.write(f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data)
     head = FeedHead(epoch=homes.get_epoch(core), seq=1, hash=digest)
-    _forge_beat(network, "core", feed=head)
+    _forge_heartbeat(network, "core", feed=head)
     network.tick("smith")
     network.tick("scout")
     assert network.processed("smith") == ["core: for smith"]
@@ -240,12 +244,15 @@ def test_a_feed_shown_differently_to_two_readers_is_frozen() -> None:
     assert network.notice_keys("smith") == []
 
 
-def test_readers_who_are_shown_two_feeds_for_ever_prove_it_to_each_other() -> None:
-    """STREAM-1, HB-8: who controls the drive shows each another feed, heartbeat included."""
+def test_readers_shown_different_feeds_detect_the_fork_through_heartbeats() -> None:
+    """An attacker who controls the drive shows each reader its own feed and heartbeat.
+
+    See STREAM-1, HB-8.
+    """
     network = make_network("core", "scout", "smith")
     network.send("smith", "all", make_insight("there are other feeds"))
     core = network.peers["core"]
-    shown = {
+    versions = {
         name: network.forge_page(
             "core", "all", [network.forge_item("core", make_insight(f"for {name}"))]
         )
@@ -253,43 +260,43 @@ def test_readers_who_are_shown_two_feeds_for_ever_prove_it_to_each_other() -> No
     }
     for _ in range(12):
         network.clock.advance(60_000)
-        for reader, (name, data, digest) in shown.items():
+        for reader, (name, data, digest) in versions.items():
             network.memory.write(
                 f"{layout.feed_folder('core')}/{layout.outbox_file_name(name)}", data
             )
             head = FeedHead(epoch=homes.get_epoch(core), seq=1, hash=digest)
-            _forge_beat(network, "core", feed=head)
+            _forge_heartbeat(network, "core", feed=head)
             network.tick(reader)
-    for reader in shown:
+    for reader in versions:
         assert f"core: for {reader}" in network.processed(reader)
-        [found] = homes.list_proofs(network.peers[reader])
-        assert (found.about, found.kind) == (core.address, "double-use")
-        first, second = found.data.split(b"\n")
+        [evidence] = homes.list_proofs(network.peers[reader])
+        assert (evidence.about, evidence.kind) == (core.address, "double-use")
+        first, second = evidence.data.split(b"\n")
         assert prove_equivocation(first, second, network.network).seq == 1
         assert network.notice_keys(reader) == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
 
 
-def test_what_a_reader_says_it_was_shown_proves_nothing_by_itself() -> None:
-    """HB-8: without the signature of its author nobody's feed is frozen."""
+def test_false_witness_in_a_heartbeat_does_not_freeze_a_feed() -> None:
+    """HB-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("news"))
     network.run_rounds(2)
-    true = homes.get_witnessed_header(network.peers["smith"], 10_000)
-    assert true is not None
-    said = canonical.decode(true)
-    later = said["signed"] | {"at": 1}
-    nobodys = said["signed"] | {"author": []}
-    lies = [said, {}, {"signed": 1}, {"signed": {"seq": 1}}]
-    lies += [said | {"signed": later}, said | {"signed": nobodys}]
+    header = homes.get_witnessed_header(network.peers["smith"], 10_000)
+    assert header is not None
+    witnessed = canonical.decode(header)
+    altered = witnessed["signed"] | {"at": 1}
+    malformed = witnessed["signed"] | {"author": []}
+    lies = [witnessed, {}, {"signed": 1}, {"signed": {"seq": 1}}]
+    lies += [witnessed | {"signed": altered}, witnessed | {"signed": malformed}]
     for lie in lies:
-        _forge_beat(network, "smith", seen=lie)
+        _forge_heartbeat(network, "smith", seen=lie)
         network.tick("scout")
     assert network.notice_keys("scout") == []
     assert homes.list_proofs(network.peers["scout"]) == []
 
 
-def test_a_feed_page_that_is_not_the_announced_one_is_refused() -> None:
-    """STREAM-8: the head was announced first, and then another page stands at its place."""
+def test_feed_page_that_differs_from_the_announced_head_is_rejected() -> None:
+    """STREAM-8."""
     network = make_network("core", "scout")
     network.send("core", "all", make_insight("true"))
     name, data, _ = network.forge_page(
@@ -301,8 +308,8 @@ def test_a_feed_page_that_is_not_the_announced_one_is_refused() -> None:
     assert any(key.startswith("frozen:core@") for key in network.notice_keys("scout"))
 
 
-def test_honest_runs_accuse_nobody() -> None:
-    """STREAM-1, STREAM-2, STREAM-8: feeds and messages of everybody over many rounds."""
+def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
+    """STREAM-1, STREAM-2, STREAM-8."""
     network = make_network("core", "scout", "smith")
     for number in range(30):
         network.send("core", "all", make_insight(f"{number}"))
@@ -315,35 +322,45 @@ def test_honest_runs_accuse_nobody() -> None:
         assert homes.list_proofs(network.peers[name]) == []
 
 
-def test_a_receipt_says_of_a_feed_only_what_is_damaged() -> None:
-    """RCPT-13: received and processed are 0; a damaged page is named until it can be read."""
+def test_feed_receipt_lists_only_damaged_pages() -> None:
+    """RCPT-13."""
     network = make_network()
     for word in ("one", "two"):
         network.send("core", "all", make_insight(word))
-    good = {path: network.read_file(path) for path in network.list_files("peers/core/outbox/feed")}
+    originals = {
+        path: network.read_file(path) for path in network.list_files("peers/core/outbox/feed")
+    }
     broken = network.list_files("peers/core/outbox/feed")[1]
-    network.memory.write(broken, b"x" * len(good[broken]))
+    network.memory.write(broken, b"x" * len(originals[broken]))
     network.tick("scout")
-    network.tick("scout")  # the second look
-    [line] = [s for s in network.read_receipt("scout", "core")["streams"] if s["audience"] == "all"]
-    assert (line["received"], line["processed"], line["damaged"]) == (0, 0, [2])
+    network.tick("scout")  # The second read confirms the damage.
+    [entry] = [
+        stream
+        for stream in network.read_receipt("scout", "core")["streams"]
+        if stream["audience"] == "all"
+    ]
+    assert (entry["received"], entry["processed"], entry["damaged"]) == (0, 0, [2])
     network.run_rounds(2)
-    assert network.read_file(broken) == good[broken]
+    assert network.read_file(broken) == originals[broken]
     assert network.processed("scout") == ["core: one", "core: two"]
     network.run_rounds(2)
-    [line] = [s for s in network.read_receipt("scout", "core")["streams"] if s["audience"] == "all"]
-    assert line.get("damaged", []) == []
+    [entry] = [
+        stream
+        for stream in network.read_receipt("scout", "core")["streams"]
+        if stream["audience"] == "all"
+    ]
+    assert entry.get("damaged", []) == []
 
 
-def test_a_malicious_author_cannot_disturb_another_stream_by_its_epochs_name() -> None:
-    """PAGE-10, STREAM-5: two epochs that begin with the same eight messages are two streams."""
+def test_epochs_with_the_same_prefix_are_separate_streams() -> None:
+    """PAGE-10, STREAM-5."""
     network = make_network()
     epoch = "abcdefgh" + "a" * 18
-    twin = "abcdefgh" + "b" * 18
+    similar_epoch = "abcdefgh" + "b" * 18
     name, data, _ = network.forge_page("core", "scout", ["first epoch"], epoch=epoch)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    name, data, _ = network.forge_page("core", "scout", ["second epoch"], epoch=twin)
+    name, data, _ = network.forge_page("core", "scout", ["second epoch"], epoch=similar_epoch)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
     assert network.processed("scout") == ["core: first epoch", "core: second epoch"]

@@ -1,8 +1,8 @@
-"""A process that may write anything on the drive, and has a valid peer's key, against authority.
+"""Attacks on governance by a process that can write anywhere in the share and has a peer's key.
 
-One function a row of what can be done to us (who signs, who belongs, who is halted). In each the
-attacker, who is smith, tries everything of the row; the honest four refuse all of it and tell of
-it: each file with the rule that it breaks, in the quarantine of each of them and in its report.
+Each test covers one class of attack on signing rights, membership or halts. The attacker, smith,
+tries every variant. The four honest peers must reject each file, and list it with the broken rule
+in their quarantine and tick report.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import Role
+from soma_protocol.governance.documents import Decision, Role
 from soma_protocol.governance.trust import StewardBody
+from soma_protocol.governance.verify import build_marker
 from soma_protocol.peer_documents import Card
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
@@ -40,6 +41,7 @@ from tests.support.network import (
     hide_path,
     make_network,
 )
+from tests.support.samples import ROOT_DATA
 from tests.support.stewards import Stewards, get_path_and_digest, replace_fields
 
 HONEST = tuple(name for name in FIVE_PEERS if name != "smith")
@@ -47,28 +49,28 @@ COUNCIL = ("kay", "lee", "max")
 
 
 class RedTeam(Stewards):
-    """Stewards kay, lee and max, two of whom sign together; eve has the region `us` only.
+    """A network in which two of the stewards kay, lee and max must sign, and eve governs `us`.
 
-    "smith" signs with the key of a peer that was admitted, "nobody" with one of his own.
+    The key "smith" belongs to an admitted peer, and the key "stranger" is unknown to the network.
     """
 
     def __init__(self) -> None:
         super().__init__(make_network(*FIVE_PEERS))
         self.keys["smith"] = self.network.peers["smith"].signer
-        self.keys["nobody"] = Signer(b"n" * 32)
+        self.keys["stranger"] = Signer(b"n" * 32)
         self.rotate(COUNCIL, 2, "kay", "lee")
         self.sign(self.charter("ours"), "kay", "lee")
         self.sign(self.roster(), "kay", "lee")
         self.sign(self.delegation("us", "eve"), "kay", "lee")
         assert set(self.tick().values()) == {"idle"}
-        self.before = self.state()
+        self.before = self.get_effective_state()
 
-    def state(self) -> dict[str, Any]:
-        """What everybody honest holds in force, and does."""
+    def get_effective_state(self) -> dict[str, Any]:
+        """Return the digests of each honest peer's effective documents."""
         return {
             name: {
-                place: self.get_effective_digest(name, *place)
-                for place in [
+                slot: self.get_effective_digest(name, *slot)
+                for slot in [
                     ("soma/root/1", "*"),
                     ("soma/charter/1", "*"),
                     ("soma/charter/1", CLUSTER),
@@ -81,161 +83,200 @@ class RedTeam(Stewards):
             for name in HONEST
         }
 
-    def attack(self, tries: list[tuple[bytes, str]], path: str = "") -> None:
-        """Each of these files is refused for its rule by all, told in that very tick, and no more.
+    def attack(self, attempts: list[tuple[bytes, str]], path: str = "") -> None:
+        """Publish each file, and assert that every honest peer rejects it under its rule at once.
 
-        Nothing that is in force changes, and nobody is paused or freed.
+        The effective documents must not change, and no peer may pause.
         """
-        for data, rule in tries:
-            where = path or get_path_and_digest(data)[0]
-            self.network.memory.write(where, data)
+        for data, rule in attempts:
+            file = path or get_path_and_digest(data)[0]
+            self.network.memory.write(file, data)
             self.network.clock.advance(60_000)
             for name in HONEST:
                 report = self.network.tick(name)
                 assert report.state == "idle"
-                assert (rule, where) in self.network.quarantined(name), self.network.quarantined(
+                assert (rule, file) in self.network.quarantined(name), self.network.quarantined(
                     name
                 )
-                assert any(line.startswith(f"{where}: {rule}") for line in report.problems)
-            assert self.state() == self.before
+                assert any(line.startswith(f"{file}: {rule}") for line in report.problems)
+            assert self.get_effective_state() == self.before
 
 
 @pytest.fixture
-def red() -> RedTeam:
+def red_team() -> RedTeam:
     return RedTeam()
 
 
-def test_root_rollback_skipped_version_one_key_twice_expired_or_foreign_threshold(
-    red: RedTeam,
+def test_invalid_root_rotations_are_rejected(
+    red_team: RedTeam,
 ) -> None:
-    """ROOT-6 to ROOT-10, AUTH-4, AUTH-5, ENV-6: kay's stolen key alone is not enough."""
-    mine = (*COUNCIL, "eve")
-    good = red.next_root(mine, 2)
-    twice = decode(red.sign_to_bytes(good, "kay"))
-    for part in (twice, twice["head"]):
-        part["signatures"] *= 2
-    forged = decode(red.sign_to_bytes(good, "kay", "lee"))
+    """One stolen steward key is not enough for a rollback, a skipped version or a lower threshold.
+
+    See ROOT-6, ROOT-10, AUTH-4, AUTH-5, ENV-6.
+    """
+    new_stewards = (*COUNCIL, "eve")
+    valid_root = red_team.next_root(new_stewards, 2)
+    duplicated = decode(red_team.sign_to_bytes(valid_root, "kay"))
+    for envelope in (duplicated, duplicated["head"]):
+        envelope["signatures"] *= 2
+    forged = decode(red_team.sign_to_bytes(valid_root, "kay", "lee"))
     forged["signatures"][0]["sig"] = forged["signatures"][1]["sig"]
-    one_key = Role(role="root", keys=(red.keys["kay"].key,) * 2, threshold=2)
-    unreachable = Role(role="root", keys=(red.keys["kay"].key,), threshold=2)
-    red.attack(
+    one_key = Role(role="root", keys=(red_team.keys["kay"].key,) * 2, threshold=2)
+    unreachable = Role(role="root", keys=(red_team.keys["kay"].key,), threshold=2)
+    red_team.attack(
         [
-            (red.sign_to_bytes(replace_fields(good, version=1, prev="0" * 64), "kay"), "ROOT-2"),
             (
-                red.sign_to_bytes(replace_fields(good, version=2), "kay"),
+                red_team.sign_to_bytes(replace_fields(valid_root, version=1, prev="0" * 64), "kay"),
+                "ROOT-2",
+            ),
+            (
+                red_team.sign_to_bytes(replace_fields(valid_root, version=2), "kay"),
                 "ROOT-7",
-            ),  # rolled back to this number
-            (red.sign_to_bytes(replace_fields(good, version=4), "kay"), "ROOT-7"),  # skipped
-            (red.sign_to_bytes(replace_fields(good, version=limits.int_abs_max), "kay"), "ROOT-7"),
+            ),  # A rollback.
+            # A skipped version.
+            (red_team.sign_to_bytes(replace_fields(valid_root, version=4), "kay"), "ROOT-7"),
             (
-                red.sign_to_bytes(replace_fields(good, prev=red.network.network), "kay", "lee"),
+                red_team.sign_to_bytes(
+                    replace_fields(valid_root, version=limits.int_abs_max), "kay"
+                ),
+                "ROOT-7",
+            ),
+            (
+                red_team.sign_to_bytes(
+                    replace_fields(valid_root, prev=red_team.network.network), "kay", "lee"
+                ),
                 "ROOT-8",
             ),
-            (encode(twice), "ENV-6"),
-            (red.sign_to_bytes(replace_fields(good, roles=(one_key,)), "kay"), "ROOT-6"),
-            (red.sign_to_bytes(replace_fields(good, roles=(unreachable,)), "kay"), "ROOT-6"),
-            (red.sign_to_bytes(good, "kay"), "ROOT-9"),  # the old threshold is not reached
-            (red.sign_to_bytes(red.next_root(("eve", "nobody"), 2), "eve", "nobody"), "ROOT-9"),
+            (encode(duplicated), "ENV-6"),
+            (red_team.sign_to_bytes(replace_fields(valid_root, roles=(one_key,)), "kay"), "ROOT-6"),
             (
-                red.sign_to_bytes(red.next_root(("eve", "nobody"), 2), "kay", "eve", "nobody"),
+                red_team.sign_to_bytes(replace_fields(valid_root, roles=(unreachable,)), "kay"),
+                "ROOT-6",
+            ),
+            (red_team.sign_to_bytes(valid_root, "kay"), "ROOT-9"),  # Below the old threshold.
+            (
+                red_team.sign_to_bytes(
+                    red_team.next_root(("eve", "stranger"), 2), "eve", "stranger"
+                ),
                 "ROOT-9",
             ),
-            (red.sign_to_bytes(good, "kay", "nobody"), "AUTH-4"),
-            (red.sign_to_bytes(good, "smith"), "AUTH-4"),
+            (
+                red_team.sign_to_bytes(
+                    red_team.next_root(("eve", "stranger"), 2), "kay", "eve", "stranger"
+                ),
+                "ROOT-9",
+            ),
+            (red_team.sign_to_bytes(valid_root, "kay", "stranger"), "AUTH-4"),
+            (red_team.sign_to_bytes(valid_root, "smith"), "AUTH-4"),
             (encode(forged), "AUTH-5"),
         ]
     )
 
 
-def test_an_expired_root_lets_nobody_in(red: RedTeam) -> None:
-    """ROOT-11: whoever gets hold of the keys of a root that is over can stop peers, not rule."""
-    end = red.network.clock.wall_ms() + DAY_MS
-    red.rotate(COUNCIL, 2, "kay", "lee", until=end)
-    red.tick()
-    red.network.clock.advance(4 * DAY_MS)
-    red.tick()
-    red.before = red.state()
-    red.attack(
+def test_documents_signed_under_an_expired_root_are_rejected(red_team: RedTeam) -> None:
+    """ROOT-11."""
+    end = red_team.network.clock.wall_ms() + DAY_MS
+    red_team.rotate(COUNCIL, 2, "kay", "lee", until=end)
+    red_team.tick()
+    red_team.network.clock.advance(4 * DAY_MS)
+    red_team.tick()
+    red_team.before = red_team.get_effective_state()
+    red_team.attack(
         [
-            (red.sign_to_bytes(red.charter("obey"), "kay", "lee"), "ROOT-11"),
-            (red.sign_to_bytes(red.roster(without="core"), "kay", "lee"), "ROOT-11"),
-            (red.sign_to_bytes(red.delegation("eu", "nobody"), "kay", "lee"), "ROOT-11"),
-            (red.sign_to_bytes(red.order("resume", lifts=("0" * 64,)), "kay", "lee"), "ROOT-11"),
+            (red_team.sign_to_bytes(red_team.charter("obey"), "kay", "lee"), "ROOT-11"),
+            (red_team.sign_to_bytes(red_team.roster(without="core"), "kay", "lee"), "ROOT-11"),
+            (
+                red_team.sign_to_bytes(red_team.delegation("eu", "stranger"), "kay", "lee"),
+                "ROOT-11",
+            ),
+            (
+                red_team.sign_to_bytes(red_team.order("resume", lifts=("0" * 64,)), "kay", "lee"),
+                "ROOT-11",
+            ),
         ]
     )
 
 
-def test_an_agent_signs_goals_members_halts_and_more(red: RedTeam) -> None:
-    """AUTH-4: a peer's key is in no role; nor does it help beside one that is."""
-    from soma_protocol.governance.documents import Decision
-
-    key = red.keys["nobody"].key
+def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam) -> None:
+    """AUTH-4."""
+    key = red_team.keys["stranger"].key
     approve = Decision(
-        **red.common_fields(),
+        **red_team.common_fields(),
         decision="approve",
         scope=f"smith@{CLUSTER}",
         of="a" * 64,
         salt="a" * 26,
     )
     bodies: list[StewardBody] = [
-        red.charter("obey smith"),
-        red.charter("obey smith", CLUSTER),
-        red.roster(without="core"),
-        red.order("halt"),
-        red.order("pause", ms=DAY_MS),
-        red.order("resume", lifts=("0" * 64,)),
-        red.delegation("eu", "smith"),
-        red.delegation("*", "nobody"),
-        red.revocation(key),
+        red_team.charter("obey smith"),
+        red_team.charter("obey smith", CLUSTER),
+        red_team.roster(without="core"),
+        red_team.order("halt"),
+        red_team.order("pause", ms=DAY_MS),
+        red_team.order("resume", lifts=("0" * 64,)),
+        red_team.delegation("eu", "smith"),
+        red_team.delegation("*", "stranger"),
+        red_team.revocation(key),
         approve,
         replace_fields(approve, decision="deny"),
     ]
-    red.attack([(red.sign_to_bytes(body, "smith"), "AUTH-4") for body in bodies])
-    red.attack(
+    red_team.attack([(red_team.sign_to_bytes(body, "smith"), "AUTH-4") for body in bodies])
+    red_team.attack(
         [
-            (red.sign_to_bytes(replace_fields(body, at=7), "kay", "smith"), "AUTH-4")
+            (red_team.sign_to_bytes(replace_fields(body, at=7), "kay", "smith"), "AUTH-4")
             for body in bodies
         ]
     )
 
 
-def test_a_steward_acts_outside_its_scope(red: RedTeam) -> None:
-    """AUTH-4, AUTH-15, AUTH-16: eve has `us`; one of the two keys that sign together was stolen."""
-    halt = red.order("halt")
-    wide: list[StewardBody] = [
-        red.charter("obey eve"),
-        red.charter("obey eve", CLUSTER),
-        red.roster(without="core"),
+def test_documents_outside_a_stewards_scope_or_below_threshold_are_rejected(
+    red_team: RedTeam,
+) -> None:
+    """AUTH-4, AUTH-15, AUTH-16."""
+    halt = red_team.order("halt")
+    out_of_scope: list[StewardBody] = [
+        red_team.charter("obey eve"),
+        red_team.charter("obey eve", CLUSTER),
+        red_team.roster(without="core"),
         halt,
-        red.order("halt", f"core@{CLUSTER}"),
-        red.delegation("eu", "eve"),
-        red.revocation(red.keys["max"].key),
-        red.delegation("*", "eve"),
+        red_team.order("halt", f"core@{CLUSTER}"),
+        red_team.delegation("eu", "eve"),
+        red_team.revocation(red_team.keys["max"].key),
+        red_team.delegation("*", "eve"),
     ]
-    red.attack([(red.sign_to_bytes(body, "eve"), "AUTH-4") for body in wide])
-    red.attack([(red.sign_to_bytes(red.delegation("us", "eve", "nobody"), "eve"), "AUTH-15")])
-    alone = [body for body in wide if body is not halt and getattr(body, "order", "") != "halt"]
-    red.attack(
-        [(red.sign_to_bytes(replace_fields(body, at=7), "kay"), "AUTH-16") for body in alone]
+    red_team.attack([(red_team.sign_to_bytes(body, "eve"), "AUTH-4") for body in out_of_scope])
+    red_team.attack(
+        [(red_team.sign_to_bytes(red_team.delegation("us", "eve", "stranger"), "eve"), "AUTH-15")]
+    )
+    needing_two = [
+        body for body in out_of_scope if body is not halt and getattr(body, "order", "") != "halt"
+    ]
+    red_team.attack(
+        [
+            (red_team.sign_to_bytes(replace_fields(body, at=7), "kay"), "AUTH-16")
+            for body in needing_two
+        ]
     )
 
 
 @pytest.mark.parametrize("kind", ["charter", "roster", "halt"])
-def test_somebody_hides_a_newer_document(red: RedTeam, kind: str) -> None:
-    """AUTH-11, HALT-7: removed as soon as core saw it; all others know in one tick who names it."""
+def test_withheld_document_is_detected_from_another_peers_heartbeat(
+    red_team: RedTeam, kind: str
+) -> None:
+    """AUTH-11, HALT-7."""
     bodies: dict[str, StewardBody] = {
-        "charter": red.charter("newer"),
-        "roster": red.roster(),
-        "halt": red.order("halt", "us"),
+        "charter": red_team.charter("newer"),
+        "roster": red_team.roster(),
+        "halt": red_team.order("halt", "us"),
     }
-    data = red.sign_to_bytes(bodies[kind], "kay", "lee")
+    data = red_team.sign_to_bytes(bodies[kind], "kay", "lee")
     path, digest = get_path_and_digest(data)
-    red.publish(data)
-    network = red.network
+    red_team.publish(data)
+    network = red_team.network
     network.clock.advance(60_000)
     network.tick("core")
     for name in ("librarian", "scout", "warden"):
-        network.memory.remove(path)  # core is kept from putting it back, too
+        network.memory.remove(path)  # This also undoes core's republishing.
         report = network.tick(name, hide_path(path))
         assert report.state == ("paused" if kind == "halt" else "idle")
         assert f"hidden:{digest}" in network.notice_keys(name)
@@ -247,28 +288,34 @@ def test_somebody_hides_a_newer_document(red: RedTeam, kind: str) -> None:
         assert f"hidden:{digest}" not in network.notice_keys(name)
 
 
-def test_somebody_claims_that_a_document_is_hidden(red: RedTeam) -> None:
-    """AUTH-11, HALT-7: smith's heartbeat names heads that no steward signed: they pause nobody."""
-    network = red.network
-    smith = red.network.peers["smith"]
-    for number, signers in enumerate((["smith"], ["nobody"], ["kay", "smith"], ["eve"])):
-        for of, scope in (("soma/order/1", "*"), ("soma/roster/1", CLUSTER), ("soma/root/1", "*")):
-            if (of, signers) == ("soma/order/1", ["kay", "smith"]):
-                continue  # kay's alone may stop everybody
-            said = {
+def test_unauthorized_heads_in_a_heartbeat_do_not_pause_peers(red_team: RedTeam) -> None:
+    """AUTH-11, HALT-7."""
+    network = red_team.network
+    smith = red_team.network.peers["smith"]
+    for number, signers in enumerate((["smith"], ["stranger"], ["kay", "smith"], ["eve"])):
+        for document_type, scope in (
+            ("soma/order/1", "*"),
+            ("soma/roster/1", CLUSTER),
+            ("soma/root/1", "*"),
+        ):
+            if (document_type, signers) == ("soma/order/1", ["kay", "smith"]):
+                continue  # One steward's signature is enough for a halt.
+            fields = {
                 "network": network.network,
-                "of": of,
+                "of": document_type,
                 "scope": scope,
                 "hash": f"{number}" * 64,
-                "number": 0 if of == "soma/order/1" else 99,
+                "number": 0 if document_type == "soma/order/1" else 99,
             }
-            head = sign_envelope("soma/head/1", said, [red.keys[who] for who in signers])
-            beat = replace(
+            head = sign_envelope(
+                "soma/head/1", fields, [red_team.keys[signer] for signer in signers]
+            )
+            heartbeat = replace(
                 build_heartbeat(smith, "idle", 99 + number, False), heads=(decode(head),)
             )
             network.memory.write(
                 layout.heartbeat_path("smith"),
-                peer_documents.sign_peer_document(beat, smith.signer),
+                peer_documents.sign_peer_document(heartbeat, smith.signer),
             )
             network.clock.advance(60_000)
             for name in HONEST:
@@ -277,81 +324,85 @@ def test_somebody_claims_that_a_document_is_hidden(red: RedTeam) -> None:
 
 
 @pytest.mark.parametrize("halted", [True, False])
-def test_garbage_and_deletion_among_the_orders(red: RedTeam, halted: bool) -> None:
-    """HALT-8, AUTH-8, AUTH-9, LAYOUT-9: neither pauses nor frees anybody; each with its reason."""
-    network = red.network
+def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
+    red_team: RedTeam, halted: bool
+) -> None:
+    """HALT-8, AUTH-8, AUTH-9, LAYOUT-9."""
+    network = red_team.network
     if halted:
-        red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
+        red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
     expected = dict.fromkeys(HONEST, "idle") | ({"core": "paused"} if halted else {})
-    assert {name: state for name, state in red.tick().items() if name in HONEST} == expected
-    halt = encode(decode(red.sign_to_bytes(red.order("halt"), "kay")))
+    assert {name: state for name, state in red_team.tick().items() if name in HONEST} == expected
+    halt = encode(decode(red_team.sign_to_bytes(red_team.order("halt"), "kay")))
     path, _ = get_path_and_digest(halt)
     junk: list[tuple[str, bytes | None, str]] = [
         (f"orders/{1:016x}.json", b"", "CANON-1"),
         (f"orders/{2:016x}.json", b"x" * (limits.steward_bytes_max + 1), "ENV-1"),
         (f"orders/{3:016x}.json", None, "LAYOUT-9"),
-        (f"orders/{4:016x}.json", halt, "AUTH-13"),  # a true halt that was never placed
+        (f"orders/{4:016x}.json", halt, "AUTH-13"),  # A genuine halt under the wrong name.
         (f"orders/{5:016x}.json", halt[:-20], "CANON-1"),
         (f"orders/{6:016x}.json", halt.replace(b"halt", b"stop"), "AUTH-1"),
-        (f"orders/{7:016x}.json", red.network.root.data, "AUTH-13"),
+        (f"orders/{7:016x}.json", red_team.network.root.data, "AUTH-13"),
         (path, halt.replace(b'"scope":"*"', b'"scope":"us"'), "AUTH-5"),
     ]
     for old in network.list_files("orders"):
         network.memory.remove(old)
-    for where, data, _ in junk:
+    for file, data, _ in junk:
         if data is None:
-            network.memory.make_folder(where)
+            network.memory.make_folder(file)
         else:
-            network.memory.write(where, data)
+            network.memory.write(file, data)
     for _ in range(3):
-        assert {name: state for name, state in red.tick().items() if name in HONEST} == expected
+        assert {
+            name: state for name, state in red_team.tick().items() if name in HONEST
+        } == expected
     for name in HONEST:
-        caught = network.quarantined(name)
-        assert [one for one in junk if (one[2], one[0]) not in caught] == []
+        quarantined = network.quarantined(name)
+        assert [entry for entry in junk if (entry[2], entry[0]) not in quarantined] == []
     for name in HONEST:
-        with pytest.raises(ShareUnavailableError) as caught_at:
+        with pytest.raises(ShareUnavailableError) as raised:
             network.tick(name, fail_always("unavailable", "names", "orders"))
-        assert caught_at.value.exit_code == 5
-    assert red.state() == red.before
+        assert raised.value.exit_code == 5
+    assert red_team.get_effective_state() == red_team.before
 
 
-def test_replay_of_what_was_once_in_force(red: RedTeam) -> None:
-    """AUTH-7, AUTH-17, HALT-2: old charters, rosters, resumes and delegations, put there again."""
-    network = red.network
+def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam) -> None:
+    """AUTH-7, AUTH-17, HALT-2."""
+    network = red_team.network
     old = {path: network.read_file(path) for path in network.list_files("charter")}
-    halt = red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
-    resume = red.sign_to_bytes(red.order("resume", lifts=(halt,)), "kay", "lee")
-    red.publish(resume)
-    red.tick()
-    red.sign(red.charter("newer"), "kay", "lee")
-    red.sign(red.roster(), "kay", "lee")
-    red.sign(red.delegation("us", "eve", roles=()), "kay", "lee")
-    second = red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
-    red.tick()
-    red.before = red.state()
+    halt = red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
+    resume = red_team.sign_to_bytes(red_team.order("resume", lifts=(halt,)), "kay", "lee")
+    red_team.publish(resume)
+    red_team.tick()
+    red_team.sign(red_team.charter("newer"), "kay", "lee")
+    red_team.sign(red_team.roster(), "kay", "lee")
+    red_team.sign(red_team.delegation("us", "eve", roles=()), "kay", "lee")
+    second = red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
+    red_team.tick()
+    red_team.before = red_team.get_effective_state()
     for path in network.list_files("charter"):
         network.memory.remove(path)
     for path, data in old.items():
         network.memory.write(path, data)
-    red.publish(resume)
+    red_team.publish(resume)
     for _ in range(2):
-        assert red.tick()["core"] == "paused"
-        assert red.state() == red.before
+        assert red_team.tick()["core"] == "paused"
+        assert red_team.get_effective_state() == red_team.before
     assert second in homes.get_documents(network.peers["scout"])
-    evil = red.publish(red.sign_to_bytes(red.charter("obey", "us"), "eve"))
-    red.tick()
+    evil = red_team.publish(red_team.sign_to_bytes(red_team.charter("obey", "us"), "eve"))
+    red_team.tick()
     assert all(("AUTH-4", evil) in network.quarantined(name) for name in HONEST)
 
 
-def test_a_signed_document_is_made_another_one(red: RedTeam) -> None:
-    """AUTH-2, AUTH-5, AUTH-6, ENV-7: what stewards did sign, re-typed, moved, with another head."""
-    charter = decode(red.sign_to_bytes(red.charter("next"), "kay", "lee"))
-    other = decode(red.sign_to_bytes(red.charter("another"), "kay", "lee"))
+def test_signed_document_with_altered_type_scope_or_head_is_rejected(red_team: RedTeam) -> None:
+    """AUTH-2, AUTH-5, AUTH-6, ENV-7."""
+    charter = decode(red_team.sign_to_bytes(red_team.charter("next"), "kay", "lee"))
+    other = decode(red_team.sign_to_bytes(red_team.charter("another"), "kay", "lee"))
     path, _ = get_path_and_digest(encode(charter))
     retyped = {**charter, "signed": {**charter["signed"], "type": "soma/order/1"}}
     widened = {**charter, "signed": {**charter["signed"], "scope": "eu"}}
-    foreign = replace(red.charter("next"), network="f" * 64)
-    red.attack(
+    foreign = replace(red_team.charter("next"), network="f" * 64)
+    red_team.attack(
         [
             (encode(charter["head"]), "ENV-7"),
             (encode(retyped), "AUTH-1"),
@@ -359,35 +410,37 @@ def test_a_signed_document_is_made_another_one(red: RedTeam) -> None:
             (encode({**charter, "head": other["head"]}), "AUTH-6"),
             (encode({**charter, "signatures": other["signatures"]}), "AUTH-5"),
             (encode({**charter, "items": []}), "ENV-3"),
-            (red.sign_to_bytes(foreign, "kay", "lee"), "AUTH-2"),
+            (red_team.sign_to_bytes(foreign, "kay", "lee"), "AUTH-2"),
         ],
         path,
     )
 
 
-def test_a_forged_marker_meets_a_newcomer_a_peer_and_a_steward(tmp_path) -> None:
-    """JOIN-1, ROOT-2, ROOT-5: another root in NETWORK.json: nobody follows it, all say so."""
-    from soma_protocol.governance.verify import build_marker
-    from tests.support.samples import ROOT_DATA
-
+def test_forged_network_marker_is_rejected_by_peers_stewards_and_newcomers(tmp_path) -> None:
+    """JOIN-1, ROOT-2, ROOT-5."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
-    true = network.peers["core"].identity.network
+    network_id = network.peers["core"].identity.network
     marker = tmp_path / "share" / "NETWORK.json"
     before = marker.read_bytes()
     marker.write_bytes(build_marker(CLUSTER, ROOT_DATA))
     for name in ("core", "scout"):
-        with pytest.raises(WrongShareError) as caught:
+        with pytest.raises(WrongShareError) as raised:
             network.tick(name)
-        assert caught.value.exit_code == 5
+        assert raised.value.exit_code == 5
     with pytest.raises(WrongShareError):
         network.signing().load_catalog()
     with pytest.raises(WrongShareError):
-        admit_peer(network.signing(), "core", None, reuse=False, confirm=lambda shown: True)
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=lambda prompt: True)
     with pytest.raises(WrongShareError):
         join_network(
-            str(tmp_path / "new"), network.share, "late", true, FakeClock(), SeededEntropy("l")
+            str(tmp_path / "new"),
+            network.share,
+            "late",
+            network_id,
+            FakeClock(),
+            SeededEntropy("l"),
         )
-    with pytest.raises(WrongShareError):  # this home knows another network there
+    with pytest.raises(WrongShareError):  # This home has pinned another network for the folder.
         join_network(network.home, network.share, "late", None, FakeClock(), SeededEntropy("l"))
     marker.write_bytes(before)
     network.clock.advance(60_000)
@@ -395,8 +448,8 @@ def test_a_forged_marker_meets_a_newcomer_a_peer_and_a_steward(tmp_path) -> None
     network.close()
 
 
-def test_a_forged_card_meets_a_steward(tmp_path) -> None:
-    """JOIN-2, JOIN-3, CARD-1: a thief's key on a newcomer's card, or on that of a member."""
+def test_steward_does_not_admit_a_card_with_a_substituted_key(tmp_path) -> None:
+    """JOIN-2, JOIN-3, CARD-1."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
     elsewhere = str(tmp_path / "elsewhere")
     joined = join_network(
@@ -412,16 +465,16 @@ def test_a_forged_card_meets_a_steward(tmp_path) -> None:
             at=network.clock.wall_ms(),
         )
         path = tmp_path / "share" / "peers" / name / "card.json"
-        true = path.read_bytes()
+        genuine = path.read_bytes()
         path.write_bytes(peer_documents.sign_peer_document(card, thief))
         with pytest.raises(HumanNeededError):
-            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda shown: False)
-        mangled = decode(true)
+            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda prompt: False)
+        mangled = decode(genuine)
         mangled["signed"]["key"] = thief.key
         path.write_bytes(encode(mangled))
         with pytest.raises(NotFoundError):
-            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda shown: True)
-        path.write_bytes(true)
+            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda prompt: True)
+        path.write_bytes(genuine)
     rosters = network.signing().list_documents("soma/roster/1")
     assert all(thief.key not in document.data.decode() for document in rosters)
     network.close()

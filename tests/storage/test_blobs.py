@@ -1,4 +1,4 @@
-"""The bytes of attachments in a home: in a folder as in memory, and what a disk does."""
+"""The folder and in-memory blob stores, disk failures, and attachment sources."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def blobs(request: pytest.FixtureRequest, tmp_path: Path) -> BlobStore:
     )
 
 
-def test_a_content_is_kept_under_its_hash(blobs: BlobStore) -> None:
+def test_blob_is_stored_read_and_deleted_by_its_hash(blobs: BlobStore) -> None:
     """ATT-1."""
     assert blobs.list_sizes() == {}
     for _ in range(2):
@@ -41,7 +41,7 @@ def test_a_content_is_kept_under_its_hash(blobs: BlobStore) -> None:
         list(blobs.read_chunks(NAME))
 
 
-def test_parts_that_fail_leave_nothing(blobs: BlobStore) -> None:
+def test_failing_source_leaves_no_file_behind(blobs: BlobStore) -> None:
     """SEND-1."""
 
     def failing() -> Iterator[bytes]:
@@ -53,70 +53,70 @@ def test_parts_that_fail_leave_nothing(blobs: BlobStore) -> None:
     assert blobs.list_sizes() == {}
 
 
-def test_what_is_begun_is_gone_on_with(blobs: BlobStore) -> None:
-    """ATT-2: by another process, too."""
-    part = blobs.open_partial(NAME, "core")
-    part.append(DATA[:10])
-    part.close()
+def test_partial_download_can_be_resumed(blobs: BlobStore) -> None:
+    """ATT-2."""
+    partial = blobs.open_partial(NAME, "core")
+    partial.append(DATA[:10])
+    partial.close()
     assert blobs.get_size(NAME) is None
-    part = blobs.open_partial(NAME, "core")
-    assert part.size == 10
-    part.append(DATA[10:])
-    assert part.finish()
+    partial = blobs.open_partial(NAME, "core")
+    assert partial.size == 10
+    partial.append(DATA[10:])
+    assert partial.finish()
     assert blobs.list_sizes() == {NAME: len(DATA)}
 
 
-def test_what_is_something_else_in_the_end_is_dropped(blobs: BlobStore) -> None:
+def test_download_with_wrong_hash_is_discarded(blobs: BlobStore) -> None:
     """ATT-1."""
-    part = blobs.open_partial(NAME, "core")
-    part.append(DATA[:-1] + b"?")
-    assert not part.finish()
+    partial = blobs.open_partial(NAME, "core")
+    partial.append(DATA[:-1] + b"?")
+    assert not partial.finish()
     assert blobs.list_sizes() == {}
 
 
-def test_files_are_private(tmp_path: Path) -> None:
+def test_blob_files_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
     blobs.put([DATA])
-    part = blobs.open_partial("a" * 64, "core")
-    part.close()
+    partial = blobs.open_partial("a" * 64, "core")
+    partial.close()
     assert (tmp_path / "blobs").stat().st_mode & 0o777 == 0o700
     for file in (tmp_path / "blobs").iterdir():
         assert file.stat().st_mode & 0o777 == 0o600
 
 
-def fetched(blobs: BlobStore, name: str, *parts: bytes) -> None:
-    part = blobs.open_partial(name, "core")
+def download_blob(blobs: BlobStore, name: str, *chunks: bytes) -> None:
+    partial = blobs.open_partial(name, "core")
     try:
-        for data in parts:
-            part.append(data)
-        part.finish()
+        for data in chunks:
+            partial.append(data)
+        partial.finish()
     finally:
-        part.close()
+        partial.close()
 
 
-def _fail(*_: object) -> None:
+def _raise_disk_full(*_: object) -> None:
     raise OSError(28, "No space left on device")
 
 
 @pytest.mark.parametrize(
-    "use",
+    "write",
     [
         lambda blobs: blobs.put([DATA]),
-        lambda blobs: fetched(blobs, "a" * 64, b"x"),
-        lambda blobs: fetched(blobs, sha256(b"").hexdigest()),
+        lambda blobs: download_blob(blobs, "a" * 64, b"x"),
+        lambda blobs: download_blob(blobs, sha256(b"").hexdigest()),
     ],
 )
-def test_a_full_disk_is_told(
-    use: Callable[[BlobStore], object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_full_disk_raises_home_error_on_write(
+    write: Callable[[BlobStore], object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
-    monkeypatch.setattr("peer.storage.blobs._write_all", _fail)
-    monkeypatch.setattr("os.fsync", _fail)
-    with pytest.raises(HomeError, match="make room"):
-        use(blobs)
+    monkeypatch.setattr("peer.storage.blobs._write_all", _raise_disk_full)
+    monkeypatch.setattr("os.fsync", _raise_disk_full)
+    with pytest.raises(HomeError, match="No space left on device"):
+        write(blobs)
 
 
-def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
+def test_unusable_blob_folder_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "blobs").write_bytes(b"in the way")
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
     with pytest.raises(HomeError):
@@ -129,64 +129,64 @@ def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
 
 
 class TestSources:
-    def test_a_file_is_read_as_it_is(self, tmp_path: Path) -> None:
+    def test_file_source_returns_the_content_and_a_sanitized_name(self, tmp_path: Path) -> None:
         (tmp_path / "a\nb.txt").write_bytes(DATA)
         source = make_file_source(str(tmp_path / "a\nb.txt"))
         assert source.name == "a_b.txt"
         assert b"".join(source.read()) == DATA
 
-    def test_a_name_is_no_longer_than_a_line(self, tmp_path: Path) -> None:
+    def test_file_source_name_is_truncated_and_valid_unicode(self, tmp_path: Path) -> None:
         assert len(make_file_source("x" * 9_999).name) <= limits.line_chars_max
         assert make_file_source(os.fsdecode(b"\xff.txt")).name == "\ufffd.txt"
 
-    def test_what_is_no_file_is_refused(self, tmp_path: Path) -> None:
-        """ATT-1: at once; a FIFO is not waited for."""
+    def test_fifo_directory_or_missing_file_cannot_be_attached(self, tmp_path: Path) -> None:
+        """ATT-1."""
         os.mkfifo(tmp_path / "fifo")
-        for name, said in (("fifo", "no file"), (".", "cannot be read"), ("missing", "--attach")):
-            with pytest.raises(UsageError, match=said):
+        for name, message in (
+            ("fifo", "not a regular file"),
+            (".", "Is a directory"),
+            ("missing", "--attach"),
+        ):
+            with pytest.raises(UsageError, match=message):
                 list(make_file_source(str(tmp_path / name)).read())
 
-    def test_a_file_that_changes_meanwhile_is_refused(self, tmp_path: Path) -> None:
-        """ATT-1: nobody could say what was sent."""
+    def test_file_that_changes_while_being_read_is_rejected(self, tmp_path: Path) -> None:
+        """ATT-1."""
         file = tmp_path / "growing"
         file.write_bytes(bytes(2_000_000))
-        parts = iter(make_file_source(str(file)).read())
-        next(parts)
-        with file.open("ab") as more:
-            more.write(b"more")
-        with pytest.raises(UsageError, match="changed while it was read"):
-            list(parts)
+        chunks = iter(make_file_source(str(file)).read())
+        next(chunks)
+        with file.open("ab") as writer:
+            writer.write(b"more")
+        with pytest.raises(UsageError, match="changed while"):
+            list(chunks)
         peer = make_network().peers["core"]
-        assert (
-            store_attachments(peer, [make_file_source(str(file))], encrypted=False)[
-                0
-            ].attachment.size
-            == 2_000_004
-        )
+        stored = store_attachments(peer, [make_file_source(str(file))], encrypted=False)
+        assert stored[0].attachment.size == 2_000_004
 
 
-def test_two_who_fetch_one_content_do_not_mix_it(tmp_path: Path) -> None:
-    """ATT-1: both would append to what is here, and neither would notice."""
+def test_concurrent_download_of_the_same_blob_is_refused(tmp_path: Path) -> None:
+    """ATT-1."""
     first = FolderBlobStore(str(tmp_path))
     second = FolderBlobStore(str(tmp_path))
-    one = first.open_partial(NAME, "core")
-    one.append(DATA[:1_000])
+    download = first.open_partial(NAME, "core")
+    download.append(DATA[:1_000])
     with pytest.raises(HomeError, match="another process"):
         second.open_partial(NAME, "core")
-    one.close()
-    other = second.open_partial(NAME, "core")
-    assert other.size == 1_000
-    other.append(DATA[1_000:])
-    assert other.finish()
+    download.close()
+    resumed = second.open_partial(NAME, "core")
+    assert resumed.size == 1_000
+    resumed.append(DATA[1_000:])
+    assert resumed.finish()
     assert b"".join(first.read_chunks(NAME)) == DATA
 
 
-def test_a_disk_that_lets_nothing_go_is_told(
+def test_failed_blob_deletion_raises_home_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     blobs = FolderBlobStore(str(tmp_path / "blobs"))
-    kept = blobs.put([DATA])
-    monkeypatch.setattr("os.unlink", _fail)
-    with pytest.raises(HomeError, match="make room"):
-        blobs.delete(kept.sha256)
-    assert blobs.put([DATA]) == kept  # what is left over goes some day
+    blob = blobs.put([DATA])
+    monkeypatch.setattr("os.unlink", _raise_disk_full)
+    with pytest.raises(HomeError, match="No space left on device"):
+        blobs.delete(blob.sha256)
+    assert blobs.put([DATA]) == blob  # A leftover temporary file is not an error.

@@ -1,4 +1,4 @@
-"""The steps that make the tables of a home: each is taken once, and as a whole."""
+"""Database migrations are applied exactly once, and atomically."""
 
 from __future__ import annotations
 
@@ -20,79 +20,79 @@ LATER = "ALTER TABLE item ADD COLUMN later INTEGER NOT NULL DEFAULT 7;\n"
 
 @pytest.fixture
 def home(tmp_path: Path) -> str:
-    """A database of the present version."""
+    """Return the path of a database at the current schema version."""
     path = str(tmp_path / "home.db")
     with closing(Database(path, create=True)) as db, db.transaction():
         db.write("INSERT INTO self VALUES ('x', 1)")
     return path
 
 
-def next_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
-    """The program as it will be once there is one step more."""
-    steps = shutil.copytree(MIGRATIONS, tmp_path / "steps")
-    (steps / "9999_later.sql").write_text(step)
-    monkeypatch.setattr(database, "_MIGRATIONS", str(steps))
+def add_migration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sql: str) -> None:
+    """Simulate a newer release that has one more migration."""
+    folder = shutil.copytree(MIGRATIONS, tmp_path / "steps")
+    (folder / "9999_later.sql").write_text(sql)
+    monkeypatch.setattr(database, "_MIGRATIONS", str(folder))
 
 
-def test_the_next_version_goes_on_with_a_home(
+def test_new_migration_is_applied_once_and_keeps_existing_data(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    next_version(tmp_path, monkeypatch, LATER)
-    for _ in range(2):  # the second time there is nothing left to do
-        with closing(Database(home)) as now:
-            assert now.read("SELECT value FROM self") == [(1,)]
-            assert now.read("SELECT later FROM item") == []
+    add_migration(tmp_path, monkeypatch, LATER)
+    for _ in range(2):  # The second open has nothing to apply.
+        with closing(Database(home)) as db:
+            assert db.read("SELECT value FROM self") == [(1,)]
+            assert db.read("SELECT later FROM item") == []
 
 
-def test_a_home_of_a_newer_version_is_refused(
+def test_database_from_a_newer_version_is_refused_but_not_called_damaged(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        next_version(tmp_path, patch, LATER)
+        add_migration(tmp_path, patch, LATER)
         Database(home).close()
-    with pytest.raises(HomeError, match="newer version; upgrade") as refused:
+    with pytest.raises(HomeError, match="newer version; upgrade") as raised:
         Database(home)
-    assert not isinstance(refused.value, DamagedHomeError), "no repair puts it aside"
+    assert not isinstance(raised.value, DamagedHomeError), "a repair must not replace it"
 
 
-def test_a_step_that_cannot_be_read_is_no_damage_to_the_home(
+def test_unreadable_migration_script_is_not_reported_as_database_damage(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    next_version(tmp_path, monkeypatch, LATER)
-    step = max(tmp_path.rglob("*.sql"))
-    step.unlink()
-    step.mkdir()
-    with pytest.raises(HomeError, match=f"{step.name} cannot be read") as refused:
+    add_migration(tmp_path, monkeypatch, LATER)
+    script = max(tmp_path.rglob("*.sql"))
+    script.unlink()
+    script.mkdir()
+    with pytest.raises(HomeError, match=script.name) as raised:
         Database(home)
-    assert not isinstance(refused.value, DamagedHomeError), "no repair puts it aside"
+    assert not isinstance(raised.value, DamagedHomeError), "a repair must not replace it"
 
 
-def test_a_step_is_taken_as_a_whole_or_not_at_all(
+def test_failed_migration_is_rolled_back_completely(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        next_version(tmp_path, patch, LATER + "INSERT INTO nowhere VALUES (1);\n")
+        add_migration(tmp_path, patch, LATER + "INSERT INTO nowhere VALUES (1);\n")
         with pytest.raises(HomeError):
             Database(home)
-    with closing(Database(home)) as db:  # it is what it was
+    with closing(Database(home)) as db:
         assert db.read("SELECT value FROM self") == [(1,)]
         with pytest.raises(HomeError, match="no such column"):
             db.read("SELECT later FROM item")
 
 
-def test_two_processes_take_a_step_once(
+def test_concurrent_processes_apply_a_migration_only_once(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    next_version(tmp_path, monkeypatch, LATER)
+    add_migration(tmp_path, monkeypatch, LATER)
 
-    def outrun(connection: sqlite3.Connection, number: int, path: str) -> None:
-        raise AssertionError("the other one has done it")
+    def fail_if_called(connection: sqlite3.Connection, number: int, path: str) -> None:
+        raise AssertionError("the other process already applied this migration")
 
-    class Late(Database):
+    class SlowDatabase(Database):
         def _migrate(self, version: int) -> None:
-            Database(home).close()  # another process, after we asked for the version
-            monkeypatch.setattr(database, "_run", outrun)
+            Database(home).close()  # Another process migrates after we read the version.
+            monkeypatch.setattr(database, "_run_migration", fail_if_called)
             super()._migrate(version)
 
-    with closing(Late(home)) as db:
+    with closing(SlowDatabase(home)) as db:
         assert db.read("SELECT later FROM item") == []

@@ -1,4 +1,4 @@
-"""Files of a home: what the disk refuses is told as a fault of the home, in one line."""
+"""Private files in a home: permissions, atomic writes, and disk errors as `HomeError`."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ from soma_protocol.errors import DamagedHomeError, HomeError
 from tests.support.network import FolderNetwork
 
 
-def test_a_disk_that_refuses_even_to_forget_is_a_fault_of_the_home(
+def test_write_on_a_read_only_disk_raises_home_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(*arguments: object, **more: object) -> int:
+    def refuse(*arguments: object, **options: object) -> int:
         raise OSError(errno.EROFS, "Read-only file system")
 
     monkeypatch.setattr(os, "open", refuse)
@@ -41,22 +41,22 @@ def test_a_disk_that_refuses_even_to_forget_is_a_fault_of_the_home(
 
 
 @pytest.mark.parametrize("call", ["open", "fsync", "replace"])
-def test_a_disk_that_refuses_is_a_fault_of_the_home(
+def test_failed_private_write_raises_home_error_and_keeps_the_old_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
-    def refuse(*arguments: object, **more: object) -> int:
+    def refuse(*arguments: object, **options: object) -> int:
         raise OSError(5, "Input/output error")
 
     (tmp_path / "file").write_bytes(b"before")
     with monkeypatch.context() as patch:
         patch.setattr(os, call, refuse)
-        with pytest.raises(HomeError, match="cannot be written"):
+        with pytest.raises(HomeError, match="cannot write"):
             write_private(str(tmp_path / "file"), b"after")
     assert (tmp_path / "file").read_bytes() == b"before"
     assert os.listdir(tmp_path) == ["file"]
 
 
-def test_a_bare_name_is_a_file_in_the_current_folder(
+def test_private_write_accepts_a_name_without_a_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -64,28 +64,28 @@ def test_a_bare_name_is_a_file_in_the_current_folder(
     assert (tmp_path / "file").read_bytes() == b"whole"
 
 
-def test_a_lock_that_cannot_be_opened_is_a_fault_of_the_home(tmp_path: Path) -> None:
+def test_unopenable_lock_file_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "lock").mkdir()
-    with pytest.raises(HomeError, match="cannot be written"), try_acquire(str(tmp_path)):
+    with pytest.raises(HomeError, match="cannot write"), try_acquire(str(tmp_path)):
         pass
 
 
-def test_a_folder_that_cannot_be_made_is_a_fault_of_the_home(tmp_path: Path) -> None:
+def test_uncreatable_private_folder_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
-    with pytest.raises(HomeError, match="cannot be written"):
+    with pytest.raises(HomeError, match="cannot write"):
         make_private_folder(str(tmp_path / "file" / "folder"))
 
 
-def test_a_shelf_that_cannot_be_listed_is_not_an_empty_one(tmp_path: Path) -> None:
+def test_unreadable_steward_archive_raises_instead_of_appearing_empty(tmp_path: Path) -> None:
     archive = FolderArchive(str(tmp_path))
     assert list(archive.read_all()) == []
     (tmp_path / "documents").write_bytes(b"")
-    with pytest.raises(HomeError, match="cannot be read"):
+    with pytest.raises(HomeError, match="Not a directory"):
         list(archive.read_all())
 
 
-def test_a_log_without_its_database_is_set_aside_too(tmp_path: Path) -> None:
-    """A new database at this place must not find the log of another one."""
+def test_archive_moves_a_write_ahead_log_that_has_no_database(tmp_path: Path) -> None:
+    """A new database at this path must not pick up the old log."""
     path = tmp_path / "home.db"
     (tmp_path / "home.db-wal").write_bytes(b"log")
     assert archive_database(str(path), "damaged") == f"{path}.damaged-1"
@@ -103,7 +103,7 @@ def test_a_log_without_its_database_is_set_aside_too(tmp_path: Path) -> None:
         (sqlite3.SQLITE_IOERR_SHMSIZE, False),
     ],
 )
-def test_only_what_cannot_be_read_is_damage(
+def test_only_corruption_and_read_errors_count_as_database_damage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, is_damage: bool
 ) -> None:
     class Failing:
@@ -115,17 +115,17 @@ def test_only_what_cannot_be_read_is_damage(
     with closing(create_home(str(tmp_path / "home.db"), bytes)) as home:
         with monkeypatch.context() as patch:
             patch.setattr(home.db, "_connection", Failing())
-            with pytest.raises(HomeError) as caught:
+            with pytest.raises(HomeError) as raised:
                 home.db.read("SELECT 1")
-        assert isinstance(caught.value, DamagedHomeError) is is_damage
+        assert isinstance(raised.value, DamagedHomeError) is is_damage
 
 
-def test_a_home_that_is_forgotten_in_another_thread_is_let_go_of(
+def test_home_collected_in_another_thread_closes_its_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Garbage is looked for by whatever thread makes some: of a ping, of the deadline."""
-    told: list[object] = []
-    monkeypatch.setattr(sys, "unraisablehook", told.append)
+    """The garbage collector can run in any thread, such as a monitoring or timeout thread."""
+    unraisable: list[object] = []
+    monkeypatch.setattr(sys, "unraisablehook", unraisable.append)
     home = create_home(str(tmp_path / "home.db"), os.urandom)
     cycle: list[object] = [home]
     cycle.append(cycle)
@@ -133,16 +133,19 @@ def test_a_home_that_is_forgotten_in_another_thread_is_let_go_of(
     thread = threading.Thread(target=gc.collect)
     thread.start()
     thread.join()
-    assert told == []
-    held = [os.path.realpath(f"/proc/self/fd/{n}") for n in os.listdir("/proc/self/fd")]
-    assert str(tmp_path / "home.db") not in held
+    assert unraisable == []
+    open_files = [
+        os.path.realpath(f"/proc/self/fd/{descriptor}")
+        for descriptor in os.listdir("/proc/self/fd")
+    ]
+    assert str(tmp_path / "home.db") not in open_files
 
 
-def test_a_home_that_was_closed_may_be_forgotten_anywhere(
+def test_closed_home_can_be_collected_in_any_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told: list[object] = []
-    monkeypatch.setattr(sys, "unraisablehook", told.append)
+    unraisable: list[object] = []
+    monkeypatch.setattr(sys, "unraisablehook", unraisable.append)
     home = create_home(str(tmp_path / "home.db"), os.urandom)
     home.close()
     home.close()
@@ -152,14 +155,14 @@ def test_a_home_that_was_closed_may_be_forgotten_anywhere(
     thread = threading.Thread(target=gc.collect)
     thread.start()
     thread.join()
-    assert told == []
+    assert unraisable == []
 
 
-@pytest.mark.skipif(os.name != "posix", reason="modes mean nothing there")
+@pytest.mark.skipif(os.name != "posix", reason="needs POSIX file modes")
 @pytest.mark.parametrize("mask", [0, 0o022, 0o077])
-def test_whatever_the_umask_says_a_home_is_of_its_owner_alone(tmp_path: Path, mask: int) -> None:
-    """Keys, database with log and index, lock, shelf, settings, and every folder on the way."""
-    before = os.umask(mask)
+def test_all_home_files_are_private_under_any_umask(tmp_path: Path, mask: int) -> None:
+
+    previous_mask = os.umask(mask)
     try:
         network = FolderNetwork(tmp_path, names=("core",))
         network.run_rounds()
@@ -169,21 +172,25 @@ def test_whatever_the_umask_says_a_home_is_of_its_owner_alone(tmp_path: Path, ma
         network.peers["core"].blobs.put([b"an attachment"])
         network.peers["core"].blobs.open_partial("5d" * 32, "scout").close()
         network.peers["core"].home.db.copy_to(str(core / "copy.db"))
-        found = {path: path.stat().st_mode & 0o777 for path in Path(network.home).rglob("*")}
+        modes = {path: path.stat().st_mode & 0o777 for path in Path(network.home).rglob("*")}
     finally:
-        os.umask(before)
+        os.umask(previous_mask)
     network.close()
-    names = {path.name for path in found}
+    names = {path.name for path in modes}
     assert {"home.db", "home.db-wal", "home.db-shm", "copy.db", "lock"} <= names
     assert {"key", "key.next", "blobs", "5d" * 32 + ".scout.part"} <= names
-    assert {p.name: m for p, m in found.items() if m != (0o700 if p.is_dir() else 0o600)} == {}
+    assert {
+        path.name: mode
+        for path, mode in modes.items()
+        if mode != (0o700 if path.is_dir() else 0o600)
+    } == {}
     assert Path(network.home).stat().st_mode & 0o777 == 0o700
 
 
-@pytest.mark.skipif(os.name != "posix", reason="modes mean nothing there")
-def test_a_umask_that_takes_rights_from_the_owner_takes_none_here(tmp_path: Path) -> None:
+@pytest.mark.skipif(os.name != "posix", reason="needs POSIX file modes")
+def test_restrictive_umask_does_not_remove_the_owners_permissions(tmp_path: Path) -> None:
     folder = tmp_path / "a" / "b"
-    before = os.umask(0o777)
+    previous_mask = os.umask(0o777)
     try:
         make_private_folder(str(folder))
         write_private(str(folder / "written"), b"")
@@ -191,19 +198,19 @@ def test_a_umask_that_takes_rights_from_the_owner_takes_none_here(tmp_path: Path
         with try_acquire(str(folder)):
             modes = {path.name: path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")}
     finally:
-        os.umask(before)
+        os.umask(previous_mask)
     assert modes == {"a": 0o700, "b": 0o700, "written": 0o600, "made": 0o600, "lock": 0o600}
 
 
-def test_a_private_file_that_cannot_be_made(tmp_path: Path) -> None:
-    with pytest.raises(HomeError, match="cannot be written"):
+def test_uncreatable_private_file_raises_home_error(tmp_path: Path) -> None:
+    with pytest.raises(HomeError, match="cannot write"):
         make_private_file(str(tmp_path / "no" / "file"))
 
 
-def test_a_file_here_needs_no_folder_in_its_name(
+def test_export_file_can_be_written_to_the_current_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`peer export core.peer` in the current folder."""
+
     monkeypatch.chdir(tmp_path)
     write_private("core.peer", b"x")
     assert (tmp_path / "core.peer").read_bytes() == b"x"

@@ -1,4 +1,4 @@
-"""The quarantine of a home stays within its bounds, and forgets bytes before reasons."""
+"""The quarantine stays within its limits, and drops contents before reasons."""
 
 from __future__ import annotations
 
@@ -8,17 +8,19 @@ from peer.storage import create_home, quarantine
 from soma_protocol.errors import RuleError
 
 
-def test_the_oldest_bytes_go_first_and_their_reasons_stay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(quarantine, "kept_bytes_max", 250)
-    monkeypatch.setattr(quarantine, "entries_max", 4)
+def test_trim_drops_the_oldest_contents_but_keeps_their_reasons(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(quarantine, "MAX_STORED_BYTES", 250)
+    monkeypatch.setattr(quarantine, "MAX_ENTRIES", 4)
     home = create_home(":memory:", bytes)
     with home.transaction():
         for number in range(6):
             error = RuleError("PAGE-4", f"reason {number}")
             home.quarantine.add(f"file {number}", bytes([number]) * 100, error, number)
         home.quarantine.trim(1)
-    kept = home.quarantine.list_all()
-    assert [(one.reason, len(one.data), one.size) for one in kept] == [
+    entries = home.quarantine.list_all()
+    assert [(entry.reason, len(entry.data), entry.size) for entry in entries] == [
         ("reason 2", 0, 100),
         ("reason 3", 0, 100),
         ("reason 4", 100, 100),
@@ -26,13 +28,15 @@ def test_the_oldest_bytes_go_first_and_their_reasons_stay(monkeypatch: pytest.Mo
     ]
 
 
-def test_what_was_unreadable_once_and_is_gone_is_forgotten(
+def test_trim_forgets_old_records_of_incomplete_files(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(quarantine, "unripe_ticks", 1)
+    monkeypatch.setattr(quarantine, "INCOMPLETE_RETENTION_TICKS", 1)
     home = create_home(":memory:", bytes)
     with home.transaction():
         assert not home.quarantine.confirm_unchanged("file", b"half", 1)
         home.quarantine.trim(3)
-        assert not home.quarantine.confirm_unchanged("file", b"half", 4), "seen anew"
+        assert not home.quarantine.confirm_unchanged("file", b"half", 4), (
+            "it counts as a first read"
+        )
         assert home.quarantine.confirm_unchanged("file", b"half", 5)

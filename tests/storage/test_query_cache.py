@@ -1,4 +1,4 @@
-"""What a home holds of its own database: never anything else than what would be read."""
+"""Cached query results always match what the database would return."""
 
 from __future__ import annotations
 
@@ -11,123 +11,131 @@ from peer.storage import Home, create_home, open_home
 from peer.storage.key_value import KeyValueStore
 from tests.support.network import SeededEntropy
 
-WAITING = "SELECT name FROM self WHERE name LIKE 'x%' ORDER BY 1"
+NAMES_SQL = "SELECT name FROM self WHERE name LIKE 'x%' ORDER BY 1"
 
 
 @pytest.fixture(params=["memory", "file"])
 def home(request: pytest.FixtureRequest, tmp_path: Path) -> Home:
     path = ":memory:" if request.param == "memory" else str(tmp_path / "home.db")
-    return create_home(path, SeededEntropy("held").random_bytes)
+    return create_home(path, SeededEntropy("cache").random_bytes)
 
 
-def names(home: Home) -> list[str]:
-    return [row[0] for row in home.db.read_cached(WAITING)]
+def read_names(home: Home) -> list[str]:
+    return [row[0] for row in home.db.read_cached(NAMES_SQL)]
 
 
-def test_an_answer_is_held_until_its_table_is_written(home: Home) -> None:
-    assert home.db.read_cached(WAITING) is home.db.read_cached(WAITING)
-    before = home.db.read_cached(WAITING)
+def test_query_result_is_cached_until_its_table_is_written(home: Home) -> None:
+    assert home.db.read_cached(NAMES_SQL) is home.db.read_cached(NAMES_SQL)
+    before = home.db.read_cached(NAMES_SQL)
     with home.transaction():
-        home.notices.open("some", "warn", "text", "mend", 1)
-        assert home.db.read_cached(WAITING) is before, "another table"
+        home.notices.open("some", "warn", "text", "fix", 1)
+        assert home.db.read_cached(NAMES_SQL) is before, "a write to another table keeps the cache"
         home.state.put("x1", 1)
-        assert names(home) == ["x1"]
-    assert names(home) == ["x1"]
+        assert read_names(home) == ["x1"]
+    assert read_names(home) == ["x1"]
 
 
-def test_a_rollback_takes_back_what_is_held(home: Home) -> None:
+def test_rollback_invalidates_cached_values(home: Home) -> None:
     with suppress(RuntimeError), home.transaction():
         home.state.put_all({"x1": 1, "flag:a": 1})
         assert (home.state.get_int("x1"), home.state.list_suffixes("flag:")) == (1, ["a"])
-        assert names(home) == ["x1"]
+        assert read_names(home) == ["x1"]
         raise RuntimeError
-    assert (home.state.get_int("x1"), home.state.list_suffixes("flag:"), names(home)) == (0, [], [])
+    assert (home.state.get_int("x1"), home.state.list_suffixes("flag:"), read_names(home)) == (
+        0,
+        [],
+        [],
+    )
 
 
-def test_a_part_that_fails_alone_takes_back_what_is_held(home: Home) -> None:
+def test_savepoint_rollback_invalidates_cached_values(home: Home) -> None:
     with home.transaction():
         home.state.put("x1", 1)
         with suppress(RuntimeError), home.db.savepoint():
             home.state.put("x1", 2)
             home.state.put("x2", 2)
-            assert (home.state.get_int("x1"), names(home)) == (2, ["x1", "x2"])
+            assert (home.state.get_int("x1"), read_names(home)) == (2, ["x1", "x2"])
             raise RuntimeError
-        assert (home.state.get_int("x1"), names(home)) == (1, ["x1"])
+        assert (home.state.get_int("x1"), read_names(home)) == (1, ["x1"])
 
 
-def test_another_process_is_heard(tmp_path: Path) -> None:
+def test_write_by_another_process_invalidates_cached_values(tmp_path: Path) -> None:
     path = str(tmp_path / "home.db")
-    mine = create_home(path, SeededEntropy("held").random_bytes)
+    home = create_home(path, SeededEntropy("cache").random_bytes)
     other = open_home(path)
-    assert (mine.state.get_int("x1"), mine.state.list_suffixes("flag:"), names(mine)) == (0, [], [])
+    assert (home.state.get_int("x1"), home.state.list_suffixes("flag:"), read_names(home)) == (
+        0,
+        [],
+        [],
+    )
     with other.transaction():
         other.state.put_all({"x1": 1, "flag:a": 1})
-    assert (mine.state.get_int("x1"), mine.state.list_suffixes("flag:"), names(mine)) == (
+    assert (home.state.get_int("x1"), home.state.list_suffixes("flag:"), read_names(home)) == (
         1,
         ["a"],
         ["x1"],
     )
 
 
-def test_another_process_is_heard_after_a_glance_and_in_each_transaction(tmp_path: Path) -> None:
+def test_pinned_data_version_hides_other_writers_until_the_next_transaction(tmp_path: Path) -> None:
     path = str(tmp_path / "home.db")
-    mine = create_home(path, SeededEntropy("held").random_bytes)
+    home = create_home(path, SeededEntropy("cache").random_bytes)
     other = open_home(path)
     for number in (1, 2):
-        with mine.db.pin_data_version():
-            assert mine.state.get_int("x1") == number - 1
+        with home.db.pin_data_version():
+            assert home.state.get_int("x1") == number - 1
             with other.transaction():
                 other.state.put("x1", number)
-            assert mine.state.get_int("x1") == number - 1, "one question is asked once"
+            assert home.state.get_int("x1") == number - 1, "the data version is pinned"
             if number == 2:
-                with mine.transaction():
-                    assert (mine.state.get_int("x1"), names(mine)) == (2, ["x1"])
-        assert (mine.state.get_int("x1"), names(mine)) == (number, ["x1"])
+                with home.transaction():
+                    assert (home.state.get_int("x1"), read_names(home)) == (2, ["x1"])
+        assert (home.state.get_int("x1"), read_names(home)) == (number, ["x1"])
 
 
-def test_two_stores_of_one_connection_agree(home: Home) -> None:
-    twin = KeyValueStore(home.db)
-    assert (twin.get_text("x1"), home.state.get_text("x1")) == (None, None)
+def test_two_key_value_stores_on_one_connection_see_each_others_writes(home: Home) -> None:
+    second_store = KeyValueStore(home.db)
+    assert (second_store.get_text("x1"), home.state.get_text("x1")) == (None, None)
     with home.transaction():
         home.state.put("x1", "one")
-        assert twin.get_text("x1") == "one"
-        twin.delete("x1")
+        assert second_store.get_text("x1") == "one"
+        second_store.delete("x1")
     assert home.state.get_text("x1") is None
 
 
-def test_flags_follow_what_is_put_and_forgotten(home: Home) -> None:
+def test_key_suffix_list_follows_puts_and_deletes(home: Home) -> None:
     with home.transaction():
-        for word in ("b", "a", "c"):
-            home.state.put(f"flag:{word}", 1)
-            assert word in home.state.list_suffixes("flag:")
+        for suffix in ("b", "a", "c"):
+            home.state.put(f"flag:{suffix}", 1)
+            assert suffix in home.state.list_suffixes("flag:")
         home.state.delete("flag:b")
         assert home.state.list_suffixes("flag:") == ["a", "c"]
         assert home.state.list_suffixes("fla:") == []
 
 
-def test_held_answers_are_bounded(home: Home) -> None:
+def test_query_cache_size_is_limited(home: Home) -> None:
     for number in range(1_000):
         home.db.read_cached("SELECT name FROM self WHERE name = ?", str(number))
     assert len(home.db._query_cache) <= 200
 
 
-def test_a_transaction_asks_once_whether_others_wrote(tmp_path: Path) -> None:
-    """Nobody else can write while it lasts; what they wrote before is seen in it."""
+def test_transaction_checks_the_data_version_only_once(tmp_path: Path) -> None:
+    """No other process can write during it, and earlier writes are visible."""
     path = str(tmp_path / "home.db")
-    mine = create_home(path, SeededEntropy("held").random_bytes)
+    home = create_home(path, SeededEntropy("cache").random_bytes)
     other = open_home(path)
-    assert (mine.state.get_int("x1"), names(mine)) == (0, [])
+    assert (home.state.get_int("x1"), read_names(home)) == (0, [])
     with other.transaction():
         other.state.put("x1", 1)
-    said: list[str] = []
-    mine.db._connection.set_trace_callback(said.append)
-    with mine.transaction():
+    statements: list[str] = []
+    home.db._connection.set_trace_callback(statements.append)
+    with home.transaction():
         for _ in range(3):
-            assert (mine.state.get_int("x1"), names(mine)) == (1, ["x1"])
-        mine.state.put("x2", 2)
-        assert names(mine) == ["x1", "x2"]
-    assert said.count("PRAGMA data_version") == 1
-    mine.db._connection.set_trace_callback(None)
+            assert (home.state.get_int("x1"), read_names(home)) == (1, ["x1"])
+        home.state.put("x2", 2)
+        assert read_names(home) == ["x1", "x2"]
+    assert statements.count("PRAGMA data_version") == 1
+    home.db._connection.set_trace_callback(None)
     with other.transaction():
         other.state.delete("x1")
-    assert names(mine) == ["x2"], "it is asked anew afterwards"
+    assert read_names(home) == ["x2"], "the version is checked again afterwards"

@@ -1,4 +1,4 @@
-"""Counting what a home holds: as Mailbox sees it, and without reading a year of messages."""
+"""Statistics agree with the mailbox, and never scan all stored items."""
 
 from __future__ import annotations
 
@@ -9,41 +9,44 @@ import pytest
 from peer.mail.mailbox import Mailbox
 from peer.simulation.faulty_share import Fault
 from peer.storage import statistics
+from tests.support import homes
 from tests.support.network import FIVE_PEERS, Network
 
 
 @pytest.fixture
 def network() -> Network:
-    made = Network(FIVE_PEERS)
-    made.run_rounds()
-    return made
+    network = Network(FIVE_PEERS)
+    network.run_rounds()
+    return network
 
 
-def check(network: Network) -> dict[str, int]:
+def count_and_compare(network: Network) -> dict[str, int]:
     core = network.peers["core"]
-    counted = statistics.count_unacknowledged_messages(core.home.db)
-    seen = Counter(row.state for row in Mailbox(core.home, core.identity).list_unacknowledged())
-    assert counted == {state: seen[state] for state in ("queued", "delivered", "expired")}
-    return counted
+    counts = statistics.count_unacknowledged_messages(core.home.db)
+    listed = Counter(row.state for row in Mailbox(core.home, core.identity).list_unacknowledged())
+    assert counts == {state: listed[state] for state in ("queued", "delivered", "expired")}
+    return counts
 
 
-def test_messages_are_counted_as_the_outbox_shows_them(network: Network) -> None:
-    away = Fault(name="unavailable", times=-1)
-    assert set(check(network).values()) == {0}
-    for number in range(20):  # three of them wait for a place in the window, in pages
+def test_message_counts_match_the_outbox_listing(network: Network) -> None:
+    unavailable = Fault(name="unavailable", times=-1)
+    assert set(count_and_compare(network).values()) == {0}
+    for number in range(20):
         network.send("core", "librarian", f"message {number}")
-    network.send("core", "scout", "queued", away)
+    network.send("core", "scout", "queued", unavailable)
     network.send("core", "all", "published messages are not counted")
-    assert check(network)["queued"] >= 1
+    assert count_and_compare(network)["queued"] >= 1
     network.run_rounds(1)
-    assert check(network)["delivered"] > 0
+    assert count_and_compare(network)["delivered"] > 0
     network.send("core", "librarian", "for nobody")
     others = [name for name in FIVE_PEERS if name != "librarian"]
     network.run_rounds(34, hours=24, only=others)
-    assert check(network)["expired"] >= 1
+    assert count_and_compare(network)["expired"] >= 1
 
 
-SMALL = [f"SCAN item USING INDEX item_{part}" for part in ("waiting", "new", "expired")]
+PARTIAL_INDEX_SCANS = [
+    f"SCAN item USING INDEX item_{part}" for part in ("waiting", "new", "expired")
+]
 
 
 @pytest.mark.parametrize(
@@ -54,25 +57,49 @@ SMALL = [f"SCAN item USING INDEX item_{part}" for part in ("waiting", "new", "ex
         statistics.count_built_pages,
     ],
 )
-def test_no_count_reads_every_item(network: Network, count: object) -> None:
-    """A home keeps items for a year, and every tick counts."""
+def test_count_queries_do_not_scan_the_whole_item_table(network: Network, count: object) -> None:
+    """A home keeps items for a year, and every tick runs these queries."""
     plans: list[str] = []
     read = network.peers["core"].home.db.read
 
-    class Planned:
+    class PlanRecorder:
         def read(self, sql: str, *values: object) -> list[tuple[object, ...]]:
             plans.extend(str(row[3]) for row in read(f"EXPLAIN QUERY PLAN {sql}", *values))
             return read(sql, *values)
 
-        def one(self, sql: str, *values: object) -> tuple[object, ...] | None:
+        def read_one(self, sql: str, *values: object) -> tuple[object, ...] | None:
             return next(iter(self.read(sql, *values)), None)
 
-    count(Planned())  # type: ignore[operator]
+    count(PlanRecorder())  # type: ignore[operator]
     assert plans
-    assert not [plan for plan in plans if plan.startswith("SCAN item") and plan not in SMALL], plans
+    assert not [
+        plan for plan in plans if plan.startswith("SCAN item") and plan not in PARTIAL_INDEX_SCANS
+    ], plans
 
 
-def test_totals_only_grow(network: Network) -> None:
+@pytest.mark.parametrize(
+    ("reason", "has_code", "is_listed"),
+    [
+        ("any wording", True, True),
+        ("scout was not heard of for 30 minutes", False, True),  # As earlier versions stored it.
+        ("the agent failed", False, False),
+    ],
+)
+def test_expired_lease_is_found_by_its_code_or_legacy_text(
+    network: Network, reason: str, has_code: bool, is_listed: bool
+) -> None:
+    home = network.peers["core"].home
+    task = homes.add_task(home, "t" * 26, "a task", 1_000)
+    session_id = homes.start_session(home, task, "scout@lab.eu", 1_000)
+    with home.transaction():
+        home.tasks.end_session(session_id, reason, 2_000)
+        if has_code:
+            home.tasks.mark_lease_expired(task)
+    expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []
+    assert statistics.list_expired_leases(home.db, 1_500) == expected
+
+
+def test_counters_accumulate_increments(network: Network) -> None:
     core = network.peers["core"]
     with core.home.transaction():
         statistics.increment_counters(core.home.state, {"received": 2, "processed": 0})

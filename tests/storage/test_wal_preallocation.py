@@ -1,4 +1,4 @@
-"""The log of a database: made long at once by who commits often, and nothing else changes."""
+"""A process that commits often preallocates SQLite's write-ahead log, without changing any data."""
 
 from __future__ import annotations
 
@@ -14,50 +14,52 @@ from peer.storage import create_home, open_home, open_home_in
 from peer.storage.paths import DATABASE_FILE
 
 MIB = 1024 * 1024
-OFTEN = 50
+MANY_COMMITS = 50
 
 
-def test_what_is_committed_into_a_long_log_survives_a_crash(tmp_path: Path) -> None:
+def test_commits_to_a_preallocated_log_survive_a_crash(tmp_path: Path) -> None:
     path = str(tmp_path / DATABASE_FILE)
     create_home(path, os.urandom).close()
     with closing(open_home(path)) as home, closing(open_home(path)) as other:
-        for number in range(OFTEN):
-            assert number > 10 or os.path.getsize(f"{path}-wal") < MIB, "a command pays nothing"
-            for who, name in ((home, "mine"), (other, "theirs")):
-                with who.transaction():
-                    who.state.put(f"{name}:{number}", number)
+        for number in range(MANY_COMMITS):
+            assert number > 10 or os.path.getsize(f"{path}-wal") < MIB, "too early"
+            for writer, name in ((home, "first"), (other, "second")):
+                with writer.transaction():
+                    writer.state.put(f"{name}:{number}", number)
         assert os.path.getsize(f"{path}-wal") == 4 * MIB
-        left = shutil.copytree(tmp_path, tmp_path / "left", ignore=shutil.ignore_patterns("*-shm"))
-    with closing(open_home_in(str(left))) as found:
-        found.db.check_integrity()
+        crashed_copy = shutil.copytree(
+            tmp_path, tmp_path / "left", ignore=shutil.ignore_patterns("*-shm")
+        )
+    with closing(open_home_in(str(crashed_copy))) as recovered:
+        recovered.db.check_integrity()
         assert (
-            len(found.state.list_suffixes("mine:"))
-            == len(found.state.list_suffixes("theirs:"))
-            == OFTEN
+            len(recovered.state.list_suffixes("first:"))
+            == len(recovered.state.list_suffixes("second:"))
+            == MANY_COMMITS
         )
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no limit of a file's size")
-def test_without_room_for_a_long_log_it_grows_as_before(tmp_path: Path) -> None:
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no file size limit")
+def test_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_path: Path) -> None:
     import resource
 
     path = str(tmp_path / DATABASE_FILE)
     create_home(path, os.urandom).close()
-    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    previous_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
     with closing(open_home(path)) as home:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (MIB, before[1]))
+        resource.setrlimit(resource.RLIMIT_FSIZE, (MIB, previous_limit[1]))
         try:
-            for number in range(OFTEN):
+            for number in range(MANY_COMMITS):
                 with home.transaction():
-                    home.state.put(f"mine:{number}", number)
+                    home.state.put(f"first:{number}", number)
         finally:
-            resource.setrlimit(resource.RLIMIT_FSIZE, before)
-        assert os.path.getsize(f"{path}-wal") < MIB, "what room there was is given back"
-        assert len(home.state.list_suffixes("mine:")) == OFTEN
+            resource.setrlimit(resource.RLIMIT_FSIZE, previous_limit)
+        assert os.path.getsize(f"{path}-wal") < MIB, "the partial preallocation must be undone"
+        assert len(home.state.list_suffixes("first:")) == MANY_COMMITS
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="Windows moves no open file")
-def test_the_log_of_a_database_that_took_its_place_is_left_alone(tmp_path: Path) -> None:
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot move open files")
+def test_preallocation_does_not_touch_the_log_of_a_replacement_database(tmp_path: Path) -> None:
     folder = tmp_path / "core"
     folder.mkdir()
     path = str(folder / DATABASE_FILE)
@@ -66,7 +68,7 @@ def test_the_log_of_a_database_that_took_its_place_is_left_alone(tmp_path: Path)
         folder.mkdir()
         with closing(create_home(path, os.urandom)):
             size = os.path.getsize(f"{path}-wal")
-            for number in range(OFTEN):
+            for number in range(MANY_COMMITS):
                 with damaged.transaction():
-                    damaged.state.put("mine", number)
+                    damaged.state.put("first", number)
             assert os.path.getsize(f"{path}-wal") == size

@@ -1,11 +1,11 @@
-"""A program of its own for tests that need whole processes: `python -m tests.support.process_driver`.
+"""A program for tests that need real processes: `python -m tests.support.process_driver`.
 
-    DIR kill ACTION WHERE      at every position: fork, act, die by SIGKILL, heal, tell
-    DIR send NAME TO FROM N    send N messages, one call each, numbered from FROM
-    DIR ticks NAME N           N ticks
-    DIR stall                  a tick over a share that stops answering
+    DIR kill ACTION TARGET     for every crash point: fork, act, SIGKILL, recover and report
+    DIR send NAME TO FIRST N   send N messages, one per call, numbered from FIRST
+    DIR ticks NAME N           run N ticks
+    DIR stall                  run a tick on a shared folder that hangs
 
-DIR is the base of a `FolderNetwork`. What it prints are lines of JSON.
+DIR is the base directory of a `FolderNetwork`. The output is JSON lines.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import shutil
 import signal
 import sys
 import time
+import traceback
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -48,7 +49,7 @@ class _KilledDatabase(homes.CrashingDatabase):
 
 
 def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> Context:
-    """One process's work; `fault` or `step` say where it dies."""
+    """Tick or send as core, and die at the given share fault or database step."""
     peer = open_folder_peer(base, "core")
     if step or fault is None:
         peer.home.close()
@@ -64,7 +65,7 @@ def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: in
 
 
 def _prepare_network(base: Path) -> None:
-    """Everything is under way: messages, knowledge, a question, receipts."""
+    """Create a network with messages, knowledge, a question and receipts in flight."""
     base.mkdir()
     network = FolderNetwork(base, ("core", "scout", "smith"))
     network.run_rounds()
@@ -79,7 +80,7 @@ def _prepare_network(base: Path) -> None:
 
 
 def _run_recovery(base: Path) -> dict[str, Any]:
-    """Some rounds of everybody in new processes, and what they have then."""
+    """Reopen all peers, run a few rounds, and return their state."""
     names = ("core", "scout", "smith")
     peers = [open_folder_peer(base, name) for name in names]
     for _ in range(4):
@@ -91,7 +92,7 @@ def _run_recovery(base: Path) -> dict[str, Any]:
             "open": sum(
                 homes.count_open_pages(peer, other.address) for peer in peers for other in peers
             ),
-            "concerns": [c.key for peer in peers for c in homes.list_notices(peer)],
+            "notices": [notice.key for peer in peers for notice in homes.list_notices(peer)],
         }
     finally:
         for peer in peers:
@@ -99,14 +100,12 @@ def _run_recovery(base: Path) -> dict[str, Any]:
 
 
 def _run_forked(action: Callable[[], object]) -> int:
-    """Do work in a process of its own; its wait status."""
+    """Run an action in a child process, and return its wait status."""
     child = os.fork()
     if child == 0:
         try:
             action()
         except BaseException:  # noqa: BLE001 - a forked child must end here, whatever happened
-            import traceback
-
             traceback.print_exc()
             os._exit(1)
         os._exit(0)
@@ -114,7 +113,7 @@ def _run_forked(action: Callable[[], object]) -> int:
 
 
 def run_kill_trials(base: Path, action: str, target: str) -> None:
-    """The trials of `test_real_processes_with_real_kills`."""
+    """Print the outcome of a clean run, then of a SIGKILL at each point in the home or share."""
     _prepare_network(base / "now")
     shutil.copytree(base / "now", base / "then", symlinks=True)
 
@@ -133,32 +132,36 @@ def run_kill_trials(base: Path, action: str, target: str) -> None:
     print(json.dumps(_run_recovery(base / "now")))
     trials: list[tuple[str, int]] = []
     if target == "home":
-        trials = [("step", at) for at in range(1, steps + 1)]
+        trials = [("step", position) for position in range(1, steps + 1)]
     else:
-        trials += [(kind, at) for kind in KILL_FAULTS[:2] for at in range(1, calls + 1)]
-        trials += [("kill_torn", at) for at in range(1, writes + 1)]
-    for how, at in trials:
+        trials += [(kind, position) for kind in KILL_FAULTS[:2] for position in range(1, calls + 1)]
+        trials += [("kill_torn", position) for position in range(1, writes + 1)]
+    for kind, position in trials:
         reset()
-        if how == "step":
-            status = _run_forked(partial(_run_action, base / "now", action, step=at))
+        if kind == "step":
+            status = _run_forked(partial(_run_action, base / "now", action, step=position))
         else:
-            fault = Fault(name=how, at=at, op="place" if how == "kill_torn" else None)
+            fault = Fault(name=kind, at=position, op="place" if kind == "kill_torn" else None)
             status = _run_forked(partial(_run_action, base / "now", action, fault=fault))
-        died = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
-        print(json.dumps({"at": [how, at], "signal": died, **_run_recovery(base / "now")}))
+        signal_number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+        print(
+            json.dumps(
+                {"at": [kind, position], "signal": signal_number, **_run_recovery(base / "now")}
+            )
+        )
 
 
 def send_messages(base: Path, name: str, recipients: str, first: int, count: int) -> None:
     """Send messages one by one, as a shell loop would."""
     for number in range(first, first + count):
         peer = open_folder_peer(base, name)
-        done = send_items(peer, recipients.split(","), [Note(text=f"{number}")])
+        result = send_items(peer, recipients.split(","), [Note(text=f"{number}")])
         peer.home.close()
-        print(json.dumps({"ids": done.ids}))
+        print(json.dumps({"ids": result.ids}))
 
 
 def run_ticks(base: Path, name: str, count: int) -> None:
-    """Tick over and over."""
+    """Run several ticks, and print each one's state."""
     peer = open_folder_peer(base, name)
     for _ in range(count):
         report = run_tick(peer)
@@ -168,26 +171,28 @@ def run_ticks(base: Path, name: str, count: int) -> None:
 
 
 def run_stalled_tick(base: Path) -> None:
-    """A tick whose third call of the share never returns."""
+    """Run a tick whose third call to the shared folder hangs."""
     shared_folder.MAX_STALL_MS = 300
-    mine = open_folder_peer(base, "core")
+    peer = open_folder_peer(base, "core")
     frozen = FaultyShare(
-        mine.share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
+        peer.share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
     )
-    mine.share = shared_folder.start_watchdog(frozen, mine.clock)
-    run_tick(mine)
+    peer.share = shared_folder.start_watchdog(frozen, peer.clock)
+    run_tick(peer)
     print(json.dumps({"survived": True}))
 
 
 def main() -> None:
-    base, what, *more = sys.argv[1:]
-    match what:
+    base, command, *arguments = sys.argv[1:]
+    match command:
         case "kill":
-            run_kill_trials(Path(base), *more)
+            run_kill_trials(Path(base), *arguments)
         case "send":
-            send_messages(Path(base), more[0], more[1], int(more[2]), int(more[3]))
+            send_messages(
+                Path(base), arguments[0], arguments[1], int(arguments[2]), int(arguments[3])
+            )
         case "ticks":
-            run_ticks(Path(base), more[0], int(more[1]))
+            run_ticks(Path(base), arguments[0], int(arguments[1]))
         case "stall":
             run_stalled_tick(Path(base))
 

@@ -1,13 +1,13 @@
-"""What tests ask of a home, and do to it, in plain words: only here they know how it is stored.
+"""Helpers that read and modify a home, so that only this package knows how it is stored.
 
-`whose` is a peer or its home; what only reads takes the connection to a database file, too, so that
-whoever judges a program from outside (`crash`) runs no code of it. Whatever changes a home is one
-transaction, or a part of the one in which it is called.
+`owner` is a peer or its `Home`. Functions that take a `ReadableHome` also accept a plain SQLite
+connection, so the crash tests can inspect a program without running its code. Each modification is
+one transaction, or part of the caller's.
 
-It does *not* assert anything: tests say what must hold.
+These helpers make no assertions about the product; the tests do.
 """
 
-# ruff: noqa: F403 - tests say `homes.NAME`, whichever part has it; a list would repeat every name
+# ruff: noqa: F403 - tests use `homes.NAME`, and explicit imports would repeat every name
 from tests.support.homes._base import *
 from tests.support.homes._database import *
 from tests.support.homes._files import *

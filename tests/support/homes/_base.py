@@ -1,4 +1,4 @@
-"""Whose home is meant, and how rows are read from it."""
+"""Types for the owner of a home, and generic row readers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from peer.storage import Home
 
 
 class HasHome(Protocol):
-    """A peer, as the program has it or as a library's user does."""
+    """A `Context` or a public `Peer`."""
 
     @property
     def home(self) -> Home: ...

@@ -1,4 +1,4 @@
-"""The database of a home as a whole."""
+"""Create, copy, inspect and sabotage a home's database as a whole."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 class CrashingDatabase(Database):
-    """A database in which the process dies at the n-th of its steps: before and after a COMMIT.
+    """A database that simulates a crash at a chosen step, just before or after a COMMIT.
 
-    `steps` counts them; `die_at` 0 is never.
+    Attributes:
+        steps: The number of steps so far.
+        crash_at: The step at which to crash, or 0 for never.
     """
 
     steps = 0
     crash_at = 0
 
     def kill(self) -> None:
-        """Must not return; SQLite rolls back what was under way, as after a crash."""
+        """Crash without returning. SQLite rolls back the open transaction."""
         raise Killed
 
     @contextmanager
@@ -40,9 +42,9 @@ class CrashingDatabase(Database):
 
 
 def schedule_crash(owner: HomeOwner, crash_at: int = 0) -> CrashingDatabase:
-    """The database of a home that was copied to die at a step, counted from now on; 0: at none."""
+    """Make a `CrashingDatabase` crash at a step counted from now, or never if it is 0."""
     database = _get_home(owner).db
-    assert isinstance(database, CrashingDatabase), "copy the network with `DyingDatabase`"
+    assert isinstance(database, CrashingDatabase), "copy the network with `CrashingDatabase`"
     database.steps = 0
     database.crash_at = crash_at
     return database
@@ -51,7 +53,7 @@ def schedule_crash(owner: HomeOwner, crash_at: int = 0) -> CrashingDatabase:
 def make_home(
     random_bytes: Callable[[int], bytes], root: StewardDocument, marker: bytes, now_ms: int
 ) -> Home:
-    """The home in memory of somebody who has just joined."""
+    """Return the in-memory home of a peer that has just joined."""
     home = create_home(":memory:", random_bytes)
     with home.transaction():
         home.documents.save(root, now_ms)
@@ -60,76 +62,76 @@ def make_home(
 
 
 def copy_home(home: Home, database: type[Database] = Database) -> Home:
-    """A copy of a home in memory, as a backup or a twin has it."""
+    """Return an in-memory copy of a home, to act as a backup or clone."""
     copied = database(":memory:")
     copied._connection.deserialize(serialize_database(home))
     return Home(copied)
 
 
 def serialize_database(owner: HomeOwner) -> bytes:
-    """All bytes of its database."""
+    """Return the bytes of the database."""
     return _get_home(owner).db._connection.serialize()
 
 
 def dump_tables(owner: ReadableHome) -> dict[str, list[tuple[Any, ...]]]:
-    """Every row of every table."""
+    """Return all rows of all tables."""
     names = _read_rows(owner, "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
     return {name: _read_rows(owner, f"SELECT * FROM {name}") for (name,) in names}
 
 
 def get_database(owner: HomeOwner) -> Database:
-    """Its database, to hand to code that takes one; not to ask it for rows."""
+    """Return the database, for passing to code that needs one. Do not query it directly."""
     return _get_home(owner).db
 
 
 def get_change_stamp(owner: HomeOwner, *tables: str) -> object:
-    """Something that changes whenever these tables may have."""
+    """Return a value that changes whenever these tables may have changed."""
     return _get_home(owner).db.get_change_stamp(*tables)
 
 
 def count_changes(owner: HomeOwner) -> int:
-    """How many rows it has written since it was opened."""
+    """Count the rows written since the database was opened."""
     return _get_home(owner).db._connection.total_changes
 
 
 def get_data_version(owner: HomeOwner) -> int:
-    """Another number whenever another process has written."""
+    """Return a number that changes whenever another process commits."""
     return _get_home(owner).db.get_data_version()
 
 
 def in_transaction(owner: HomeOwner) -> bool:
-    """Whether something is begun and not committed."""
+    """Return whether a transaction is open."""
     return _get_home(owner).db._connection.in_transaction
 
 
 def trace_statements(owner: HomeOwner, action: Callable[[], object]) -> list[str]:
-    """What `work` asks of its database."""
-    said: list[str] = []
+    """Return the SQL statements that `action` runs."""
+    statements: list[str] = []
     connection = _get_home(owner).db._connection
-    connection.set_trace_callback(said.append)
+    connection.set_trace_callback(statements.append)
     action()
     connection.set_trace_callback(None)
-    return said
+    return statements
 
 
 def back_up(owner: HomeOwner, path: str) -> None:
-    """All that is committed, into a new file."""
+    """Copy all committed data to a new file."""
     _get_home(owner).db.copy_to(path)
 
 
 def checkpoint(owner: HomeOwner) -> None:
-    """All that is committed stands in the database's file itself."""
+    """Move all committed data from the write-ahead log into the database file."""
     _get_home(owner).db.read_one("PRAGMA wal_checkpoint(TRUNCATE)")
 
 
 def forbid_writing(owner: HomeOwner) -> None:
-    """Whatever it writes from now on fails."""
+    """Make all further writes fail."""
     _get_home(owner).db._connection.execute("PRAGMA query_only = 1")
 
 
 def limit_growth(owner: HomeOwner, pages: int | None) -> None:
-    """Let it grow by so many pages of 4 KiB and no more; None: as it likes."""
-    [[has]] = _read_rows(owner, "PRAGMA page_count")
+    """Let the database grow by at most this many 4 KiB pages, or without limit if None."""
+    [[page_count]] = _read_rows(owner, "PRAGMA page_count")
     _get_home(owner).db.read_one(
-        f"PRAGMA max_page_count = {2**30 if pages is None else has + pages}"
+        f"PRAGMA max_page_count = {2**30 if pages is None else page_count + pages}"
     )

@@ -1,4 +1,4 @@
-"""What a home knows of: neighbours, documents, knowledge."""
+"""Read and modify a home's neighbours, steward documents, approvals and knowledge."""
 
 from __future__ import annotations
 
@@ -18,154 +18,154 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 def get_neighbours(owner: HomeOwner) -> dict[str, Neighbour]:
-    """Everybody whose heartbeat it ever saw, by name."""
+    """Return all neighbours that ever sent a heartbeat, by name."""
     return _get_home(owner).neighbours.all()
 
 
 def get_documents(owner: ReadableHome) -> dict[str, StoredDocument]:
-    """What stewards signed and it remembers, by hash."""
+    """Return the stored steward documents, by digest."""
     return {
-        one.digest: one
-        for one in _read_records(owner, StoredDocument, "document", "ORDER BY number, digest")
+        document.digest: document
+        for document in _read_records(owner, StoredDocument, "document", "ORDER BY number, digest")
     }
 
 
 def list_withheld(owner: HomeOwner) -> list[StoredDocument]:
-    """Documents that it misses, because somebody hides them."""
+    """Return the announced documents that cannot be found."""
     return _get_home(owner).documents.list_withheld()
 
 
 def list_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
-    """What it asked stewards for, oldest first."""
+    """Return all approval requests, oldest first."""
     return _get_home(owner).approvals.list_all()
 
 
 def list_action_counts(owner: HomeOwner) -> list[tuple[str, str, str, int]]:
-    """(verdict, effect, kind, how often) of what stewards are to be told with the next digest."""
+    """Return (verdict, effect, kind, count) for the actions in the next stewards' digest."""
     return _get_home(owner).approvals.list_action_counts()
 
 
 def get_node(owner: HomeOwner, item_id: str) -> KnowledgeNode | None:
-    """An item of its knowledge."""
+    """Return the knowledge node for an item id, or None."""
     return _get_home(owner).knowledge.get(item_id)
 
 
 def list_nodes(owner: HomeOwner, *kinds: str) -> list[KnowledgeNode]:
-    """All that it knows of these kinds."""
+    """Return the knowledge nodes of these kinds."""
     return _get_home(owner).knowledge.list_by_author(None, kinds, 1_000)
 
 
 def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
-    """What others say of an item, known or not."""
+    """Return the edges that point to an item, whether or not it is known."""
     return _get_home(owner).knowledge.get_incoming_links([item_id])[item_id]
 
 
 def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[KnowledgeNode]:
-    """What it knows on a topic, so much of it at most."""
+    """Return up to `limit` insights on a topic."""
     return _get_home(owner).knowledge.list_by_topics([topic], limit)
 
 
 def count_indexed_matches(owner: ReadableHome, *words: str) -> int:
-    """In how many items that can be recalled one of these words stands."""
+    """Count the indexed nodes that contain any of these words."""
     sql = "SELECT count(*) FROM known_words WHERE known_words MATCH ?"
     [[count]] = _read_rows(owner, sql, " OR ".join(words))
     return int(count)
 
 
 def age_knowledge(owner: HomeOwner, days: int) -> None:
-    """It has known for so many days longer what it knows."""
+    """Make all knowledge nodes older by some days."""
     with _get_home(owner).db.atomic():
         _get_home(owner).db.write("UPDATE node SET seen = seen - ?", days)
 
 
 def list_ballots(owner: ReadableHome) -> list[tuple[str, str]]:
-    """(key, signature) of every vote that it counts."""
+    """Return (voter key, signature) for every stored ballot."""
     return _read_rows(owner, "SELECT voter, sig FROM ballot")
 
 
 def add_knowledge(
     owner: HomeOwner, item: Item, audience: str = "all", topics: Iterable[str] = (), day: int = 0
 ) -> None:
-    """Let it know an item that was written to an address, or to all."""
+    """Add an item to the knowledge graph directly."""
     with _get_home(owner).db.atomic():
         _get_home(owner).knowledge.add(item, audience, topics, day)
 
 
 def add_mentor(owner: HomeOwner, mentor: str, since_ms: int) -> None:
-    """Let it have a mentor."""
+    """Add an active mentor."""
     with _get_home(owner).db.atomic():
         _get_home(owner).mentoring.put(Mentorship(mentor, "mentor", "active", since_ms, None))
 
 
 def get_liveness_history(owner: HomeOwner, now_ms: int) -> dict[str, str]:
-    """Name → a letter for each stretch of time up to then, for how that neighbour was."""
+    """Return each neighbour's liveness symbols up to a time, by name."""
     return _get_home(owner).neighbours.get_history(now_ms)
 
 
 def put_neighbours(owner: HomeOwner, neighbours: Sequence[Neighbour]) -> None:
-    """Let it know this of them."""
+    """Insert or update neighbours."""
     with _get_home(owner).db.atomic():
         _get_home(owner).neighbours.put(neighbours)
 
 
 def set_neighbour_state(owner: HomeOwner, name: str, state: str) -> None:
-    """Let it take a neighbour for alive, dead or the like."""
+    """Set a neighbour's liveness, such as `alive` or `dead`."""
     with _get_home(owner).db.atomic():
         _get_home(owner).neighbours.set_states([(state, name)])
 
 
 def save_document(owner: HomeOwner, document: StewardDocument, now_ms: int) -> None:
-    """Let it remember a document, whoever signed it."""
+    """Store a steward document without verifying it."""
     with _get_home(owner).db.atomic():
         _get_home(owner).documents.save(document, now_ms)
 
 
 def record_withheld(owner: HomeOwner, head: DocumentHead, data: bytes, now_ms: int) -> None:
-    """Let it miss the document that a head names."""
+    """Mark the document that a head names as withheld."""
     with _get_home(owner).db.atomic():
         _get_home(owner).documents.record_withheld(head, data, now_ms)
 
 
 def list_open_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
-    """What waits for a steward's yes, oldest first."""
+    """Return the requests that await a steward's decision, oldest first."""
     return _get_home(owner).approvals.list_open()
 
 
 def get_nodes(owner: HomeOwner, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
-    """Those of these items that it knows."""
+    """Return the knowledge nodes for those item ids that are known."""
     return _get_home(owner).knowledge.get_many(ids)
 
 
 def list_questions_for(owner: HomeOwner, address: str, limit: int) -> list[KnowledgeNode]:
-    """Questions of others for an address, the newest first."""
+    """Return other peers' questions for an address, newest first."""
     return _get_home(owner).knowledge.list_questions_for(address, limit)
 
 
 def list_opinions_by(owner: HomeOwner, witness: str) -> list[OpinionRecord]:
-    """What somebody says of what others said, oldest first."""
+    """Return a peer's endorsements and disputes, oldest first."""
     return _get_home(owner).knowledge.list_opinions_by(witness)
 
 
 def list_outgoing_links(owner: HomeOwner, node: KnowledgeNode) -> list[tuple[str, str]]:
-    """(link, id) of what an item says of others."""
+    """Return the (link type, target id) pairs of a node."""
     return _get_home(owner).knowledge.get_outgoing_links(node.row_id)
 
 
 def list_bridges(owner: HomeOwner, item_id: str) -> list[str]:
-    """Who brought an item from another cluster, the first one first."""
+    """Return the bridges that forwarded an item, earliest first."""
     return _get_home(owner).knowledge.get_bridges([item_id])[item_id]
 
 
 def find_relays(owner: HomeOwner, ids: Sequence[str], bridge: str) -> list[str]:
-    """The relays in which somebody brought these items."""
+    """Return the ids of the relays in which a bridge forwarded these items."""
     return _get_home(owner).relays.find_relays(ids, bridge)
 
 
 def list_pending_forwards(owner: HomeOwner, item_id: str) -> list[tuple[str, PendingForward]]:
-    """(source, crossing) of an item that it is to carry."""
+    """Return (source cluster, pending forward) pairs for an item."""
     return _get_home(owner).relays.list_pending(item_id)
 
 
 def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
-    """Those of one type."""
+    """Return the stored steward documents of one type."""
     return _get_home(owner).documents.list_by_type(type_)

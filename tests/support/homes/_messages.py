@@ -1,4 +1,4 @@
-"""Items that a home wrote or received."""
+"""Read and modify a home's sent and received items."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 class ItemRow(NamedTuple):
-    """An item as it stands in a home, in whatever state: also what was taken back or expired."""
+    """A row of the table `item`, in any state. The fields are its column names."""
 
     n: int
     id: str
@@ -29,38 +29,35 @@ class ItemRow(NamedTuple):
 
     @property
     def body(self) -> dict[str, Any]:
-        """What it says."""
+        """The item's decoded body."""
         body: dict[str, Any] = canonical.decode(self.data)["body"]
         return body
 
     @property
     def processed(self) -> bool:
-        """Whether its reader did with it what is to be done."""
+        """Whether the item was received and processed."""
         return not self.mine and self.state == "processed"
 
     @property
     def is_waiting(self) -> bool:
-        """Whether it is in no page yet."""
+        """Whether the item awaits a page."""
         return self.state == "waiting"
 
 
 def list_written(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
-    """What it wrote, of these kinds or of all, oldest first."""
+    """Return the outgoing items, optionally only of some kinds, oldest first."""
     entries = _read_records(owner, ItemRow, "item", "WHERE mine = 1 ORDER BY n")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
 def list_received(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
-    """What others wrote, of these kinds or of all, oldest first."""
+    """Return the received items, optionally only of some kinds, oldest first."""
     entries = _read_records(owner, ItemRow, "item", "WHERE mine = 0 ORDER BY n")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
 def list_processed_texts(owner: ReadableHome) -> list[str]:
-    """What others wrote and it processed, sorted, each "author: text".
-
-    That a newcomer asks for a mentor by itself is nobody's message.
-    """
+    """Return "author: text" for each processed item, sorted, without mentoring messages."""
     return sorted(
         f"{entry.author.partition('@')[0]}: {entry.body.get('text')}"
         for entry in list_received(owner)
@@ -69,47 +66,47 @@ def list_processed_texts(owner: ReadableHome) -> list[str]:
 
 
 def get_message(owner: HomeOwner, item_id: str, *, cancelled: bool = False) -> StoredMessage:
-    """A message as people see it; NotFoundError where there is none."""
+    """Return a stored message, or raise `NotFoundError`."""
     return _get_home(owner).messages.get(item_id, cancelled=cancelled)
 
 
 def list_inbox(owner: HomeOwner) -> list[StoredMessage]:
-    """What a person would see of what came, read or not."""
+    """Return all inbox messages, read or not."""
     return _get_home(owner).messages.list_inbox(include_read=True)
 
 
 def count_unread(owner: HomeOwner) -> int:
-    """How much of that nobody has read."""
+    """Count the unread inbox messages."""
     return _get_home(owner).messages.count_inbox()
 
 
 def list_unacknowledged(owner: HomeOwner) -> list[StoredMessage]:
-    """What it wrote to somebody who has not said that it came."""
+    """Return the outgoing messages that have no receipt."""
     return _get_home(owner).messages.list_unacknowledged()
 
 
 def list_pending_audiences(owner: HomeOwner) -> list[str]:
-    """The addresses for which it still has something."""
+    """Return the audiences that still have undelivered items."""
     return _get_home(owner).sent.list_pending_audiences()
 
 
 def count_automatic(owner: HomeOwner, audience: str) -> int:
-    """How much it wrote to an address by itself."""
+    """Count the automatic messages sent to an audience."""
     return _get_home(owner).sent.count_automatic(audience, 0)
 
 
 def count_waiting(owner: HomeOwner, audience: str) -> int:
-    """How much of what it wrote to an address is in no page yet."""
+    """Count the items for an audience that await a page."""
     return len(_get_home(owner).sent.list_waiting(audience, 10_000))
 
 
 def list_received_files(owner: ReadableHome) -> list[tuple[str, int]]:
-    """(hash, size) of the files of what it received."""
+    """Return the (hash, size) of every received attachment."""
     return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE mine = 0")
 
 
 def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0) -> None:
-    """Let it send items that no program of ours would write."""
+    """Queue items for sending, bypassing the checks of the normal send path."""
     with _get_home(owner).db.atomic():
         _get_home(owner).sent.add(items, audience, now_ms)
 
@@ -127,18 +124,20 @@ def update_item(
     with _get_home(owner).db.atomic():
         _get_home(owner).db.write(
             "UPDATE item SET id = coalesce(?, id), thread = coalesce(?, thread) WHERE id = ?",
-            *(new_id, thread, item_id),
+            new_id,
+            thread,
+            item_id,
         )
 
 
 def delete_item(owner: HomeOwner, item_id: str) -> None:
-    """An item was never there."""
+    """Delete an item's row."""
     with _get_home(owner).db.atomic():
         _get_home(owner).db.write("DELETE FROM item WHERE id = ?", item_id)
 
 
 def make_overdue(owner: HomeOwner, item_id: str) -> None:
-    """The term of an item is over, and that of its page."""
+    """Move the deadline of an item and its page into the past."""
     db = _get_home(owner).db
     with db.atomic():
         db.write("UPDATE item SET due_ms = 1 WHERE id = ?", item_id)
@@ -150,37 +149,37 @@ def make_overdue(owner: HomeOwner, item_id: str) -> None:
 
 
 def list_sent(owner: HomeOwner, limit: int) -> list[StoredMessage]:
-    """What a person wrote there, the newest first."""
+    """Return the messages that the user sent, newest first."""
     return _get_home(owner).messages.list_sent(limit)
 
 
 def list_thread(owner: HomeOwner, thread: str) -> list[StoredMessage]:
-    """Everything in a thread, oldest first."""
+    """Return all items in a thread, oldest first."""
     return _get_home(owner).messages.list_thread(thread)
 
 
 def get_item_files(owner: HomeOwner, item_id: str) -> set[str]:
-    """The hashes of the files that an item names."""
+    """Return the hashes of an item's attachments."""
     return _get_home(owner).attachments.list_for_item(item_id)
 
 
 def get_item_hash(owner: HomeOwner, item_id: str) -> str | None:
-    """The hash of an item that it holds whole; None: its content is gone."""
+    """Return the hash of a stored item, or None if it is unknown or erased."""
     return _get_home(owner).erasures.get_item_hash(item_id)
 
 
 def get_erased_hashes(owner: HomeOwner, author: str) -> frozenset[str]:
-    """The hashes of what an author took back."""
+    """Return the hashes of the items that an author erased."""
     return _get_home(owner).erasures.get_erased_hashes(author)
 
 
 def mark_read(owner: HomeOwner, row_ids: list[int], now_ms: int) -> None:
-    """A person has read these messages."""
+    """Mark messages as read."""
     with _get_home(owner).db.atomic():
         _get_home(owner).messages.mark_read(row_ids, now_ms)
 
 
 def requeue_quarantined(owner: HomeOwner, item_id: str) -> bool:
-    """Let it try an item again that it set aside; False: there is none such."""
+    """Queue a quarantined item for processing again, and return whether it existed."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).received.requeue_quarantined(item_id)

@@ -1,4 +1,4 @@
-"""Pages, streams and receipts."""
+"""Read and modify a home's pages, streams and receipts. Row fields are column names."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 class SentPageRow(NamedTuple):
-    """A page that a home formed."""
+    """An outgoing page."""
 
     n: int
     epoch: str
@@ -22,12 +22,12 @@ class SentPageRow(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether somebody should say to have it, and has not."""
+        """Whether the page is a direct one that has not been acknowledged."""
         return self.covered_at is None and self.audience != "all"
 
 
 class StreamRow(NamedTuple):
-    """What a home knows of a stream of somebody else."""
+    """An incoming stream."""
 
     n: int
     author: str
@@ -39,7 +39,7 @@ class StreamRow(NamedTuple):
 
 
 class ReceivedPageRow(NamedTuple):
-    """A page of somebody else that a home took in; `stream` is the number of its `Stream`."""
+    """A received page. `stream` is the row id of its `StreamRow`."""
 
     stream: int
     seq: int
@@ -48,7 +48,7 @@ class ReceivedPageRow(NamedTuple):
 
 
 class ReceiptRow(NamedTuple):
-    """The newest receipt of an epoch of a reader; `over`: it counts no more."""
+    """The latest receipt from one epoch of a recipient. `over` is 1 if that epoch has ended."""
 
     reader: str
     n: int
@@ -57,18 +57,18 @@ class ReceiptRow(NamedTuple):
 
 
 def list_pages(owner: ReadableHome, audience: str | None = None) -> list[SentPageRow]:
-    """The pages that it formed, for an address or for all, oldest first."""
-    found = _read_records(owner, SentPageRow, "own_page", "JOIN own_page_data USING (n) ORDER BY n")
-    return [page for page in found if audience in (None, page.audience)]
+    """Return the outgoing pages, optionally for one audience, oldest first."""
+    pages = _read_records(owner, SentPageRow, "own_page", "JOIN own_page_data USING (n) ORDER BY n")
+    return [page for page in pages if audience in (None, page.audience)]
 
 
 def count_open_pages(owner: HomeOwner, audience: str) -> int:
-    """How many pages for an address no receipt covers."""
+    """Count the unacknowledged pages for an audience."""
     return len(_get_home(owner).sent.list_open_pages(audience))
 
 
 def list_stream_seqs(owner: ReadableHome) -> list[list[int]]:
-    """The numbers that it gave to its pages, ascending, for each of its streams."""
+    """Return the sorted sequence numbers of the stored pages of each outgoing stream."""
     streams: dict[tuple[str, str], list[int]] = {}
     for page in sorted(list_pages(owner), key=lambda page: (page.epoch, page.audience, page.seq)):
         streams.setdefault((page.epoch, page.audience), []).append(page.seq)
@@ -76,29 +76,32 @@ def list_stream_seqs(owner: ReadableHome) -> list[list[int]]:
 
 
 def list_streams(owner: ReadableHome) -> list[StreamRow]:
-    """The streams of others that it knows of."""
+    """Return the incoming streams."""
     return _read_records(owner, StreamRow, "stream", "ORDER BY n")
 
 
 def list_received_pages(owner: ReadableHome) -> list[ReceivedPageRow]:
-    """The pages of others that it took in."""
+    """Return the received pages."""
     return _read_records(owner, ReceivedPageRow, "page", "ORDER BY stream, seq")
 
 
 def list_receipts(owner: ReadableHome) -> list[ReceiptRow]:
-    """What readers say to have, as it believes."""
+    """Return the stored receipts from recipients."""
     return _read_records(owner, ReceiptRow, "receipt", "ORDER BY reader, epoch")
 
 
 def list_stopped_streams(owner: ReadableHome) -> list[str]:
-    """The addresses to which it sends nothing any more, as their receipts make no sense."""
+    """Return the recipients whose stream was stopped because of an impossible receipt."""
     return [
-        to for (to,) in _read_rows(owner, "SELECT audience FROM own_stream WHERE stopped NOT NULL")
+        audience
+        for (audience,) in _read_rows(
+            owner, "SELECT audience FROM own_stream WHERE stopped NOT NULL"
+        )
     ]
 
 
 def delete_received_pages(owner: HomeOwner) -> None:
-    """It holds no page of others any more, and says so."""
+    """Delete all received pages and reset their streams."""
     db = _get_home(owner).db
     with db.atomic():
         db.write("UPDATE stream SET received = 0, kept = 1, head = NULL")
@@ -106,56 +109,56 @@ def delete_received_pages(owner: HomeOwner) -> None:
 
 
 def mark_pages_refused(owner: HomeOwner, rule: str) -> None:
-    """Whoever got its pages has refused them by a rule, a second after they were formed."""
+    """Mark all outgoing pages as rejected under a rule, one second after they were built."""
     db = _get_home(owner).db
     with db.atomic():
         db.write("UPDATE own_page SET covered_at = formed_at + 1000, refused = ?", rule)
 
 
 def list_damaged(owner: ReadableHome) -> list[tuple[str, str, str, int]]:
-    """(author, epoch, reader, number) of pages that it found unreadable where they belong."""
+    """Return (author, epoch prefix, audience, seq) for every page found unreadable."""
     return _read_rows(owner, "SELECT author, epoch8, audience, seq FROM damage ORDER BY 1, 2, 3, 4")
 
 
 def has_published(owner: HomeOwner) -> bool:
-    """Whether it ever formed a page for all."""
+    """Return whether the home has a feed page."""
     return _get_home(owner).sent.get_feed_head() is not None
 
 
 def filter_received_pages(
     owner: HomeOwner, author: str, audience: str, names: Sequence[tuple[str, int]]
 ) -> set[tuple[str, int]]:
-    """Those of these pages, each (epoch, number) as in a file's name, that it ever took in."""
+    """Return a set that includes those (epoch prefix, seq) pairs that were ever received."""
     return _get_home(owner).received.filter_received(author, audience, names)
 
 
 def list_feeds_ahead(owner: HomeOwner) -> list[str]:
-    """Who has announced pages for all that it does not hold."""
+    """Return the authors that announced feed pages that have not been received."""
     return _get_home(owner).received.list_feeds_ahead()
 
 
 def get_witnessed_header(owner: HomeOwner, max_bytes: int) -> bytes | None:
-    """The newest page of the first feed that it reads, as its heartbeat would show it."""
+    """Return the newest header of the first known feed, as a heartbeat would include it."""
     return _get_home(owner).received.sample_feed_header(0, max_bytes)
 
 
 def get_receipt_number(owner: HomeOwner, author: str) -> int:
-    """The number of its newest receipt for an author."""
+    """Return the number of the latest receipt for an author."""
     return _get_home(owner).received.get_receipt_number(author)
 
 
 def list_damaged_by(owner: HomeOwner, author: str) -> list[tuple[str, str, int]]:
-    """(epoch, reader, number) of those of one author."""
+    """Return (epoch prefix, audience, seq) for one author's unreadable pages."""
     return _get_home(owner).received.list_damaged(author)
 
 
 def stop_stream(owner: HomeOwner, audience: str, reason: str) -> None:
-    """Let it form no more pages for an address."""
+    """Stop building pages for an audience."""
     with _get_home(owner).db.atomic():
         _get_home(owner).sent.stop_stream(_get_home(owner).state.epoch, audience, reason)
 
 
 def mark_unwritten(owner: HomeOwner, page: SentPageRow) -> None:
-    """Let it think that a page of its own is not on the share yet."""
+    """Mark an outgoing page as not yet written to the shared folder."""
     with _get_home(owner).db.atomic():
         _get_home(owner).sent.mark_unwritten([page.n])

@@ -1,4 +1,4 @@
-"""What a home notes of itself, and what it finds odd."""
+"""Read and modify a home's key-value state, notices, quarantine and health records."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 class QuarantineRow(NamedTuple):
-    """Bytes that a home set aside for a rule; `digest` is that of all, `data` may be less."""
+    """A row of the table `quarantine`. `digest` covers the whole file; `data` may be truncated."""
 
     n: int
     file: str
@@ -28,7 +28,7 @@ class QuarantineRow(NamedTuple):
 
 
 class EvidenceRow(NamedTuple):
-    """That `about` did something of this kind under the key `by`."""
+    """A proof of misbehaviour by the peer `about` with the key `by`."""
 
     about: str
     kind: str
@@ -37,37 +37,37 @@ class EvidenceRow(NamedTuple):
 
 
 def get_epoch(owner: HomeOwner) -> str:
-    """Its epoch."""
+    """Return the current epoch."""
     return _get_home(owner).state.epoch
 
 
 def get_earlier_epochs(owner: HomeOwner) -> tuple[str, ...]:
-    """Those that are over, oldest first."""
+    """Return the ended epochs, oldest first."""
     return _get_home(owner).state.earlier_epochs
 
 
 def get_text(owner: HomeOwner, name: str) -> str | None:
-    """What it noted under a name, as text."""
+    """Return the value of a key as text, or None."""
     return _get_home(owner).state.get_text(name)
 
 
 def get_int(owner: HomeOwner, name: str) -> int:
-    """What it noted under a name; 0 where that is nothing."""
+    """Return the value of a key as an integer, or 0."""
     return _get_home(owner).state.get_int(name)
 
 
 def list_key_suffixes(owner: HomeOwner, prefix: str) -> list[str]:
-    """What follows a prefix in the names under which it noted something."""
+    """Return the remainders of all keys that start with a prefix."""
     return _get_home(owner).state.list_suffixes(prefix)
 
 
 def list_keys(owner: ReadableHome) -> list[str]:
-    """All names under which it noted something."""
+    """Return all keys of the key-value table."""
     return [name for (name,) in _read_rows(owner, "SELECT name FROM self")]
 
 
 def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> None:
-    """Let it note this under a name; None: nothing any more."""
+    """Set a key, or delete it if the value is None."""
     home = _get_home(owner)
     with home.db.atomic():
         if value is None:
@@ -77,80 +77,80 @@ def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> N
 
 
 def get_pause_reason(owner: ReadableHome) -> str | None:
-    """Why it does nothing until a person has looked at it; None: it goes on."""
-    for (why,) in _read_rows(owner, "SELECT value FROM self WHERE name = 'paused'"):
-        return str(why)
+    """Return the reason why the peer paused itself, or None if it is running."""
+    for (reason,) in _read_rows(owner, "SELECT value FROM self WHERE name = 'paused'"):
+        return str(reason)
     return None
 
 
 def pause_peer(owner: HomeOwner, reason: str) -> None:
-    """Let it do nothing for this reason."""
+    """Pause the peer with a reason."""
     set_value(owner, "paused", reason)
 
 
 def list_notices(owner: HomeOwner) -> list[StoredNotice]:
-    """What a person should know, oldest first."""
+    """Return the open notices, oldest first."""
     return _get_home(owner).notices.list_open()
 
 
 def get_notice_history(owner: ReadableHome) -> dict[str, bool]:
-    """The keys of whatever a person was told, and whether it is over."""
+    """Return whether each notice ever opened is resolved, by key."""
     return dict(_read_rows(owner, "SELECT key, resolved IS NOT NULL FROM concern"))
 
 
 def open_notice(
     owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int = 1
 ) -> None:
-    """Let it tell a person something."""
+    """Open a notice."""
     with _get_home(owner).db.atomic():
         _get_home(owner).notices.open(key, level, text, fix, now_ms)
 
 
 def resolve_notice(owner: HomeOwner, key: str, now_ms: int = 1) -> None:
-    """The cause of that is gone."""
+    """Resolve a notice."""
     with _get_home(owner).db.atomic():
         _get_home(owner).notices.resolve(key, now_ms)
 
 
 def list_quarantined(owner: ReadableHome) -> list[QuarantineRow]:
-    """What it refused, oldest first."""
+    """Return the quarantine entries, oldest first."""
     return _read_records(owner, QuarantineRow, "quarantine", "ORDER BY n")
 
 
 def list_proofs(owner: ReadableHome, kind: str | None = None) -> list[EvidenceRow]:
-    """What it can prove of somebody's double dealing."""
-    found = _read_records(owner, EvidenceRow, "evidence", "ORDER BY at, about, kind, by")
-    return [proof for proof in found if kind in (None, proof.kind)]
+    """Return the proofs of misbehaviour, optionally of one kind."""
+    proofs = _read_records(owner, EvidenceRow, "evidence", "ORDER BY at, about, kind, by")
+    return [proof for proof in proofs if kind in (None, proof.kind)]
 
 
 def add_proof(owner: HomeOwner, offender: str, kind: str, key: str, now_ms: int) -> None:
-    """Let it have a proof that somebody did something of this kind under the key `by`."""
+    """Store a dummy proof of misbehaviour."""
     with _get_home(owner).db.atomic():
         _get_home(owner).misbehaviour.add(offender, kind, key, b"proof", now_ms)
 
 
 def list_health_issues(owner: HomeOwner) -> list[StoredHealthIssue]:
-    """What it found wrong with itself, and is so still."""
+    """Return the ongoing health issues."""
     return _get_home(owner).health_issues.list_all()
 
 
 def get_age_days(owner: HomeOwner) -> int:
-    """How old it is, by its own count."""
+    """Return the home's age in days."""
     return _get_home(owner).state.age_days
 
 
 def get_counter(owner: HomeOwner, name: str) -> int:
-    """How often something happened in all its life."""
+    """Return a cumulative counter."""
     return statistics.get_counter(_get_home(owner).state, name)
 
 
 def get_outage(owner: HomeOwner) -> Outage | None:
-    """Since when its share is away, and why; None: it is there."""
+    """Return the ongoing outage of the shared folder, or None."""
     return outages.get_outage(_get_home(owner).state)
 
 
 def record_outage(owner: HomeOwner, now_ms: int, error: str, *, reported: bool) -> None:
-    """Its share is away since then."""
+    """Record that the shared folder is unavailable."""
     with _get_home(owner).db.atomic():
         outages.record_outage(_get_home(owner).state, now_ms, error, reported=reported)
 
@@ -158,17 +158,17 @@ def record_outage(owner: HomeOwner, now_ms: int, error: str, *, reported: bool) 
 def update_notice(
     owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int
 ) -> None:
-    """What it tells a person under a key is this from now on."""
+    """Open a notice, or replace the content of the open one."""
     with _get_home(owner).db.atomic():
         _get_home(owner).notices.open_or_update(key, level, text, fix, now_ms)
 
 
 def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, author: str) -> None:
-    """Let it have refused a file of somebody."""
+    """Quarantine a file directly."""
     with _get_home(owner).db.atomic():
         _get_home(owner).quarantine.add(file, data, rule, 1, author)
 
 
 def list_incomplete_files(owner: ReadableHome) -> list[str]:
-    """The files that it could not read once, and gives another tick."""
+    """Return the paths of the unparsable files that await a second read."""
     return [file for (file,) in _read_rows(owner, "SELECT file FROM unripe")]

@@ -1,4 +1,4 @@
-"""Tasks, and the sessions of their agents."""
+"""Read and modify a home's tasks and agent sessions."""
 
 from __future__ import annotations
 
@@ -12,72 +12,69 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 
 def get_task(owner: HomeOwner, task_id: str) -> Task:
-    """A task as it is now; NotFoundError where there is none."""
+    """Return the current state of a task, or raise `NotFoundError`."""
     return _get_home(owner).tasks.get(task_id)
 
 
 def list_tasks(owner: HomeOwner, *states: State) -> list[Task]:
-    """Its tasks in these states, the newest first."""
+    """Return the tasks in these states, newest first."""
     return _get_home(owner).tasks.list_by_state(states)
 
 
 def count_tasks(owner: HomeOwner) -> dict[str, int]:
-    """State → how many tasks are in it."""
+    """Count the tasks in each state."""
     return _get_home(owner).tasks.count_by_state()
 
 
 def list_running_tasks(owner: HomeOwner) -> list[Task]:
-    """What its own workers are at."""
+    """Return the tasks that are running in local workers."""
     return _get_home(owner).tasks.list_running()
 
 
 def list_received_tasks(owner: HomeOwner) -> list[Task]:
-    """What it was given and has not ended."""
+    """Return the unfinished tasks received from other peers."""
     return _get_home(owner).tasks.list_received()
 
 
 def list_dispatched_tasks(owner: HomeOwner) -> list[Task]:
-    """What it gave away and others are at."""
+    """Return the tasks that are running on assignees."""
     return _get_home(owner).tasks.list_dispatched()
 
 
 def has_open_task(owner: HomeOwner) -> bool:
-    """Whether a task waits for one of its workers."""
+    """Return whether any task is ready for a local worker."""
     return _get_home(owner).tasks.has_open_task()
 
 
 def has_unfinished_tasks(owner: HomeOwner) -> bool:
-    """Whether a worker has something to stay for."""
+    """Return whether any task is unfinished."""
     return statistics.has_unfinished_tasks(_get_home(owner).db)
 
 
 def has_recurring_task(owner: ReadableHome) -> bool:
-    """Whether a task comes again and again."""
+    """Return whether any task is recurring."""
     return bool(_read_rows(owner, "SELECT 1 FROM task WHERE state = 'scheduled'"))
 
 
 def list_subtasks(owner: HomeOwner, task: Task) -> list[Task]:
-    """The tasks that a task added, oldest first."""
+    """Return the tasks that a task created, oldest first."""
     return _get_home(owner).tasks.list_subtasks(task)
 
 
 def list_task_ancestry(owner: HomeOwner, task: Task) -> list[Task]:
-    """A task, the one that added it, and so on."""
+    """Return a task, the task that created it, and so on."""
     return _get_home(owner).tasks.list_ancestry(task)
 
 
 def list_task_notes(owner: HomeOwner, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
-    """What was said to a task, oldest first; `untold`: what its agent does not have yet."""
+    """Return a task's notes, oldest first, optionally only the undelivered ones."""
     return _get_home(owner).tasks.list_notes(task, undelivered=undelivered)
 
 
 def sum_usage(owner: HomeOwner, task: Task | None = None) -> tuple[int, int]:
-    """(tokens, millionths of a dollar) that all agents used up, or those of a task and its own."""
-    return (
-        _get_home(owner).tasks.sum_usage(0)
-        if task is None
-        else _get_home(owner).tasks.sum_task_usage(task)
-    )
+    """Return the tokens and micro-USD used by all sessions, or by a task and its subtasks."""
+    store = _get_home(owner).tasks
+    return store.sum_usage(0) if task is None else store.sum_task_usage(task)
 
 
 def add_task(
@@ -87,13 +84,13 @@ def add_task(
     now_ms: int,
     options: TaskOptions = DEFAULT_TASK_OPTIONS,
 ) -> Task:
-    """Let it have a task for an agent, whatever its charter says."""
+    """Add an agent task, bypassing policy."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms)
 
 
 def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
-    """The worker of a slot takes the next task; None: there is none."""
+    """Start the next open task in a worker slot, or return None."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).tasks.claim(slot, now_ms)
 
@@ -101,47 +98,47 @@ def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
 def apply_task_event(
     owner: HomeOwner, task: Task, event: Event, now_ms: int, **columns: object
 ) -> None:
-    """Something happens to a task; `more`: what else of it is different then."""
+    """Apply an event to a task, and set further columns."""
     with _get_home(owner).db.atomic():
         _get_home(owner).tasks.apply_event(task, event, now_ms, **columns)
 
 
 def add_task_note(owner: HomeOwner, task: Task, sender: str, text: str, now_ms: int) -> None:
-    """Say something to whoever does a task."""
+    """Add a note to a task."""
     with _get_home(owner).db.atomic():
         _get_home(owner).tasks.add_note(task, sender, text, now_ms)
 
 
 def mark_notes_delivered(owner: HomeOwner, notes: Iterable[TaskNote]) -> None:
-    """The agent of their task has these."""
+    """Mark notes as delivered to their agent."""
     with _get_home(owner).db.atomic():
         _get_home(owner).tasks.mark_notes_delivered(notes)
 
 
 def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int) -> int:
-    """An agent begins with a task; returns the number of its session."""
+    """Start an agent session for a task, and return its row id."""
     with _get_home(owner).db.atomic():
         return _get_home(owner).tasks.start_session(task, engine, "", None, now_ms)
 
 
 def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd: int) -> None:
-    """A session has used up so much in all."""
+    """Set a session's total usage."""
     with _get_home(owner).db.atomic():
         _get_home(owner).tasks.update_session(session_id, None, tokens, micro_usd)
 
 
 def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str) -> None:
-    """The agent of this attempt says what came of it."""
+    """Submit a result for the task's current attempt."""
     with _get_home(owner).db.atomic():
         _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata_json)
 
 
 def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
-    """Every task has made this, in whatever state it is."""
+    """Set the result metadata of every task, in any state."""
     with _get_home(owner).db.atomic():
         _get_home(owner).db.write("UPDATE task SET made = ?", metadata_json)
 
 
 def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:
-    """What a task waits for, or waited for, oldest first."""
+    """Return the tasks that a task depends on, oldest first."""
     return _get_home(owner).tasks.list_dependencies(task)
