@@ -63,7 +63,7 @@ Job = Callable[[Callable[..., None]], object]
 
 @dataclass(frozen=True)
 class ProcessResult:
-    """How a forked job ended.
+    """The outcome of a forked job.
 
     Attributes:
         signal: The signal that killed it, or 0.
