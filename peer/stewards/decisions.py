@@ -10,6 +10,7 @@ from __future__ import annotations
 from operator import itemgetter
 
 from peer.core.context import Context
+from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.stewards.signing import SigningSession
@@ -88,11 +89,8 @@ def list_approval_requests(peer: Context) -> list[Row]:
     return [_format_outgoing_request(peer, approval) for approval in peer.home.approvals.list_all()]
 
 
-def list_incoming_request_notices(peer: Context) -> list[Row]:
-    """Return a notice row for each open request in a steward's mailbox; none for other peers.
-
-    The rows have the format of `peer.views.status.list_notices`.
-    """
+def list_incoming_request_notices(peer: Context) -> list[Notice]:
+    """Return a notice for each open request in a steward's mailbox; none for other peers."""
     if not get_authorization(peer).is_mailbox:
         return []
     return _list_request_notices(
@@ -100,8 +98,8 @@ def list_incoming_request_notices(peer: Context) -> list[Row]:
     )
 
 
-def list_outgoing_request_notices(peer: Context) -> list[Row]:
-    """Return a notice row for each open request that this peer has sent; none for a mailbox."""
+def list_outgoing_request_notices(peer: Context) -> list[Notice]:
+    """Return a notice for each open request that this peer has sent; none for a mailbox."""
     if get_authorization(peer).is_mailbox:
         return []
     return _list_request_notices(
@@ -109,18 +107,18 @@ def list_outgoing_request_notices(peer: Context) -> list[Row]:
     )
 
 
-def _list_request_notices(peer: Context, remedy: str) -> list[Row]:
-    """Return a notice row for each open request, with its short id inserted into `remedy`."""
+def _list_request_notices(peer: Context, remedy: str) -> list[Notice]:
+    """Return a notice for each open request, with its short id inserted into `remedy`."""
     return [
-        {
-            "key": f"request:{row['id']}",
-            "level": "human",
-            "since": row["at"],
-            "text": _summarize_request(row),
-            "mend": remedy.format(row["id"][:8]),
-            "from": row["from"],
-            "id": row["request"],
-        }
+        Notice(
+            key=f"request:{row['id']}",
+            level="human",
+            since=row["at"],
+            text=_summarize_request(row),
+            mend=remedy.format(row["id"][:8]),
+            sender=row["from"],
+            id=row["request"],
+        )
         for row in list_approval_requests(peer)
         if row["state"] == "open"
     ]

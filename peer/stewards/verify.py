@@ -120,9 +120,7 @@ def list_signed_goals(peer: Context) -> list[Row]:
 
 
 def list_signed_halts(peer: Context) -> list[Row]:
-    """Return the halts that apply to the local peer as JSON rows, with their signers under
-    `signed`.
-    """
+    """Return the local peer's active halts as JSON rows, with their signers under `signed`."""
     auth = get_authorization(peer)
     return [
         format_halt_row(halt) | {"id": digest, "signed": describe_signers(peer, digest)}

@@ -1,4 +1,4 @@
-"""Several stewards on several machines, as they type: thresholds, parts, sticks, stolen keys."""
+"""CLI tests with several stewards: thresholds, co-signing, offline signing and stolen keys."""
 
 from __future__ import annotations
 
@@ -11,11 +11,15 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from tests.cli.test_stewards import at_terminal
-from tests.support.peer_cli import CliResult, PeerCli, make_network
-
-ANN = "ann"
-BOB = "bob"
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.steward_cli import (
+    ANN,
+    BOB,
+    create_steward,
+    require_two_of_three,
+    run_as,
+    run_in_terminal,
+)
 
 
 @pytest.fixture
@@ -23,157 +27,138 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def as_(peer: PeerCli, name: str, *words: str, code: int = 0) -> CliResult:
-    """The same person at another machine, with a home of its own."""
-    return peer(*words, code=code, env={"PEER_HOME": str(peer.base / name)})
+def list_pending(peer: PeerCli) -> list[Any]:
+    """Return the rows of `peer charter waiting --json`."""
+    rows: list[Any] = peer("charter", "waiting", "--json").json
+    return rows
 
 
-def steward(peer: PeerCli, name: str) -> str:
-    """A key for one more steward, on another machine; NAME:KEY."""
-    said = as_(peer, name, "steward", "create", str(peer.share), "--name", name, "--no-passphrase")
-    first = said.stdout.splitlines()[0]
-    assert first.startswith(f"{name}:")
-    return first
-
-
-def two_of_three(peer: PeerCli) -> None:
-    """kay, ann and bob; two of them sign together."""
-    added = [word for name in (ANN, BOB) for word in ("--add", steward(peer, name))]
-    assert (
-        "one more of ann, bob"
-        in peer("steward", "rotate", *added, "--threshold", "2", code=6).stderr
-    )
-    said = as_(peer, ANN, "charter", "sign", "--json").json
-    assert [row["document"] for row in said] == [
-        "stewards of the whole network, version 2",
-        "charter of the whole network, version 1",
-        "members of lab, version 4",
-    ]
-    assert [row["waits"] for row in said] == [None] * 3
-
-
-def waiting(peer: PeerCli) -> list[Any]:
-    found: list[Any] = peer("charter", "waiting", "--json").json
-    return found
-
-
-def test_two_of_three(peer: PeerCli) -> None:
-    """AUTH-16, LAYOUT-11: a document waits on the share, says who is missing, and then holds."""
-    two_of_three(peer)
-    assert waiting(peer) == []
-    assert not list(peer.share.rglob("*.sig")), "nothing is left of the parts"
+def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
+    """AUTH-16, LAYOUT-11."""
+    require_two_of_three(peer)
+    assert list_pending(peer) == []
+    assert not list(peer.share.rglob("*.sig")), "the parts must be removed"
     peer.tick_all()
     assert peer("network", "show", "--as", "core", "--json").json["root_version"] == 2
-    assert "one more of ann, bob" in peer("goal", "add", "x", "We want x.", code=6).stderr
+    assert (
+        "one more signature from ann, bob" in peer("goal", "add", "x", "We want x.", code=6).stderr
+    )
     again = peer("goal", "add", "x", "We want x.", code=6).stderr
-    assert "kay signed that already; it waits for one more of ann, bob" in again
+    assert "kay has already signed this; waiting for one more signature from ann, bob" in again
     peer.tick_all()
     assert peer("goal", "list", "--as", "core", "--json").json == []
-    (row,) = waiting(peer)
+    (row,) = list_pending(peer)
     assert row["document"] == "charter of the whole network, version 2"
     assert (row["signed"], row["more"]) == (["kay"], 1)
     assert row["missing"] == ["ann", "bob"]
     assert any("We want x." in line for line in row["lines"])
-    said = as_(peer, BOB, "charter", "sign")
-    assert "We want x." in said.stderr, "what is signed is told first"
-    assert "in force" in said.stdout
+    result = run_as(peer, BOB, "charter", "sign")
+    assert "We want x." in result.stderr, "the document must be previewed"
+    assert "in effect" in result.stdout
     peer.tick_all()
     assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
-    assert "Nothing waits" in as_(peer, ANN, "charter", "sign").stdout
+    assert "No documents need" in run_as(peer, ANN, "charter", "sign").stdout
 
 
-def test_what_is_new_is_told_also_when_the_root_changes_with_it(peer: PeerCli) -> None:
-    """What this steward completes first must not hide the versions before from what is next."""
+def test_cosign_preview_shows_only_new_goals_when_root_changes_too(peer: PeerCli) -> None:
+    """Completing the root first must not hide the earlier versions from the comparison."""
     peer("goal", "add", "x", "We want x.")
     peer("goal", "add", "y", "We want y.")
-    added = [word for name in (ANN, BOB) for word in ("--add", steward(peer, name))]
+    added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
     peer("steward", "rotate", *added, "--threshold", "2", code=6)
-    told = as_(peer, ANN, "charter", "sign").stderr
-    assert "new: goal y" in told
-    assert "goal x" not in told, "that was there before"
-    assert "librarian" not in told
+    preview = run_as(peer, ANN, "charter", "sign").stderr
+    assert "new: goal y" in preview
+    assert "goal x" not in preview, "goal x is not new"
+    assert "librarian" not in preview
 
 
-def test_a_halt_needs_one_and_going_on_needs_two(peer: PeerCli) -> None:
-    """AUTH-16: any one of them can stop, and letting go needs the threshold."""
-    two_of_three(peer)
-    as_(peer, BOB, "halt", "core")
+def test_halt_needs_one_signature_and_resume_needs_threshold(peer: PeerCli) -> None:
+    """AUTH-16."""
+    require_two_of_three(peer)
+    run_as(peer, BOB, "halt", "core")
     peer.tick_all()
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
     peer("resume", code=6)
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
-    as_(peer, ANN, "charter", "sign")
+    run_as(peer, ANN, "charter", "sign")
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
 
 
-def test_a_steward_is_told_of_what_waits_for_signatures(peer: PeerCli) -> None:
-    two_of_three(peer)
+def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) -> None:
+    require_two_of_three(peer)
     peer.tick_all()
-    assert "`peer charter waiting`" in as_(peer, ANN, "status", code=3).stderr, "she has no mailbox"
+    assert "`peer charter waiting`" in run_as(peer, ANN, "status", code=3).stderr, (
+        "she has no mailbox"
+    )
     peer.env["PEER_NAME"] = "scout"
     assert "signature" not in peer("attention").stdout
-    as_(peer, BOB, "halt", "core")
-    as_(peer, BOB, "resume", code=6)
+    run_as(peer, BOB, "halt", "core")
+    run_as(peer, BOB, "resume", code=6)
     for command in ("status", "attention"):
-        assert "1 document waits for the signature of kay" in peer(command).stdout
+        assert "1 document is waiting for the signature of kay" in peer(command).stdout
     peer("charter", "sign")
     assert "signature" not in peer("attention").stdout
     peer("goal", "add", "x", "We want x.", code=6)
-    assert "- 1 document waits for the signature of ann, bob" in peer("attention").stdout
+    assert "- 1 document is waiting for the signature of ann, bob" in peer("attention").stdout
 
 
-def test_a_mailbox_knows_of_them_for_pages_and_programs_and_it_is_said_once(peer: PeerCli) -> None:
-    two_of_three(peer)
+def test_pending_signature_notice_appears_once_in_api_and_each_command(peer: PeerCli) -> None:
+    require_two_of_three(peer)
     peer("join", str(peer.share), "--name", "kay")
     peer("admit", "kay", "--steward", code=6)
-    as_(peer, ANN, "charter", "sign")
+    run_as(peer, ANN, "charter", "sign")
     peer("tick", "--as", "kay")
-    as_(peer, BOB, "halt", "core")
-    as_(peer, BOB, "resume", code=6)
-    text = "1 document waits for the signature of kay"
+    run_as(peer, BOB, "halt", "core")
+    run_as(peer, BOB, "resume", code=6)
+    text = "1 document is waiting for the signature of kay"
     with Peer.open(name="kay", home=str(peer.home)) as kay:
-        assert text in [one.text for one in kay.notices() if one.level == "human"]
+        assert text in [notice.text for notice in kay.notices() if notice.level == "human"]
     for command in ("status", "attention", "report"):
         assert peer(command, "--as", "kay").stdout.count(text) == 1
 
 
-def test_a_shared_folder_that_is_away_is_not_one_in_which_nothing_waits(peer: PeerCli) -> None:
+def test_attention_reports_pending_signatures_as_unknown_if_folder_is_unavailable(
+    peer: PeerCli,
+) -> None:
     peer.env["PEER_NAME"] = "scout"
     peer.share.rename(peer.base / "away")
-    assert "whether documents wait for signatures is not known" in peer("attention").stdout
+    assert "could not check whether documents are waiting" in peer("attention").stdout
 
 
-def test_two_admissions_are_one_document(peer: PeerCli) -> None:
-    """What a steward signed and what waits is what he goes on from; the part before it goes."""
-    two_of_three(peer)
+def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -> None:
+
+    require_two_of_three(peer)
     for name in ("dora", "emil"):
         peer("join", str(peer.share), "--name", name)
         peer("admit", name, code=6)
-    assert "signed that already" in peer("admit", "dora", code=6).stderr, "she is no member yet"
+    assert "already signed" in peer("admit", "dora", code=6).stderr, "dora is not admitted yet"
     assert "already" in peer("admit", "core").stdout
-    (row,) = waiting(peer)
+    (row,) = list_pending(peer)
     assert row["document"] == "members of lab, version 5"
     assert len(list(peer.share.rglob("*.sig"))) == 1
-    as_(peer, ANN, "charter", "sign", "--only", row["hash"][:8])
+    run_as(peer, ANN, "charter", "sign", "--only", row["hash"][:8])
     members = peer("network", "show", "--json").json["members"]
     assert {"dora", "emil"} <= {member["name"] for member in members}
 
 
-def test_an_invitation_counts_when_enough_have_signed_it(peer: PeerCli) -> None:
-    """JOIN-6: the code is shown all the same, for it is shown only once."""
-    two_of_three(peer)
-    said = peer("invite", "codex", code=6)
-    assert "it waits for" in said.stderr
-    there = ("--home", str(peer.base / "laptop"))
-    early = peer("join", str(peer.share), *said.stdout.split()[2:], *there, code=6)
-    assert "have yet to sign" in early.stderr
-    as_(peer, ANN, "charter", "sign")
-    assert "is a member" in peer("join", str(peer.share), *said.stdout.split()[2:], *there).stdout
+def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) -> None:
+    """The code is printed immediately, because it is shown only once (JOIN-6)."""
+    require_two_of_three(peer)
+    result = peer("invite", "codex", code=6)
+    assert "waiting for" in result.stderr
+    home_args = ("--home", str(peer.base / "laptop"))
+    early = peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, code=6)
+    assert "other stewards' signatures" in early.stderr
+    run_as(peer, ANN, "charter", "sign")
+    assert (
+        "is a member"
+        in peer("join", str(peer.share), *result.stdout.split()[2:], *home_args).stdout
+    )
 
 
-def test_a_halt_says_why_it_signs_more_than_the_order(peer: PeerCli) -> None:
+def test_halt_explains_extra_roster_signed_for_open_invitation(peer: PeerCli) -> None:
     code = peer("invite", "dora", "--json").json["code"]
-    as_(peer, "dora", "join", str(peer.share), "--code", code)
+    run_as(peer, "dora", "join", str(peer.share), "--code", code)
     order, members = peer("halt", "core").stderr.split(
         "also to be signed, because of an open invit"
     )
@@ -181,55 +166,57 @@ def test_a_halt_says_why_it_signs_more_than_the_order(peer: PeerCli) -> None:
     assert "dora" in members
 
 
-def test_a_document_travels_on_a_stick(peer: PeerCli) -> None:
-    """LAYOUT-11: a steward whose machine has no share signs a file; another one places it."""
-    two_of_three(peer)
+def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: PeerCli) -> None:
+    """LAYOUT-11."""
+    require_two_of_three(peer)
     peer("goal", "add", "x", "We want x.", code=6)
-    as_(peer, BOB, "charter", "waiting")  # he has seen the network since he is a steward
+    run_as(peer, BOB, "charter", "waiting")  # This fills bob's archive.
     (part,) = peer.share.rglob("*.sig")
     stick = peer.base / "stick.sig"
     back = peer.base / "back.sig"
     shutil.copy(part, stick)
     away = peer.base / "away"
     peer.share.rename(away)
-    as_(peer, BOB, "charter", "sign", str(stick), code=2)
-    said = as_(peer, BOB, "charter", "sign", str(stick), "--to", str(back), "--json")
-    assert "We want x." in said.stderr
-    assert (said.json["more"], said.json["missing"]) == (0, [])
+    run_as(peer, BOB, "charter", "sign", str(stick), code=2)
+    result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(back), "--json")
+    assert "We want x." in result.stderr
+    assert (result.json["more"], result.json["missing"]) == (0, [])
     away.rename(peer.share)
     assert peer("charter", "place", str(back), "--json").json["whole"] is True
     peer.tick_all()
     assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
 
 
-@pytest.mark.parametrize("what", ["nothing", "junk", "spoiled", "foreign"])
-def test_a_stick_with_something_else(peer: PeerCli, what: str) -> None:
-    """Nothing is signed and nothing placed."""
-    two_of_three(peer)
+@pytest.mark.parametrize("content", ["nothing", "junk", "spoiled", "foreign"])
+def test_invalid_signature_file_is_neither_signed_nor_published(
+    peer: PeerCli, content: str
+) -> None:
+
+    require_two_of_three(peer)
     peer("goal", "add", "x", "We want x.", code=6)
     (part,) = peer.share.rglob("*.sig")
     stick = peer.base / "stick.sig"
-    to = peer.base / "to"
+    output = peer.base / "to"
     data = part.read_bytes()
-    if what == "junk":
+    if content == "junk":
         stick.write_bytes(b'{"head":1}')
-    elif what == "spoiled":
+    elif content == "spoiled":
         stick.write_bytes(data.replace(b"We want x.", b"We want y."))
-    elif what == "foreign":
+    elif content == "foreign":
         other = PeerCli(peer.base / "other")
         other.base.mkdir()
         create = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
         other("network", "create", str(other.share), *create)
         stick.write_bytes((next(other.share.glob("charter/1.charter.*"))).read_bytes())
-    said = as_(peer, BOB, "charter", "sign", str(stick), "--to", str(to), code=2)
-    assert said.stderr.count("\n") == 1
+    result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(output), code=2)
+    assert result.stderr.count("\n") == 1
     peer("charter", "place", str(stick), code=2)
-    assert not to.exists()
+    assert not output.exists()
     assert len(list(peer.share.rglob("*.sig"))) == 1
 
 
-def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: PeerCli) -> None:
-    """AUTH-17: what it signed counts no more under the next root, however high its number."""
+def test_root_rotation_replaces_stolen_key_and_voids_disowned_charter(peer: PeerCli) -> None:
+    """AUTH-17."""
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home, thief.home)
     env = {"PEER_NETWORK": str(peer.share)}
@@ -238,19 +225,19 @@ def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: PeerCli) -> Non
     peer.tick_all()
     assert len(peer("goal", "list", "--as", "core", "--json").json) == 2
     (bad,) = peer.share.glob("charter/3.charter.*")
-    told = peer("steward", "rotate", "--new-key", "--disown", str(bad)).stderr
-    new, *again = told.split("to be signed:")[1:]
+    preview = peer("steward", "rotate", "--new-key", "--disown", str(bad)).stderr
+    new, *reissued = preview.split("to be signed:")[1:]
     assert "unchanged" not in new
-    assert {"signed again so that newcomers accept it" in one for one in again} == {True}
-    (charter,) = (one for one in again if "charter of" in one)
+    assert {"re-signed" in block for block in reissued} == {True}
+    (charter,) = (block for block in reissued if "charter of" in block)
     digest = bad.name.split(".")[2]
-    assert f"disowned, and never signed again: {digest}" in new
-    assert f"WARNING: it takes the place of {digest}, which is disowned" in charter
+    assert f"disowned and never re-signed: {digest}" in new
+    assert f"WARNING: this replaces the disowned document {digest}" in charter
     peer.tick_all()
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
-    said = thief("goal", "add", "worse", "We want what is worse.", env=env, code=6)
-    assert "may not sign" in said.stderr
+    result = thief("goal", "add", "worse", "We want what is worse.", env=env, code=6)
+    assert "not authorized" in result.stderr
     peer.tick_all()
     assert peer("goal", "list", "--as", "core", "--json").json == goals
     states = {row["file"]: row["state"] for row in peer("audit", "--json").json["history"]}
@@ -260,16 +247,18 @@ def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: PeerCli) -> Non
     peer("admit", "late")
     peer("tick", "--as", "late")
     goals = peer("goal", "list", "--as", "late", "--json").json
-    assert [goal["id"] for goal in goals] == ["good", "better"], "a newcomer sees the same"
+    assert [goal["id"] for goal in goals] == ["good", "better"], (
+        "a newcomer must see the same goals"
+    )
 
 
-def test_a_new_key_waits_until_its_root_is_in_force(peer: PeerCli) -> None:
-    """The old key goes on signing until then, and the new one from then on."""
-    two_of_three(peer)
+def test_old_steward_key_keeps_signing_until_new_root_is_complete(peer: PeerCli) -> None:
+
+    require_two_of_three(peer)
     peer("steward", "rotate", "--new-key", code=6)
     peer("halt", "scout")
-    as_(peer, ANN, "charter", "sign")
-    assert waiting(peer) == []
+    run_as(peer, ANN, "charter", "sign")
+    assert list_pending(peer) == []
     peer("halt", "core")
     last = peer("audit", "--json").json["history"][-1]
     assert (last["signed_by"], last["state"]) == (["kay"], "in force")
@@ -277,68 +266,68 @@ def test_a_new_key_waits_until_its_root_is_in_force(peer: PeerCli) -> None:
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
 
 
-def test_a_delegated_steward_stays_within_his_bounds(peer: PeerCli) -> None:
-    """AUTH-4, AUTH-14, AUTH-15: scope, roles and members; and what he gives on is no more."""
-    ann = steward(peer, ANN)
+def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerCli) -> None:
+    """AUTH-4, AUTH-14, AUTH-15."""
+    ann = create_steward(peer, ANN)
     peer("steward", "delegate", "lab", "--to", ann, "--members-max", "4")
     peer("join", str(peer.share), "--name", "dora")
     peer("join", str(peer.share), "--name", "emil")
-    found = {
+    fingerprints = {
         name: peer("join", str(peer.share), "--name", name, "--json").json["fingerprint"]
         for name in ("dora", "emil")
     }
-    as_(peer, ANN, "admit", "dora", "--fingerprint", found["dora"])
-    said = as_(peer, ANN, "admit", "emil", "--fingerprint", found["emil"], code=6)
-    assert "5 members, 4 are allowed" in said.stderr
-    as_(peer, ANN, "goal", "add", "x", "We want x.", code=6)
-    as_(peer, ANN, "halt", code=6)
-    as_(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)
-    as_(peer, ANN, "steward", "rotate", "--threshold", "1", code=6)
-    as_(peer, ANN, "halt", "scout")
+    run_as(peer, ANN, "admit", "dora", "--fingerprint", fingerprints["dora"])
+    result = run_as(peer, ANN, "admit", "emil", "--fingerprint", fingerprints["emil"], code=6)
+    assert "5 active members; its signers may admit at most 4" in result.stderr
+    run_as(peer, ANN, "goal", "add", "x", "We want x.", code=6)
+    run_as(peer, ANN, "halt", code=6)
+    run_as(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)
+    run_as(peer, ANN, "steward", "rotate", "--threshold", "1", code=6)
+    run_as(peer, ANN, "halt", "scout")
     peer.tick_all()
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
     peer("steward", "delegate", "lab", "--take-back")
-    as_(peer, ANN, "resume", code=6)
+    run_as(peer, ANN, "resume", code=6)
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
     peer("resume")
     assert peer("tick", "--as", "scout", "--json").json["state"] == "idle"
 
 
-def test_who_revokes_a_steward_is_warned_of_what_stays_in_force(peer: PeerCli) -> None:
-    """AUTH-17: the first version has none to fall back on."""
-    peer("steward", "delegate", "lab", "--to", steward(peer, ANN), "--role", "charter")
-    as_(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
-    said = peer("revoke", ANN)
-    assert said.stderr.count("to be signed:") == 1
-    assert "stay in force" in said.stderr
-    assert "1 document waits for your signature" in said.stdout
+def test_revoking_steward_warns_that_their_only_charter_stays_effective(peer: PeerCli) -> None:
+    """The first version of a charter has no earlier one to fall back on (AUTH-17)."""
+    peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
+    run_as(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
+    result = peer("revoke", ANN)
+    assert result.stderr.count("to be signed:") == 1
+    assert "stay in effect" in result.stderr
+    assert "1 document needs your signature" in result.stdout
     listed = peer("charter", "waiting").stdout
     charter = peer("charter", "sign").stderr
     for text in (listed, charter):
-        assert "WARNING: it rests on a key that was withdrawn" in text
+        assert "WARNING: this depends on a revoked key" in text
     assert "goal bad" in charter
 
 
-def test_who_revokes_a_steward_is_told_what_is_undone_and_how_to_redo_it(peer: PeerCli) -> None:
+def test_revoking_steward_lists_undone_actions_with_commands_to_redo_them(peer: PeerCli) -> None:
     """AUTH-19."""
     roles = ("--role", "order", "--role", "revocation")
-    peer("steward", "delegate", "lab", "--to", steward(peer, ANN), *roles)
+    peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), *roles)
     peer("halt", "core")
-    as_(peer, ANN, "resume", "core")
-    as_(peer, ANN, "revoke", "scout")
-    _, halted, counts, _ = peer("revoke", ANN).stdout.splitlines()
+    run_as(peer, ANN, "resume", "core")
+    run_as(peer, ANN, "revoke", "scout")
+    _, halted, restored, _ = peer("revoke", ANN).stdout.splitlines()
     assert halted.startswith("core@lab is halted again")
-    peer(*shlex.split(counts.split("`")[1])[1:])
+    peer(*shlex.split(restored.split("`")[1])[1:])
     assert "scout      no active key" in peer("network", "show").stdout
 
 
-def test_a_revoked_member_counts_no_more(peer: PeerCli) -> None:
-    """AUTH-19: what it signed and nobody has read is refused; it is told why."""
+def test_revoked_member_is_locked_out_and_its_unread_mail_quarantined(peer: PeerCli) -> None:
+    """AUTH-19."""
     peer("send", "--as", "core", "scout", "read this")
-    said = peer("revoke", "core", "--because", "its laptop was stolen")
-    assert "cannot be undone" in said.stderr
+    result = peer("revoke", "core", "--because", "its laptop was stolen")
+    assert "cannot be undone" in result.stderr
     again = peer("revoke", "core", "--json")
-    assert again.stderr == "", "it is signed once"
+    assert again.stderr == "", "the revocation must not be signed twice"
     assert len(list(peer.share.glob("charter/revocation.*"))) == 1
     assert peer("tick", "--as", "scout", "--json").json["received"] == 0
     assert "PAGE-12" in peer("quarantine", "list", "--as", "scout").stdout
@@ -346,32 +335,32 @@ def test_a_revoked_member_counts_no_more(peer: PeerCli) -> None:
     assert "peer steward rotate --remove kay" in peer("revoke", "kay", code=2).stderr
     peer("join", str(peer.share), "--name", "kay")
     peer("admit", "kay", "--steward")
-    either = peer("revoke", "kay", code=2).stderr
-    assert "peer steward rotate --remove kay" in either
-    assert "peer revoke kay@lab" in either, "it is never guessed who is meant"
+    error = peer("revoke", "kay", code=2).stderr
+    assert "peer steward rotate --remove kay" in error
+    assert "peer revoke kay@lab" in error, "both options must be offered"
     assert "kay@lab" in peer("revoke", "kay@lab").stderr
     peer("revoke", "nobody", code=3)
 
 
-def test_a_revoked_key_lets_nobody_in(peer: PeerCli) -> None:
-    """AUTH-19, JOIN-3: neither itself again nor, by its word, a new key; its owner comes back."""
+def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) -> None:
+    """Its owner can return with a new key whose fingerprint is confirmed (AUTH-19, JOIN-3)."""
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home / "peers", thief.home / "peers")
     peer("revoke", "core", "--because", "its laptop was stolen")
     assert "peer rekey --as core" in peer("admit", "core", code=2).stderr
     thief("rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
-    assert "not of this home" in peer("admit", "core", "--rekey", code=6).stderr
+    assert "not from this home" in peer("admit", "core", "--rekey", code=6).stderr
     fresh = peer("rekey", "--as", "core", "--json").json["fingerprint"]
-    said = peer("admit", "core", "--rekey", "--fingerprint", fresh)
-    assert "nothing that it signed counts" in said.stderr
+    result = peer("admit", "core", "--rekey", "--fingerprint", fresh)
+    assert "signatures are invalid" in result.stderr
     peer("tick", "--as", "core")
 
 
-def test_who_types_nonsense(peer: PeerCli) -> None:
-    """Each says what would have been right, and nothing is signed."""
+def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) -> None:
+
     before = sorted(path.name for path in peer.share.glob("charter/*"))
-    ann = steward(peer, ANN)
-    for words in (
+    ann = create_steward(peer, ANN)
+    for args in (
         ("steward", "rotate"),
         ("steward", "rotate", "--add", "ann"),
         ("steward", "rotate", "--add", "ann:x"),
@@ -394,30 +383,30 @@ def test_who_types_nonsense(peer: PeerCli) -> None:
         ("steward", "create", str(peer.share), "--name", "all", "--no-passphrase"),
         ("steward", "create", str(peer.share), "--name", "kay", "--no-passphrase"),
     ):
-        peer(*words, code=2)
+        peer(*args, code=2)
     peer("steward", "delegate", "lab", "--take-back", code=3)
     peer("steward", "rotate", "--threshold", "1", "--disown", "9.charter.00000000.json", code=3)
     fake = "abcde-fghi-jklm-nopqr-stuv-wxyz"
     create = ("steward", "create", str(peer.share), "--name", BOB, "--no-passphrase")
-    as_(peer, BOB, *create, "--root", fake, code=5)
+    run_as(peer, BOB, *create, "--root", fake, code=5)
     assert sorted(path.name for path in peer.share.glob("charter/*")) == before
 
 
-def test_the_history_is_verified_from_the_share_alone(peer: PeerCli) -> None:
-    """Every document with who signed it; what is missing, spoiled or forged ends with 1."""
+def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: PeerCli) -> None:
+
     peer("goal", "add", "x", "We want x.")
     peer("halt", "core", "--because", "too warm")
     peer("resume")
-    found = peer("audit", "--json").json
-    assert found["problems"] == []
-    said = [(row["document"], row["state"], row["because"]) for row in found["history"]]
-    assert said[:3] == [
+    audit = peer("audit", "--json").json
+    assert audit["problems"] == []
+    rows = [(row["document"], row["state"], row["because"]) for row in audit["history"]]
+    assert rows[:3] == [
         ("root", "in force", None),
         ("charter", "superseded", None),
         ("roster", "superseded", None),
     ]
-    assert said[-2:] == [("order", "lifted", "too warm"), ("order", "in force", None)]
-    assert peer("audit", "--as", "core", "--json").json == found, "a peer's home says the same"
+    assert rows[-2:] == [("order", "lifted", "too warm"), ("order", "in force", None)]
+    assert peer("audit", "--as", "core", "--json").json == audit, "a peer must see the same history"
     (charter,) = peer.share.glob("charter/2.charter.*")
     data = charter.read_bytes()
     charter.write_bytes(data.replace(b"We want x.", b"We want y."))
@@ -427,47 +416,49 @@ def test_the_history_is_verified_from_the_share_alone(peer: PeerCli) -> None:
     (first,) = peer.share.glob("charter/1.charter.*")
     first.unlink()
     (problem,) = peer("audit", "--json", code=1).json["problems"]
-    assert "not in the shared folder" in problem
+    assert "missing from the shared folder" in problem
 
 
-def test_an_approval_needs_two_of_three(peer: PeerCli) -> None:
-    """ASK-3, AUTH-16: a yes waits like any document, and the second steward completes the same."""
-    two_of_three(peer)
+def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
+    """ASK-3, AUTH-16."""
+    require_two_of_three(peer)
     draft = peer.base / "charter.toml"
     draft.write_text('[[policy]]\neffect = "publish"\nverdict = "approve"\n')
     peer("charter", "sign", str(draft), code=6)
-    as_(peer, ANN, "charter", "sign")
+    run_as(peer, ANN, "charter", "sign")
     joined = peer("join", str(peer.share), "--name", "kay", "--json").json
     peer("admit", "kay", "--steward", "--fingerprint", joined["fingerprint"], code=6)
-    as_(peer, ANN, "charter", "sign")
+    run_as(peer, ANN, "charter", "sign")
     peer.tick_all()
-    id_ = peer("share", "--as", "core", "copper conducts", "--json", code=6).json["ids"][0]
+    item_id = peer("share", "--as", "core", "copper conducts", "--json", code=6).json["ids"][0]
     peer("tick", "--as", "kay")
-    assert "waits for one more of ann, bob" in peer("approve", id_, code=6).stderr
-    assert "waits for one more of ann, bob" in peer("approve", id_, code=6).stderr, "the same again"
-    (row,) = waiting(peer)
+    assert "waiting for one more signature from ann, bob" in peer("approve", item_id, code=6).stderr
+    assert (
+        "waiting for one more signature from ann, bob" in peer("approve", item_id, code=6).stderr
+    ), "approving is idempotent"
+    (row,) = list_pending(peer)
     assert row["document"] == "decision for core@lab"
     peer.tick_all()
     assert peer("feed", "--as", "scout", "--json").json == []
-    as_(peer, BOB, "charter", "sign")
+    run_as(peer, BOB, "charter", "sign")
     peer.tick_all(2)
     assert [row["text"] for row in peer("feed", "--as", "scout", "--json").json] == [
         "copper conducts"
     ]
 
 
-def test_at_a_terminal_who_signs_is_asked_of_each(peer: PeerCli) -> None:
-    """What others began is signed by nobody who only pressed return."""
-    two_of_three(peer)
+def test_cosigning_in_terminal_requires_explicit_confirmation(peer: PeerCli) -> None:
+    """Pressing Enter alone declines."""
+    require_two_of_three(peer)
     peer("goal", "add", "x", "We want x.", code=6)
     ann = replace(peer, env={"PEER_HOME": str(peer.base / ANN)})
-    _, said = at_terminal(
+    _, output = run_in_terminal(
         ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "")]
     )
-    assert "We want x." in said
-    assert len(waiting(peer)) == 1
-    code, _ = at_terminal(
+    assert "We want x." in output
+    assert len(list_pending(peer)) == 1
+    code, _ = run_in_terminal(
         ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "y")]
     )
     assert code == 0
-    assert waiting(peer) == []
+    assert list_pending(peer) == []

@@ -1,4 +1,4 @@
-"""Proposing and voting as it is typed, by whole processes over a folder."""
+"""End-to-end tests of the `peer vote` commands and the voting methods of `Peer`."""
 
 from __future__ import annotations
 
@@ -28,25 +28,26 @@ from tests.support.peer_cli import NAMES, PeerCli, make_network
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """A network whose charter lets its three members agree on `pace`."""
-    typist = make_network(tmp_path)
-    signing = kay(typist)
-    charter = max(signing.list_documents("soma/charter/1"), key=lambda d: d.number)
-    roster = max(d.number for d in signing.list_documents("soma/roster/1"))
+    """Return a network whose charter lets its three members vote on `pace`."""
+    cli = make_network(tmp_path)
+    signing = open_steward_session(cli)
+    charter = max(signing.list_documents("soma/charter/1"), key=lambda document: document.number)
+    roster = max(document.number for document in signing.list_documents("soma/roster/1"))
     assert isinstance(charter.body, Charter)
     votable = (VotableKey(key="pace", cluster="lab", roster=roster),)
     body: Any = replace(
         charter.body, version=charter.number + 1, prev=charter.digest, votable=votable
     )
     signing.sign(body)
-    typist.tick_all()
-    return typist
+    cli.tick_all()
+    return cli
 
 
-def kay(typist: PeerCli) -> SigningSession:
-    folder, identity = select_identity(str(typist.home), "stewards", None, None)
+def open_steward_session(cli: PeerCli) -> SigningSession:
+    """Return a signing session for the steward kay."""
+    folder, identity = select_identity(str(cli.home), "stewards", None, None)
     return SigningSession(
-        home=str(typist.home),
+        home=str(cli.home),
         identity=identity,
         archive=FolderArchive(folder),
         share=open_share(identity.share, "kay"),
@@ -56,33 +57,34 @@ def kay(typist: PeerCli) -> SigningSession:
     )
 
 
-def proposed(peer: PeerCli, who: str, value: str) -> str:
-    said = peer("vote", "propose", "--as", who, "pace", value, "--json").json
-    assert (said["to"], said["state"]) == (["all"], "delivered")
-    found: str = said["ids"][0]
-    return found
+def propose_pace(peer: PeerCli, name: str, value: str) -> str:
+    """Propose a value for `pace` and return the proposal's id."""
+    result = peer("vote", "propose", "--as", name, "pace", value, "--json").json
+    assert (result["to"], result["state"]) == (["all"], "delivered")
+    proposal_id: str = result["ids"][0]
+    return proposal_id
 
 
-def test_three_agree_as_they_type(peer: PeerCli) -> None:
-    """VOTE-9, VOTE-11, VOTE-12: propose, vote, see how it stands, in words and as JSON."""
-    nothing = peer("vote", "list", "--as", "core")
-    assert nothing.stdout == "No open proposals, and nothing agreed yet\n"
-    said = peer("vote", "propose", "--as", "core", "pace", "slow", "--because", "drives are old")
-    slow = said.stdout.strip()
-    assert f"peer vote cast {slow[:8]} yes" in said.stderr
+def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> None:
+    """VOTE-9, VOTE-11, VOTE-12."""
+    empty = peer("vote", "list", "--as", "core")
+    assert empty.stdout == "No open proposals, and nothing agreed yet\n"
+    result = peer("vote", "propose", "--as", "core", "pace", "slow", "--because", "drives are old")
+    slow = result.stdout.strip()
+    assert f"peer vote cast {slow[:8]} yes" in result.stderr
     peer.tick_all()
-    shown = peer("vote", "list", "--as", "scout").stdout
-    assert f"{slow[:8]}  pace = slow  open\n" in shown
-    assert "  | drives are old\n" in shown
-    assert "0 of 3 voted yes, 2 are needed\n" in shown
-    assert "3 have not voted yet: core, librarian, scout\n" in shown
-    waits = "votes      1 open proposal: `peer vote list --as core`"
-    assert waits in peer("status", "--as", "core").stdout
+    output = peer("vote", "list", "--as", "scout").stdout
+    assert f"{slow[:8]}  pace = slow  open\n" in output
+    assert "  | drives are old\n" in output
+    assert "0 of 3 voted yes, 2 are needed\n" in output
+    assert "3 have not voted yet: core, librarian, scout\n" in output
+    reminder = "votes      1 open proposal: `peer vote list --as core`"
+    assert reminder in peer("status", "--as", "core").stdout
     first = peer("vote", "cast", "--as", "core", slow[:8], "yes").stdout
-    assert waits not in peer("status", "--as", "core").stdout, "it has voted"
+    assert reminder not in peer("status", "--as", "core").stdout, "it has voted"
     assert peer("vote", "cast", "--as", "core", slow, "yes").stdout == first
     refused = peer("vote", "cast", "--as", "core", slow, "no", code=1)
-    assert "which is final" in refused.stderr
+    assert "votes are final" in refused.stderr
     peer.tick_all()
     peer("vote", "cast", "--as", "scout", slow[:8], "yes")
     peer.tick_all(2)
@@ -91,21 +93,21 @@ def test_three_agree_as_they_type(peer: PeerCli) -> None:
         assert row["id"] == slow
         assert (row["state"], row["yes"], row["needed"]) == ("agreed", ["core", "scout"], 2)
         status = peer("status", "--as", name, "--json").json
-        (holds,) = status["agreed"]
-        assert (holds["key"], holds["value"], holds["proposal"]) == ("pace", "slow", slow)
+        (agreed,) = status["agreed"]
+        assert (agreed["key"], agreed["value"], agreed["proposal"]) == ("pace", "slow", slow)
     assert "agreed     pace = slow" in peer("status", "--as", "librarian").stdout
     assert "pace = slow" in peer("feed", "--as", "librarian").stdout
 
 
-def test_what_cannot_be_meant_is_refused(peer: PeerCli) -> None:
-    """VOTE-13: exit codes 1, 2, 3 and 6, each with a line that says what to do."""
+def test_invalid_or_unauthorized_vote_commands_exit_with_matching_codes(peer: PeerCli) -> None:
+    """VOTE-13."""
     assert "the charter allows votes on: pace" in (
         peer("vote", "propose", "--as", "core", "colour", "red", code=2).stderr
     )
     peer("vote", "propose", "--as", "core", "Pace!", "slow", code=2)
     peer("vote", "propose", "--as", "core", "pace", "two\nlines", code=2)
     peer("vote", "propose", "--as", "core", "pace", " ", code=2)
-    slow = proposed(peer, "core", "slow")
+    slow = propose_pace(peer, "core", "slow")
     assert "already" in peer("vote", "propose", "--as", "core", "pace", "slow", code=1).stderr
     peer("vote", "cast", "--as", "core", "zzzzzzzz", "yes", code=3)
     peer("vote", "cast", "--as", "core", "no id", "yes", code=2)
@@ -118,48 +120,52 @@ def test_what_cannot_be_meant_is_refused(peer: PeerCli) -> None:
     assert "not admitted" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
 
 
-def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
-    """VOTE-4, VOTE-14, VOTE-15: both ballots are there for everybody to check; a no is shown."""
-    slow = proposed(peer, "core", "slow")
-    fast = proposed(peer, "scout", "fast")
+def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) -> None:
+    """VOTE-4, VOTE-14, VOTE-15."""
+    slow = propose_pace(peer, "core", "slow")
+    fast = propose_pace(peer, "scout", "fast")
     peer.tick_all()
 
     for value, proposal in (("slow", slow), ("fast", fast)):
         with Peer.open(home=str(peer.home), name="scout") as scout:
-            running = scout.context
-            electors = get_votable_keys(running)["pace"].electors
+            context = scout.context
+            electors = get_votable_keys(context)["pace"].electors
             assert electors is not None
-            digest = find_proposal(running, proposal).hash
+            digest = find_proposal(context, proposal).hash
             choice = voting.Choice(digest, value)
             slot = electors.make_slot("pace", 1)
-            body = voting.cast_vote(slot, choice, True, running.identity.network, running.signer)
-            send_items(running, ["all"], [body])
+            body = voting.cast_vote(slot, choice, True, context.identity.network, context.signer)
+            send_items(context, ["all"], [body])
     peer.tick_all(2)
-    found = {r["id"]: r for r in peer("vote", "list", "--as", "librarian", "--json").json}
-    (void,) = found[slow]["void"]
+    rows_by_id = {
+        row["id"]: row for row in peer("vote", "list", "--as", "librarian", "--json").json
+    }
+    (void,) = rows_by_id[slow]["void"]
     assert void["name"] == "scout"
     network = peer("status", "--as", "librarian", "--json").json["network"]
-    values = {verify_ballot(canonical.encode(b), network).choice.value for b in void["ballots"]}
+    values = {
+        verify_ballot(canonical.encode(ballot), network).choice.value for ballot in void["ballots"]
+    }
     assert values == {"slow", "fast"}
     assert (
         "1 voted both yes and no, which does not count: scout"
         in peer("vote", "list", "--as", "librarian").stdout
     )
-    assert "scout signed two ballots" in peer("attention", "--as", "librarian").stdout
+    assert "scout signed two conflicting ballots" in peer("attention", "--as", "librarian").stdout
     with Peer.open(home=str(peer.home), name="core") as core:
-        what = find_proposal(core.context, slow[:8])
-        with pytest.raises(UsageError, match="use `propose` and `vote`"):
+        summary = find_proposal(core.context, slow[:8])
+        with pytest.raises(UsageError, match="use `propose` or `vote`"):
             core.send("all", Proposal(key="pace", roster=1, version=1, value="slow"))
-    signing = kay(peer)
-    no: Any = Decision(
+    signing = open_steward_session(peer)
+    veto: Any = Decision(
         network=signing.identity.network,
         decision="deny",
-        scope=what.scope,
-        of=what.hash,
+        scope=summary.scope,
+        of=summary.hash,
         salt="c" * 26,
         at=signing.clock.wall_ms(),
     )
-    signing.sign(no)
+    signing.sign(veto)
     peer.tick_all()
     assert peer("vote", "list", "--as", "core", "--json").json == []
     rows = peer("vote", "list", "--all", "--json", "--as", "core").json
@@ -168,8 +174,8 @@ def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
     assert "denied by a steward" in peer("vote", "cast", "--as", "core", slow, "yes", code=1).stderr
 
 
-def test_from_python(peer: PeerCli) -> None:
-    """VOTE-11: the same, typed."""
+def test_python_api_proposes_votes_and_returns_agreed_value(peer: PeerCli) -> None:
+    """VOTE-11."""
     with Peer.open(home=str(peer.home), name="core") as core:
         slow = core.propose("pace", "slow", reason="drives are old").ids[0]
         core.vote(slow, True)
@@ -187,4 +193,4 @@ def test_from_python(peer: PeerCli) -> None:
     peer.tick_all(2)
     with Peer.open(home=str(peer.home), name="librarian") as librarian:
         assert librarian.agreed() == {"pace": "slow"}
-        assert [one.state for one in librarian.proposals(everything=True)] == ["agreed"]
+        assert [proposal.state for proposal in librarian.proposals(everything=True)] == ["agreed"]

@@ -1,4 +1,4 @@
-"""What needs a steward's yes: nothing goes without one that names exactly it; asked once."""
+"""Tests for items that need a steward's approval: requests, decisions, expiry and budgets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from peer.core.context import Context
 from peer.governance import approval_requests
-from peer.mail.cancel import Cancelled
+from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.replies import retract_item
 from peer.simulation.faulty_share import Fault
 from peer.stewards.decisions import (
@@ -39,71 +39,82 @@ FORBID = Rule(effect="publish", kind="insight", verdict="forbidden")
 FREE = Rule(effect="publish", kind="insight", verdict="free")
 
 
-def governed(
-    *rules: Rule, budgets: tuple[Budget, ...] = (), boxes: tuple[str, ...] = ("kay",)
+def make_governed_network(
+    *rules: Rule, budgets: tuple[Budget, ...] = (), mailboxes: tuple[str, ...] = ("kay",)
 ) -> Network:
+    """Return a network with steward mailboxes and a charter with these rules and budgets."""
     network = make_network()
-    network.add_mailboxes(*boxes)
+    network.add_mailboxes(*mailboxes)
     network.sign_charter(*(rules or (APPROVE,)), budgets=budgets)
     network.run_rounds(2)
     return network
 
 
-def kay(network: Network) -> Context:
+def get_mailbox(network: Network) -> Context:
+    """Return kay's mailbox peer."""
     return network.peers["kay"]
 
 
-def ask(network: Network) -> ApprovalRecord:
-    (found,) = homes.list_approvals(network.peers["core"])
-    return found
+def get_request(network: Network) -> ApprovalRecord:
+    """Return core's only approval request."""
+    (request,) = homes.list_approvals(network.peers["core"])
+    return request
 
 
-def decide(network: Network, id_: str, *, yes: bool = True, because: str = "") -> DecisionResult:
-    box = kay(network)
+def sign_verdict(
+    network: Network, item_id: str, *, yes: bool = True, because: str = ""
+) -> DecisionResult:
+    """Approve or deny a request as the steward kay."""
+    mailbox = get_mailbox(network)
     return sign_decision(
-        network.signing, box, find_decision_subject(box, id_), approve=yes, reason=because
+        network.signing,
+        mailbox,
+        find_decision_subject(mailbox, item_id),
+        approve=yes,
+        reason=because,
     )
 
 
-def published(network: Network, reader: str = "scout") -> list[str]:
-    return [line for line in network.processed(reader) if line.startswith("core: ")]
+def list_from_core(network: Network, recipient: str = "scout") -> list[str]:
+    """Return the texts from core that a peer has processed."""
+    return [line for line in network.processed(recipient) if line.startswith("core: ")]
 
 
-def place(where: Network, *signers: Signer, **members: Any) -> None:
-    """Put a decision on the share, as whoever signs it wants it."""
+def publish_decision(network: Network, /, *signers: Signer, **overrides: Any) -> None:
+    """Publish an approval of core's request, with any signers and overridden fields."""
     body = Decision(
-        network=where.network,
+        network=network.network,
         decision="approve",
         scope="core@lab.eu",
-        of=ask(where).hash,
+        of=get_request(network).hash,
         salt="a" * 26,
-        at=where.clock.wall_ms(),
+        at=network.clock.wall_ms(),
     )
-    data = verify.sign_document(replace(body, **members), where.network, *signers)
+    data = verify.sign_document(replace(body, **overrides), network.network, *signers)
     digest = canonical.decode(data)["head"]["signed"]["hash"]
-    where.memory.write(layout.document_path("soma/decision/1", 0, digest), data)
+    network.memory.write(layout.document_path("soma/decision/1", 0, digest), data)
 
 
-def test_it_waits_until_a_steward_says_yes_and_then_goes_once() -> None:
-    """ASK-1, ASK-2, ASK-4: kept in full, in no page; the request is there at once."""
-    network = governed()
+def test_held_item_is_sent_once_after_steward_approves() -> None:
+    """ASK-1, ASK-2, ASK-4."""
+    network = make_governed_network()
     sent = network.send("core", "all", make_insight("copper conducts"))
     assert sent.state == "held"
     assert sent.waiting == sent.ids
     network.run_rounds(3)
-    assert published(network) == []
+    assert list_from_core(network) == []
     assert homes.list_nodes_on_topic(network.peers["core"], "metal") == []
-    (row,) = list_approval_requests(kay(network))
+    (row,) = list_approval_requests(get_mailbox(network))
     assert (row["id"], row["from"], row["state"]) == (sent.ids[0], "core", "open")
     assert row["text"] == "copper conducts"
-    done = decide(network, sent.ids[0][:8])
+    done = sign_verdict(network, sent.ids[0][:8])
     assert not done.already_signed
-    assert decide(network, sent.ids[0]).already_signed
+    assert sign_verdict(network, sent.ids[0]).already_signed
     network.tick("core")
     network.run_rounds(2)
-    assert published(network) == ["core: copper conducts"]
-    assert ask(network).state == "approved"
-    assert list_approval_requests(kay(network))[0]["state"] == "approved"
+    assert list_from_core(network) == ["core: copper conducts"]
+    assert get_request(network).state == "approved"
+    assert list_approval_requests(get_mailbox(network))[0]["state"] == "approved"
     assert len(homes.list_nodes_on_topic(network.peers["core"], "metal")) == 1
     network.run_until_idle()
     assert [row["request"] is None for row in list_approval_requests(network.peers["core"])] == [
@@ -112,21 +123,21 @@ def test_it_waits_until_a_steward_says_yes_and_then_goes_once() -> None:
     assert sum(message.kind == "request" for message in network.messages("kay")) == 1
 
 
-def test_what_waits_for_a_yes_is_retracted_without_a_word() -> None:
-    """Nobody is told of the end of what nobody has seen; a yes that comes later changes nothing."""
-    network = governed()
+def test_retracted_held_item_is_never_sent_even_if_approved_later() -> None:
+
+    network = make_governed_network()
     core = network.peers["core"]
-    id_ = network.send("core", "all", make_insight("copper conducts")).ids[0]
+    item_id = network.send("core", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds()
-    assert isinstance(retract_item(core, id_, ""), Cancelled)
-    assert ask(network).state == "withdrawn"
-    decide(network, id_)
+    assert isinstance(retract_item(core, item_id, ""), Cancelled)
+    assert get_request(network).state == "withdrawn"
+    sign_verdict(network, item_id)
     network.run_rounds(3)
-    assert published(network) == []
+    assert list_from_core(network) == []
     assert not [line for line in network.processed("scout") if "core" in line]
     denied = network.send("core", "all", make_insight("iron, too")).ids[0]
     network.run_rounds()
-    decide(network, denied, yes=False)
+    sign_verdict(network, denied, yes=False)
     network.run_rounds()
     with pytest.raises(UsageError, match="never published"):
         retract_item(core, denied, "")
@@ -135,70 +146,72 @@ def test_what_waits_for_a_yes_is_retracted_without_a_word() -> None:
 @pytest.mark.parametrize("ending", ["retract", "deny", "lapse"])
 def test_approvals_can_be_listed_until_an_ended_request_is_forgotten(ending: str) -> None:
     """ASK-16."""
-    network = governed()
+    network = make_governed_network()
     core = network.peers["core"]
     item_id = network.send("core", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds()
     if ending == "retract":
         retract_item(core, item_id, "")
     if ending == "deny":
-        decide(network, item_id, yes=False)
+        sign_verdict(network, item_id, yes=False)
     for _ in range(400):
         network.run_rounds(hours=24, only=("core",))
         rows = list_approval_requests(core)
     assert rows == []
 
 
-def test_a_no_drops_it_and_is_told() -> None:
-    """ASK-5: of a yes and a no the no holds, also where the yes was first."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("iron, too")).ids[0]
+def test_denial_overrides_earlier_approval_and_drops_item_with_notice() -> None:
+    """ASK-5."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("iron, too")).ids[0]
     network.run_rounds()
-    decide(network, id_)
-    decide(network, id_, yes=False, because="not now")
-    with pytest.raises(SomaError, match="no holds"):
-        decide(network, id_)
+    sign_verdict(network, item_id)
+    sign_verdict(network, item_id, yes=False, because="not now")
+    with pytest.raises(SomaError, match="denial is final"):
+        sign_verdict(network, item_id)
     network.run_rounds(3)
-    assert published(network) == []
-    assert (ask(network).state, ask(network).reason) == ("denied", "not now")
-    assert f"item:approval:{id_}" in network.notice_keys("core")
-    assert homes.get_message(network.peers["core"], id_).state == "dropped"
+    assert list_from_core(network) == []
+    assert (get_request(network).state, get_request(network).reason) == ("denied", "not now")
+    assert f"item:approval:{item_id}" in network.notice_keys("core")
+    assert homes.get_message(network.peers["core"], item_id).state == "dropped"
 
 
-def test_what_nobody_answers_lapses_after_its_term_of_lived_time() -> None:
-    """ASK-6: seven days; a yes that comes later changes nothing."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("zinc")).ids[0]
+def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None:
+    """ASK-6."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("zinc")).ids[0]
     network.run_rounds()
-    network.peers["core"].clock.jump(30 * DAY_MS)  # type: ignore[attr-defined]
+    network.clock.shift_wall_clock(30 * DAY_MS)
     network.tick("core")
-    assert ask(network).state == "open", "a wrong date ends nothing"
+    assert get_request(network).state == "open", "a clock jump must not expire it"
     network.clock.shift_wall_clock(-30 * DAY_MS)
     network.run_rounds(6, hours=24)
-    assert ask(network).state == "open"
+    assert get_request(network).state == "open"
     network.run_rounds(2, hours=24)
-    assert ask(network).state == "lapsed"
-    assert f"item:approval:{id_}" in network.notice_keys("core")
-    decide(network, id_)
+    assert get_request(network).state == "lapsed"
+    assert f"item:approval:{item_id}" in network.notice_keys("core")
+    sign_verdict(network, item_id)
     network.run_rounds(3)
-    assert published(network) == []
-    assert ask(network).state == "lapsed"
+    assert list_from_core(network) == []
+    assert get_request(network).state == "lapsed"
 
 
-def test_what_nobody_answers_is_told_again_while_it_waits() -> None:
-    """ASK-4, BOX-5: after a day, to the steward too, each day anew; and that it is over, once."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("zinc")).ids[0]
+def test_unanswered_request_is_escalated_daily_until_decided() -> None:
+    """ASK-4, BOX-5."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("zinc")).ids[0]
     network.run_rounds(2)
     assert "approvals-stale" not in network.notice_keys("core")
     network.run_rounds(2, hours=24)
     assert "approvals-stale" in network.notice_keys("core")
-    told = [one for one in network.messages("kay") if one.kind == "escalation"]
+    first = [message for message in network.messages("kay") if message.kind == "escalation"]
     network.run_rounds(2, hours=24)
-    again = [one for one in network.messages("kay") if one.kind == "escalation"]
-    assert [one.id for one in told] != [one.id for one in again], "the newer one, unread again"
-    assert len(told) == len(again) == 1
-    decide(network, id_)
+    repeated = [message for message in network.messages("kay") if message.kind == "escalation"]
+    assert [message.id for message in first] != [message.id for message in repeated], (
+        "the reminder replaces the first report"
+    )
+    assert len(first) == len(repeated) == 1
+    sign_verdict(network, item_id)
     network.run_rounds(2)
     assert "approvals-stale" not in network.notice_keys("core")
 
@@ -216,55 +229,58 @@ def test_what_nobody_answers_is_told_again_while_it_waits() -> None:
     ],
     ids=lambda forged: "-".join(map(str, forged.items())),
 )
-def test_a_decision_about_anything_else_changes_nothing(forged: dict[str, Any]) -> None:
-    """ASK-3: another hash, peer, network or time, though a steward signed it."""
-    network = governed()
+def test_approval_with_mismatched_field_does_not_release_item(forged: dict[str, Any]) -> None:
+    """ASK-3."""
+    network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()
-    place(network, network.steward, **forged)
+    publish_decision(network, network.steward, **forged)
     network.run_rounds(3)
-    assert published(network) == []
-    assert ask(network).state == "open"
+    assert list_from_core(network) == []
+    assert get_request(network).state == "open"
 
 
-def test_nobody_but_a_steward_says_yes() -> None:
-    """ASK-3: an agent's key, a mailbox's key, a stranger's: refused, and the ask stays open."""
-    network = governed()
+def test_approval_signed_by_non_steward_key_is_quarantined() -> None:
+    """ASK-3."""
+    network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()
-    for signer in (network.peers["core"].signer, kay(network).signer, Signer(b"z" * 32)):
-        place(
-            network, signer, of=ask(network).hash, salt=canonical.encode_base32(signer.public[:16])
+    for signer in (network.peers["core"].signer, get_mailbox(network).signer, Signer(b"z" * 32)):
+        publish_decision(
+            network,
+            signer,
+            of=get_request(network).hash,
+            salt=canonical.encode_base32(signer.public[:16]),
         )
     network.run_rounds(3)
-    assert published(network) == []
-    assert ask(network).state == "open"
+    assert list_from_core(network) == []
+    assert get_request(network).state == "open"
     assert "AUTH-4" in network.quarantine_rules("core")
 
 
-def test_other_bytes_than_those_approved_do_not_go() -> None:
-    """ASK-3: the hash binds every byte, the author, the audience and the network."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("copper")).ids[0]
+def test_approval_is_bound_to_exact_item_author_audience_and_network() -> None:
+    """ASK-3."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
-    decide(network, id_)
+    sign_verdict(network, item_id)
     core = network.peers["core"]
     other = network.send("core", "all", make_insight("poison")).ids[0]
     network.run_rounds(2)
-    assert published(network) == ["core: copper"], "a yes for one is none for another"
+    assert list_from_core(network) == ["core: copper"], "an approval covers only its own item"
     assert homes.get_message(core, other).state == "asked"
     digest = "1" * 64
-    said = {compute_request_hash(network.network, "core@lab.eu", "all", digest)}
-    said.add(compute_request_hash("f" * 64, "core@lab.eu", "all", digest))
-    said.add(compute_request_hash(network.network, "scout@lab.eu", "all", digest))
-    said.add(compute_request_hash(network.network, "core@lab.eu", "scout@lab.eu", digest))
-    said.add(compute_request_hash(network.network, "core@lab.eu", "all", "2" * 64))
-    assert len(said) == 5
+    hashes = {compute_request_hash(network.network, "core@lab.eu", "all", digest)}
+    hashes.add(compute_request_hash("f" * 64, "core@lab.eu", "all", digest))
+    hashes.add(compute_request_hash(network.network, "scout@lab.eu", "all", digest))
+    hashes.add(compute_request_hash(network.network, "core@lab.eu", "scout@lab.eu", digest))
+    hashes.add(compute_request_hash(network.network, "core@lab.eu", "all", "2" * 64))
+    assert len(hashes) == 5
 
 
-def test_a_request_for_somebody_else_s_item_asks_nothing() -> None:
-    """ASK-8: nobody can have another peer's words, or nonsense, approved in his name."""
-    network = governed()
+def test_request_for_foreign_or_malformed_item_is_invalid() -> None:
+    """ASK-8."""
+    network = make_governed_network()
     good = canonical.decode(network.forge_item("core", make_insight("mine")))
     bodies = [
         Request(
@@ -278,33 +294,35 @@ def test_a_request_for_somebody_else_s_item_asks_nothing() -> None:
             parse_request(body, network.network, "core@lab.eu")
         network.send("core", "kay", body)
     network.run_rounds(2)
-    rows = list_approval_requests(kay(network))
+    rows = list_approval_requests(get_mailbox(network))
     assert [row["state"] for row in rows] == ["invalid"] * 3
     for row in rows:
         with pytest.raises(RuleError):
-            find_decision_subject(kay(network), row["request"])
+            find_decision_subject(get_mailbox(network), row["request"])
     opened = parse_request(
         Request(audience="all", item=good, until=9), network.network, "core@lab.eu"
     )
     assert opened.effect == "publish"
 
 
-def _publishing(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+def _publish_twice(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+    """Handle an item by publishing the same insight twice."""
     body = Insight(text="learned", topics=("metal",))
     return [Publish(body=body), Publish(body=body)]
 
 
 @contextmanager
-def _handling(handler: routing.Handler) -> Iterator[None]:
+def _handle_questions_with(handler: routing.Handler) -> Iterator[None]:
+    """Temporarily replace the handler for questions."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(routing.HANDLERS, "question", handler)
         yield
 
 
-def test_the_same_effect_for_the_same_item_is_asked_for_once() -> None:
-    """ASK-7: also where the handler wants it twice, and wherever its process dies."""
-    network = governed()
-    with _handling(_publishing):
+def test_duplicate_handler_effect_creates_one_request_despite_crashes() -> None:
+    """ASK-7."""
+    network = make_governed_network()
+    with _handle_questions_with(_publish_twice):
         network.send("scout", "core", Question(text="what is new?"))
         network.clock.advance(1)
         base = network.copy(homes.CrashingDatabase)
@@ -321,247 +339,249 @@ def test_the_same_effect_for_the_same_item_is_asked_for_once() -> None:
                 if step > 1 and database.steps < step:
                     break
             world.run_rounds(2)
-            asks = homes.list_approvals(world.peers["core"])
-            assert len(asks) == 1, step
-            requests = [one for one in world.messages("kay") if one.kind == "request"]
+            approvals = homes.list_approvals(world.peers["core"])
+            assert len(approvals) == 1, step
+            requests = [message for message in world.messages("kay") if message.kind == "request"]
             assert len(requests) == 1, step
         else:
-            raise AssertionError("the tick never ended by itself")
-    assert any("waits for approval" in line for line in report.problems)
+            raise AssertionError("the tick crashed at every step")
+    assert any("waiting for approval" in line for line in report.problems)
 
 
-def test_a_stricter_charter_stops_what_waits_and_a_milder_one_frees_nothing() -> None:
-    """ASK-9: what stood in no page yet is judged again; what waits for a yes goes on waiting."""
-    network = governed(FREE)
-    away = Fault(name="unavailable", times=-1)
-    network.send("core", "all", make_insight("queued"), away)
+def test_stricter_charter_holds_queued_item_and_looser_one_does_not_release_it() -> None:
+    """ASK-9."""
+    network = make_governed_network(FREE)
+    outage = Fault(name="unavailable", times=-1)
+    network.send("core", "all", make_insight("queued"), outage)
     network.sign_charter(APPROVE)
     network.run_rounds(2)
-    assert published(network) == []
-    assert ask(network).state == "open"
+    assert list_from_core(network) == []
+    assert get_request(network).state == "open"
     network.sign_charter(FREE)
     network.run_rounds(2)
-    assert published(network) == []
+    assert list_from_core(network) == []
     network.sign_charter(FORBID)
     network.run_rounds(2)
-    assert ask(network).state == "forbidden"
+    assert get_request(network).state == "forbidden"
     network.sign_charter(FREE)
     network.run_rounds(2)
-    assert published(network) == []
+    assert list_from_core(network) == []
 
 
 @pytest.mark.parametrize("rule", [FREE, APPROVE])
-def test_a_no_holds_for_a_restored_home_that_has_forgotten_it_asked(rule: Rule) -> None:
-    """ASK-5: whatever the charter says by then."""
-    network = governed(FREE)
-    away = Fault(name="unavailable", times=-1)
-    id_ = network.send("core", "all", make_insight("queued"), away).ids[0]
+def test_denial_applies_after_restoring_backup_from_before_the_request(rule: Rule) -> None:
+    """ASK-5."""
+    network = make_governed_network(FREE)
+    outage = Fault(name="unavailable", times=-1)
+    item_id = network.send("core", "all", make_insight("queued"), outage).ids[0]
     backup = network.backup("core")
     network.sign_charter(APPROVE)
     network.run_rounds(2)
-    decide(network, id_, yes=False)
+    sign_verdict(network, item_id, yes=False)
     network.sign_charter(rule)
     network.restart("core", backup)
     network.tick("core")
     network.repair("core")
     network.run_rounds(3)
-    assert published(network) == []
-    assert ask(network).state == "denied"
-    assert f"item:approval:{id_}" in network.notice_keys("core")
+    assert list_from_core(network) == []
+    assert get_request(network).state == "denied"
+    assert f"item:approval:{item_id}" in network.notice_keys("core")
 
 
-def test_nobody_is_answered_from_what_a_stricter_charter_holds_back() -> None:
-    """ASK-9: nobody learns it in an answer, either, until a steward says yes."""
-    network = governed(FREE)
-    away = Fault(name="unavailable", times=-1)
-    id_ = network.send("core", "all", make_insight("copper conducts", "copper"), away).ids[0]
+def test_insight_held_for_approval_is_not_used_to_answer_questions() -> None:
+    """ASK-9."""
+    network = make_governed_network(FREE)
+    outage = Fault(name="unavailable", times=-1)
+    item_id = network.send("core", "all", make_insight("copper conducts", "copper"), outage).ids[0]
     network.sign_charter(APPROVE)
     network.send("scout", "core", Question(text="what of copper?", topics=("copper",)))
     network.run_rounds(2)
-    assert ask(network).state == "open"
-    assert [one for one in network.messages("scout") if one.kind == "answer"] == []
-    decide(network, id_)
+    assert get_request(network).state == "open"
+    assert [message for message in network.messages("scout") if message.kind == "answer"] == []
+    sign_verdict(network, item_id)
     network.send("scout", "core", Question(text="and now?", topics=("copper",)))
     network.run_rounds(2)
-    (answer,) = [one for one in network.messages("scout") if one.kind == "answer"]
+    (answer,) = [message for message in network.messages("scout") if message.kind == "answer"]
     assert b"copper conducts" in answer.data
 
 
-def test_a_yes_does_not_outlive_a_charter_that_forbids_it() -> None:
-    """ASK-9: approved, not paged yet, forbidden meanwhile: it does not go."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("copper")).ids[0]
+def test_approved_item_is_dropped_if_new_charter_forbids_it_before_sending() -> None:
+    """ASK-9."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
-    decide(network, id_)
+    sign_verdict(network, item_id)
     network.sign_charter(FORBID)
     network.run_rounds(2)
-    assert published(network) == []
-    assert ask(network).state == "forbidden"
+    assert list_from_core(network) == []
+    assert get_request(network).state == "forbidden"
 
 
-def test_what_is_forbidden_is_refused_with_the_rule_and_counted() -> None:
-    """ASK-10: for a person and for a handler; nothing is written."""
-    network = governed(FORBID)
+def test_forbidden_publish_is_refused_and_counted_in_steward_digest() -> None:
+    """ASK-10."""
+    network = make_governed_network(FORBID)
     rule = "forbidden by the charter of the whole network: publish insight"
     with pytest.raises(HumanNeededError, match=rule):
         network.send("core", "all", make_insight("no"))
     assert homes.list_action_counts(network.peers["core"]) == [
         ("forbidden", "publish", "insight", 1)
     ]
-    with _handling(_publishing):
+    with _handle_questions_with(_publish_twice):
         network.send("scout", "core", Question(text="what is new?"))
         report = network.run_rounds(only=["core"])[0]
     assert any("forbidden by the charter" in line for line in report.problems)
     network.send("core", "scout", "messages are free")
     network.tick("kay")
-    (digest,) = [one for one in network.messages("kay") if one.kind == "digest"]
+    (digest,) = [message for message in network.messages("kay") if message.kind == "digest"]
     assert canonical.decode(digest.data)["body"]["lines"] == [
-        "3 × publish insight, refused: forbidden"
+        "3 × publish insight, blocked by policy"
     ]
 
 
-def test_budgets_hold_for_what_is_typed_and_what_is_automatic() -> None:
-    """ASK-11: so many in a time; said when it is possible again."""
-    network = governed(budgets=(Budget(what="send", amount=2, ms=3_600_000),))
+def test_send_budget_limits_both_user_and_handler_messages() -> None:
+    """ASK-11."""
+    network = make_governed_network(budgets=(Budget(what="send", amount=2, ms=3_600_000),))
     network.send("core", "scout", "one")
     network.send("core", "scout", "two")
-    with pytest.raises(SomaError, match="2 × send in 1 h; possible again in"):
+    with pytest.raises(SomaError, match="2 × send in 1 h; try again in"):
         network.send("core", "scout", "three")
     network.send("core", "kay", "a human is always reachable")
     network.clock.advance(3_600_001)
     network.send("core", "scout", "again")
 
-    def talk(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
-        return [Send(to=received.item.head.author, body=Answer(text=str(n))) for n in range(5)]
+    def send_five(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+        return [
+            Send(to=received.item.head.author, body=Answer(text=str(number))) for number in range(5)
+        ]
 
-    with _handling(talk):
+    with _handle_questions_with(send_five):
         network.send("scout", "core", Question(text="?"))
         network.clock.advance(3_600_001)
         report = network.tick("core")
-    assert sum("over the budget" in line for line in report.problems) == 3
+    assert sum("budget exceeded" in line for line in report.problems) == 3
 
 
-def test_notices_are_done_and_told_once_a_day() -> None:
-    """ASK-12: in a digest, each kind with how often."""
-    network = governed(Rule(effect="publish", kind="insight", verdict="notice"))
+def test_actions_with_notice_verdict_succeed_and_appear_in_daily_digest() -> None:
+    """ASK-12."""
+    network = make_governed_network(Rule(effect="publish", kind="insight", verdict="notice"))
     for number in range(3):
         network.send("core", "all", make_insight(f"fact {number}"))
     network.run_rounds(8)
-    assert len(published(network)) == 3
-    digests = [one for one in network.messages("kay") if one.kind == "digest"]
-    assert [canonical.decode(one.data)["body"]["lines"] for one in digests] == [
+    assert len(list_from_core(network)) == 3
+    digests = [message for message in network.messages("kay") if message.kind == "digest"]
+    assert [canonical.decode(message.data)["body"]["lines"] for message in digests] == [
         ["3 × publish insight"]
     ]
     assert homes.list_action_counts(network.peers["core"]) == []
 
 
-def test_two_stewards_are_both_asked_and_one_who_comes_later_too() -> None:
-    """ASK-4: every mailbox once; without any, a person is told."""
+def test_request_reaches_each_mailbox_once_including_those_added_later() -> None:
+    """ASK-4."""
     network = make_network()
     network.sign_charter(APPROVE)
     network.run_rounds()
-    id_ = network.send("core", "all", make_insight("copper")).ids[0]
+    item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
     assert "no-mailbox" in network.notice_keys("core")
     network.add_mailboxes("kay", "lee")
     network.run_rounds(3)
     assert "no-mailbox" not in network.notice_keys("core")
     for name in ("kay", "lee"):
-        assert [row["id"] for row in list_approval_requests(network.peers[name])] == [id_]
+        assert [row["id"] for row in list_approval_requests(network.peers[name])] == [item_id]
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
-def test_messages_and_their_files_and_encrypted_ones_wait_too() -> None:
-    """ASK-1: what is asked for lies in no outbox and no feed; it can be taken back."""
-    from peer.mail.cancel import cancel_message
-
-    network = governed(Rule(effect="send", kind="note", verdict="approve"))
-    id_ = network.send("core", "scout", "hello").ids[0]
+def test_plain_and_encrypted_messages_are_held_and_can_be_cancelled() -> None:
+    """ASK-1."""
+    network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
+    item_id = network.send("core", "scout", "hello").ids[0]
     encrypted = network.send("core", "scout", "secret", encrypt=True).ids[0]
     network.run_rounds(2)
     assert network.processed("scout") == []
-    rows = {row["id"]: row for row in list_approval_requests(kay(network))}
+    rows = {row["id"]: row for row in list_approval_requests(get_mailbox(network))}
     assert rows[encrypted]["encrypted"]
     assert rows[encrypted]["text"] == ""
-    cancel_message(network.peers["core"].home, id_, network.clock.wall_ms())
-    decide(network, id_)
-    decide(network, encrypted)
+    cancel_message(network.peers["core"].home, item_id, network.clock.wall_ms())
+    sign_verdict(network, item_id)
+    sign_verdict(network, encrypted)
     network.run_rounds(2)
-    assert {one.state: one.item for one in homes.list_approvals(network.peers["core"])} == {
-        "withdrawn": id_,
+    assert {
+        approval.state: approval.item for approval in homes.list_approvals(network.peers["core"])
+    } == {
+        "withdrawn": item_id,
         "approved": encrypted,
     }
     assert [message.id for message in network.messages("scout")] == [encrypted]
 
 
-def test_asking_has_bounds() -> None:
-    """ASK-11: no more than so many at once, and none that fits in no request."""
-    network = governed()
-    with pytest.raises(SomaError, match="fits in no request"):
+def test_approval_requests_are_limited_in_size_and_number() -> None:
+    """ASK-11."""
+    network = make_governed_network()
+    with pytest.raises(SomaError, match="too large for an approval request"):
         network.send("core", "all", make_insight("x" * 50_000 + "é" * 7_200))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(approval_requests, "open_max", 2)
+        patch.setattr(approval_requests, "MAX_OPEN_REQUESTS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
-        with pytest.raises(HumanNeededError, match="2 items wait"):
+        with pytest.raises(HumanNeededError, match="2 items are already waiting"):
             network.send("core", "all", make_insight("more"))
     assert limits.asked_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):
-        find_decision_subject(kay(network), "aaaaaaaa")
+        find_decision_subject(get_mailbox(network), "aaaaaaaa")
     with pytest.raises(UsageError):
-        find_decision_subject(kay(network), "a")
+        find_decision_subject(get_mailbox(network), "a")
 
 
-def test_a_no_of_another_scope_hides_no_yes() -> None:
-    """ASK-3, ASK-5: what is denied to another peer is not denied to this one."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("copper")).ids[0]
+def test_denial_for_another_peer_does_not_block_approval() -> None:
+    """ASK-3, ASK-5."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
-    place(network, network.steward, decision="deny", scope="scout@lab.eu", salt="b" * 26)
+    publish_decision(network, network.steward, decision="deny", scope="scout@lab.eu", salt="b" * 26)
     network.run_rounds()
-    assert ask(network).state == "open"
+    assert get_request(network).state == "open"
     decide_body = {"decision": "approve", "salt": "c" * 26}
-    place(network, network.steward, **decide_body)
+    publish_decision(network, network.steward, **decide_body)
     network.run_rounds(2)
-    assert ask(network).state == "approved"
-    assert published(network) == ["core: copper"]
-    assert homes.get_message(network.peers["core"], id_).state == "paged"
+    assert get_request(network).state == "approved"
+    assert list_from_core(network) == ["core: copper"]
+    assert homes.get_message(network.peers["core"], item_id).state == "paged"
 
 
 @pytest.mark.parametrize("scope", ["*", "eu", "lab.eu"])
-def test_a_no_for_all_is_one_for_each(scope: str) -> None:
-    """ASK-5: whoever speaks for the cluster need not name its peers; a yes does not help."""
-    network = governed()
+def test_denial_with_broader_scope_overrides_approval(scope: str) -> None:
+    """ASK-5."""
+    network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()
-    place(network, network.steward)
-    place(network, network.steward, decision="deny", scope=scope, salt="b" * 26)
+    publish_decision(network, network.steward)
+    publish_decision(network, network.steward, decision="deny", scope=scope, salt="b" * 26)
     network.run_rounds(2)
-    assert (ask(network).state, published(network)) == ("denied", [])
+    assert (get_request(network).state, list_from_core(network)) == ("denied", [])
 
 
-def test_a_request_ends_with_the_message_that_it_is_for() -> None:
-    """ASK-6, AGE-8: a yes that came later would send what is of no use any more."""
-    network = governed(Rule(effect="send", kind="note", verdict="approve"))
+def test_request_expires_together_with_its_message() -> None:
+    """ASK-6, AGE-8."""
+    network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
     network.send("core", "scout", "lunch?", expires_ms=DAY_MS)
     network.run_rounds(3)
-    assert ask(network).state == "open"
-    assert ask(network).deadline_ms == ask(network).requested_ms + DAY_MS
+    assert get_request(network).state == "open"
+    assert get_request(network).deadline_ms == get_request(network).requested_ms + DAY_MS
     network.run_rounds(2)
-    assert ask(network).state == "lapsed"
+    assert get_request(network).state == "lapsed"
 
 
-def test_a_mailbox_that_was_lost_is_asked_again() -> None:
-    """ASK-4: a new home of the steward hears of what is open, once."""
-    network = governed()
-    id_ = network.send("core", "all", make_insight("copper")).ids[0]
+def test_open_request_is_resent_to_mailbox_restored_from_backup() -> None:
+    """ASK-4."""
+    network = make_governed_network()
+    item_id = network.send("core", "all", make_insight("copper")).ids[0]
     before = network.backup("kay")
     network.run_rounds(2)
-    assert len(list_approval_requests(kay(network))) == 1
+    assert len(list_approval_requests(get_mailbox(network))) == 1
     network.restart("kay", before)
     network.repair("kay")
     network.run_rounds(4)
-    assert [row["id"] for row in list_approval_requests(kay(network))] == [id_]
-    decide(network, id_)
+    assert [row["id"] for row in list_approval_requests(get_mailbox(network))] == [item_id]
+    sign_verdict(network, item_id)
     network.run_rounds(2)
-    assert published(network) == ["core: copper"]
+    assert list_from_core(network) == ["core: copper"]

@@ -1,13 +1,15 @@
-"""Promise 4: humans stay sovereign. What stewards signed holds, whatever happens to the share."""
+"""Promise 4: signed steward documents stay effective whatever happens to the shared folder."""
 
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from peer.delivery.write_heartbeat import build_heartbeat
 from peer.governance import authorization
 from peer.governance.authorization import get_effective_document
 from peer.membership.join import join_network
@@ -17,6 +19,7 @@ from peer.stewards.halts import sign_halt, sign_resume
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.tick import routing
+from soma_protocol import canonical, peer_documents
 from soma_protocol.errors import (
     HumanNeededError,
     ShareError,
@@ -27,7 +30,7 @@ from soma_protocol.errors import (
 from soma_protocol.governance.documents import Charter, Goal, Order
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import Question
-from soma_protocol.signing import Signer
+from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
 from tests.support.network import (
@@ -49,16 +52,17 @@ from tests.support.network import (
 SCOPES = ["*", "eu", CLUSTER, f"scout@{CLUSTER}"]
 
 
-def _states(network: Network) -> dict[str, str]:
+def _tick_all(network: Network) -> dict[str, str]:
+    """Advance an hour, tick every peer and return their states."""
     network.clock.advance(3_600_000)
     return {name: network.tick(name).state for name in sorted(network.peers)}
 
 
-# ------------------------------------------------------------------------------ halts
+# Halts
 
 
-def test_a_note_to_a_halted_peer_is_kept_and_not_processed() -> None:
-    """HALT-4: not even what nothing is to be done about."""
+def test_halted_peer_stores_note_without_processing_it() -> None:
+    """HALT-4."""
     network = make_network()
     sign_halt(network.signing, "*", "too warm")
     network.put_in_inbox("scout", *network.forge_page("core", "scout", ["a note"])[:2])
@@ -68,25 +72,18 @@ def test_a_note_to_a_halted_peer_is_kept_and_not_processed() -> None:
 
 
 @pytest.mark.parametrize("scope", SCOPES)
-def test_a_halted_peer_reads_and_beats_and_does_nothing_else(scope: str) -> None:
-    """HALT-4.
-
-    It journals, receipts and beats; it acts on nothing, answers nothing, sends nothing.
-    """
+def test_halted_peer_sends_only_receipts_and_heartbeats_until_resumed(scope: str) -> None:
+    """HALT-4."""
     network = make_network()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds()
     order = sign_halt(network.signing, scope, "too warm")
-    network.send("core", "scout", Question(text="what?", topics=("metal",))) if scope == SCOPES[
-        3
-    ] else network.put_in_inbox(
-        "scout",
-        *network.forge_page(
-            "core",
-            "scout",
-            [network.forge_item("core", Question(text="what?", topics=("metal",)))],
-        )[:2],
-    )
+    question = Question(text="what?", topics=("metal",))
+    if scope == f"scout@{CLUSTER}":
+        network.send("core", "scout", question)
+    else:  # The sender is halted too, so the page has to be forged.
+        page = network.forge_page("core", "scout", [network.forge_item("core", question)])
+        network.put_in_inbox("scout", *page[:2])
     for _ in range(3):
         report = network.run_rounds(1, only=["scout"])[0]
         assert report.state == "paused"
@@ -96,9 +93,9 @@ def test_a_halted_peer_reads_and_beats_and_does_nothing_else(scope: str) -> None
     assert network.read_receipt("scout", "core")["streams"][0]["received"] == 1
     assert network.read_receipt("scout", "core")["streams"][0]["processed"] == 0
     assert network.read_heartbeat("scout")["halted"] is True
-    for to in ("core", "all"):
+    for audience in ("core", "all"):
         with pytest.raises(HumanNeededError) as caught:
-            network.send("scout", to, "may I?")
+            network.send("scout", audience, "may I?")
         assert caught.value.exit_code == 6
     assert homes.list_pending_audiences(network.peers["scout"]) == []
     sign_resume(network.signing, "*")
@@ -110,33 +107,33 @@ def test_a_halted_peer_reads_and_beats_and_does_nothing_else(scope: str) -> None
 
 
 @pytest.mark.parametrize("scope", [f"core@{CLUSTER}", "lab.us", "us", f"scout@{CLUSTER}.acme"])
-def test_a_halt_of_others_concerns_nobody_else(scope: str) -> None:
-    """HALT-4: scopes are taken literally; `eu` is not `us`, and `core` is not `scout`."""
+def test_halt_does_not_affect_peers_outside_its_scope(scope: str) -> None:
+    """HALT-4."""
     network = make_network()
     network.signing.sign(
         Order(network=network.network, order="halt", scope=scope, salt="a" * 26, at=1)
     )
-    states = _states(network)
+    states = _tick_all(network)
     assert states["scout"] == "idle"
     assert states["core"] == ("paused" if scope == f"core@{CLUSTER}" else "idle")
 
 
-def test_a_resume_lifts_only_the_halts_that_it_names() -> None:
-    """HALT-4, HALT-8: two halts, one lifted: still halted; an old resume lifts no later halt."""
+def test_earlier_resume_does_not_lift_later_halt() -> None:
+    """HALT-4, HALT-8."""
     network = make_network()
     first = sign_halt(network.signing, "*", "one")
     sign_resume(network.signing, "*")
-    assert set(_states(network).values()) == {"idle"}
+    assert set(_tick_all(network).values()) == {"idle"}
     sign_halt(network.signing, "*", "two")
-    assert set(_states(network).values()) == {"paused"}
+    assert set(_tick_all(network).values()) == {"paused"}
     network.memory.remove(get_document_path(first))
-    assert set(_states(network).values()) == {"paused"}
+    assert set(_tick_all(network).values()) == {"paused"}
     sign_resume(network.signing, "*")
-    assert set(_states(network).values()) == {"idle"}
+    assert set(_tick_all(network).values()) == {"idle"}
 
 
-def test_messages_under_way_when_the_halt_comes_arrive_after_the_resume() -> None:
-    """HALT-4, SEND-1: what a halted peer had queued is neither sent nor lost."""
+def test_message_queued_before_halt_is_delivered_after_resume() -> None:
+    """HALT-4, SEND-1."""
     network = make_network()
     network.memory.gone = True
     network.send("core", "scout", "queued before")
@@ -150,8 +147,8 @@ def test_messages_under_way_when_the_halt_comes_arrive_after_the_resume() -> Non
     assert network.processed("scout") == ["core: queued before"]
 
 
-def test_a_halt_stops_a_long_tick_in_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
-    """HALT-5: orders are read again once a second between transactions; the rest waits."""
+def test_halt_interrupts_long_tick_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    """HALT-5."""
     network = make_network()
     monkeypatch.setattr("soma_protocol.limits.stream_pages_unreceipted_max", 1_000)
     for number in range(450):
@@ -159,29 +156,29 @@ def test_a_halt_stops_a_long_tick_in_the_middle(monkeypatch: pytest.MonkeyPatch)
     done: list[str] = []
     order: list[StewardDocument] = []
 
-    def slow(received: routing.Received, view: routing.HandlerView) -> list[object]:
-        network.clock.advance(8)  # a hundred of them take 0.8 s
+    def slow_handler(received: routing.Received, view: routing.HandlerView) -> list[object]:
+        network.clock.advance(8)  # A batch of 100 takes 0.8 s.
         done.append(received.item.id)
         if len(done) == 150:
             order.append(sign_halt(network.signing, "*", "in the middle"))
         return []
 
-    monkeypatch.setitem(routing.HANDLERS, "note", slow)
+    monkeypatch.setitem(routing.HANDLERS, "note", slow_handler)
     report = network.tick("scout")
     assert report.state == "paused"
-    assert 150 <= len(done) <= 300, "at most a second more"
+    assert 150 <= len(done) <= 300, "processing must stop within a second"
     assert report.processed == len(done)
     assert network.read_heartbeat("scout")["halted"] is True
     network.run_rounds(2, only=["scout"])
     assert report.processed == len(done)
     sign_resume(network.signing, "*")
     network.run_rounds(2, only=["scout"])
-    assert network.processed("scout") == [f"core: {n:03}" for n in range(450)]
+    assert network.processed("scout") == [f"core: {index:03}" for index in range(450)]
     assert len(done) == 450
 
 
-def test_a_halt_reaches_a_peer_that_only_sends() -> None:
-    """HALT-4: send looks at the orders too, so a peer without a schedule obeys as well."""
+def test_send_obeys_new_halt_without_a_tick() -> None:
+    """HALT-4."""
     network = make_network()
     sign_halt(network.signing, f"core@{CLUSTER}", "")
     network.clock.advance(2_000)
@@ -189,25 +186,22 @@ def test_a_halt_reaches_a_peer_that_only_sends() -> None:
         network.send("core", "scout", "x")
 
 
-def test_deleting_a_halt_frees_nobody_and_it_comes_back() -> None:
-    """HALT-8, AUTH-7, AUTH-9: remembered and in force; the peers put the file back."""
+def test_deleted_halt_stays_effective_and_is_restored() -> None:
+    """HALT-8, AUTH-7, AUTH-9."""
     network = make_network()
     order = sign_halt(network.signing, "*", "")
-    assert set(_states(network).values()) == {"paused"}
+    assert set(_tick_all(network).values()) == {"paused"}
     for _ in range(3):
         network.memory.remove(get_document_path(order))
-        assert set(_states(network).values()) == {"paused"}
+        assert set(_tick_all(network).values()) == {"paused"}
         assert network.read_file(get_document_path(order)) == order.data
 
 
-def test_garbage_among_the_orders_pauses_nobody_and_frees_nobody() -> None:
-    """HALT-8, AUTH-8.
-
-    Unsigned, torn, special, oversized, by the names of true orders and others.
-    """
+def test_junk_files_in_orders_neither_halt_nor_resume_peers() -> None:
+    """HALT-8, AUTH-8."""
     network = make_network()
     order = sign_halt(network.signing, f"core@{CLUSTER}", "")
-    _states(network)
+    _tick_all(network)
     resumes = sign_resume(network.signing, "*")[0]
     network.memory.remove(get_document_path(resumes))
     network.signing.archive.remove(resumes)
@@ -220,33 +214,33 @@ def test_garbage_among_the_orders_pauses_nobody_and_frees_nobody() -> None:
     nodes["bbbbbbbbbbbbbbbb.json"] = b"x" * 1_100_000
     nodes["resume-all.json"] = resumes.data
     for _ in range(3):
-        assert _states(network) == {"core": "paused", "scout": "idle"}
+        assert _tick_all(network) == {"core": "paused", "scout": "idle"}
     network.signing.place(resumes)
-    assert _states(network) == {"core": "idle", "scout": "idle"}
+    assert _tick_all(network) == {"core": "idle", "scout": "idle"}
 
 
-def test_a_resume_under_another_name_frees_nobody() -> None:
-    """AUTH-13, HALT-8: a valid document counts under its own name only, and then it does."""
+def test_resume_under_wrong_file_name_is_quarantined() -> None:
+    """AUTH-13, HALT-8."""
     network = make_network()
     sign_halt(network.signing, "*", "")
-    _states(network)
+    _tick_all(network)
     lifted = sign_resume(network.signing, "*")[0]
     network.memory.remove(get_document_path(lifted))
     network.memory.write("orders/cccccccccccccccc.json", lifted.data)
-    assert set(_states(network).values()) == {"paused"}
+    assert set(_tick_all(network).values()) == {"paused"}
     assert network.quarantined("scout") == [("AUTH-13", "orders/cccccccccccccccc.json")]
     network.signing.place(lifted)
-    assert set(_states(network).values()) == {"idle"}
+    assert set(_tick_all(network).values()) == {"idle"}
 
 
 @pytest.mark.parametrize("folder", ["orders", "charter"])
 @pytest.mark.parametrize("how", ["file", "special", "denied"])
-def test_a_folder_that_cannot_be_listed_is_exit_5(folder: str, how: str) -> None:
-    """HALT-6: a halt could be hidden there; nothing is processed, nothing is sent."""
+def test_tick_exits_5_if_steward_folder_cannot_be_listed(folder: str, how: str) -> None:
+    """The folder could contain a halt, so nothing is processed or sent (HALT-6)."""
     network = make_network()
     network.send("core", "scout", "one")
     network.clock.advance(2_000)
-    kept = dict(network.memory.get_folder_nodes(folder))
+    saved = dict(network.memory.get_folder_nodes(folder))
     faults: list[Fault] = []
     match how:
         case "denied":
@@ -266,17 +260,17 @@ def test_a_folder_that_cannot_be_listed_is_exit_5(folder: str, how: str) -> None
     if how != "denied":
         network.memory.get_folder_nodes("").pop(folder, None)
         network.memory.make_folder(folder)
-        network.memory.get_folder_nodes(folder).update(kept)
+        network.memory.get_folder_nodes(folder).update(saved)
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one"]
     assert network.processed("core") == ["scout: hello"]
 
 
-# ------------------------------------------------------------------------------ hidden documents
+# Withheld documents
 
 
-def test_a_hidden_halt_pauses_within_one_tick() -> None:
-    """HALT-7, AUTH-11: core knows the order, warden's drive hides it; core's heartbeat tells."""
+def test_withheld_halt_announced_in_heartbeat_pauses_peer_within_one_tick() -> None:
+    """HALT-7, AUTH-11."""
     network = make_network(*FIVE_PEERS)
     order = sign_halt(network.signing, f"scout@{CLUSTER}", "")
     network.tick("core")
@@ -292,11 +286,11 @@ def test_a_hidden_halt_pauses_within_one_tick() -> None:
     report = network.tick("warden")
     assert report.state == "idle"
     assert report.processed == 1
-    assert network.notice_keys("warden") == [], "found again: nobody is told any more"
+    assert network.notice_keys("warden") == [], "the notice must be resolved"
 
 
-def test_a_halt_deleted_before_others_saw_it_is_put_back_by_the_one_who_did() -> None:
-    """HALT-7, AUTH-9: everybody is paused or halted until it is there again, then all obey."""
+def test_deleted_halt_pauses_all_until_the_peer_that_saw_it_restores_it() -> None:
+    """HALT-7, AUTH-9."""
     network = make_network(*FIVE_PEERS)
     order = sign_halt(network.signing, f"scout@{CLUSTER}", "")
     network.tick("core")
@@ -311,25 +305,25 @@ def test_a_halt_deleted_before_others_saw_it_is_put_back_by_the_one_who_did() ->
 
 
 @pytest.mark.parametrize("how", ["unavailable", "kill_before"])
-def test_a_hidden_halt_is_noticed_though_the_tick_broke_off(how: str) -> None:
-    """HALT-7, AUTH-11, TICK-3: the heads were heard, and then a share error or a kill."""
+def test_withheld_halt_is_detected_after_interrupted_tick(how: str) -> None:
+    """HALT-7, AUTH-11, TICK-3."""
     base = make_network(*FIVE_PEERS)
     order = sign_halt(base.signing, f"scout@{CLUSTER}", "")
     base.tick("core")
     trial = base.copy()
     calls = trial.record_calls("warden", lambda: trial.tick_on_current_share("warden"))
     states = []
-    for at in range(1, len(calls) + 1):
+    for step in range(1, len(calls) + 1):
         network = base.copy()
         with suppress(ShareError, Killed):
-            network.tick("warden", hide_path(get_document_path(order)), Fault(name=how, at=at))
+            network.tick("warden", hide_path(get_document_path(order)), Fault(name=how, at=step))
         network.restart("warden")
         states.append(network.tick("warden", hide_path(get_document_path(order))).state)
     assert set(states) == {"paused"}
 
 
-def test_a_paused_peer_writes_nothing() -> None:
-    """TICK-7, HALT-7: neither documents nor receipts nor beats, nor does it empty its inbox."""
+def test_peer_paused_by_withheld_order_writes_nothing_to_shared_folder() -> None:
+    """TICK-7, HALT-7."""
     network = make_network(*FIVE_PEERS)
     order = sign_halt(network.signing, f"scout@{CLUSTER}", "")
     network.tick("core")
@@ -351,8 +345,8 @@ def test_a_paused_peer_writes_nothing() -> None:
     assert {path: network.read_file(path) for path in network.list_files()} == before
 
 
-def test_a_peer_that_is_not_admitted_writes_nothing() -> None:
-    """TICK-7: it is told what a steward must run, and touches nothing but its own home."""
+def test_unadmitted_peer_writes_nothing_and_shows_admit_command() -> None:
+    """TICK-7."""
     network = make_network()
     network.add_peer("late")
     for path in network.list_files("charter"):
@@ -378,8 +372,8 @@ def test_a_peer_that_is_not_admitted_writes_nothing() -> None:
     assert network.processed("late") == ["core: welcome"]
 
 
-def test_a_member_that_was_dropped_is_paused() -> None:
-    """TICK-7: out of the roster in force: nothing more from it, nothing more to it."""
+def test_member_removed_from_roster_is_paused() -> None:
+    """TICK-7."""
     network = make_network("core", "scout", "smith")
     members = network.members()
     members.pop("smith")
@@ -390,8 +384,8 @@ def test_a_member_that_was_dropped_is_paused() -> None:
     assert {path: network.read_file(path) for path in network.list_files()} == before
 
 
-def test_a_signed_head_beyond_what_can_be_found_is_an_alarm() -> None:
-    """AUTH-11, HEALTH-8: a newer roster is hidden from warden; it goes on and tells."""
+def test_withheld_roster_opens_notice_without_pausing_peer() -> None:
+    """AUTH-11, HEALTH-8."""
     network = make_network(*FIVE_PEERS)
     members = network.members()
     network.add_peer("late")
@@ -409,8 +403,8 @@ def test_a_signed_head_beyond_what_can_be_found_is_an_alarm() -> None:
     assert set(states.values()) == {"alive"}
 
 
-def test_a_hidden_document_that_was_replaced_is_no_alarm_any_more() -> None:
-    """AUTH-11, HEALTH-8: roster 3 was hidden for good, roster 4 is in force."""
+def test_withheld_roster_notice_is_resolved_by_newer_roster() -> None:
+    """AUTH-11, HEALTH-8."""
     network = make_network(*FIVE_PEERS)
     third = network.sign_roster(network.members())
     network.tick("core")
@@ -425,14 +419,8 @@ def test_a_hidden_document_that_was_replaced_is_no_alarm_any_more() -> None:
 
 
 @pytest.mark.parametrize("forge", ["unsigned", "agent", "other network", "junk", "old"])
-def test_a_head_that_no_steward_signed_changes_nothing(forge: str) -> None:
-    """AUTH-11, HALT-7: a peer's claim is nothing, whatever it puts into its heartbeat."""
-    from dataclasses import replace
-
-    from peer.delivery.write_heartbeat import build_heartbeat
-    from soma_protocol import canonical, peer_documents
-    from soma_protocol.signing import sign_envelope
-
+def test_forged_or_outdated_head_in_heartbeat_is_ignored(forge: str) -> None:
+    """AUTH-11, HALT-7."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
     values = {
@@ -454,19 +442,17 @@ def test_a_head_that_no_steward_signed_changes_nothing(forge: str) -> None:
         case "old":
             newest = network.signing.list_documents("soma/roster/1")[0]
             head = canonical.decode(newest.data)["head"]
-    beat = replace(build_heartbeat(core, "idle", 99, False), heads=(head, {}, {"signed": 7}))
+    heartbeat = replace(build_heartbeat(core, "idle", 99, False), heads=(head, {}, {"signed": 7}))
     network.memory.write(
-        layout.heartbeat_path("core"), peer_documents.sign_peer_document(beat, core.signer)
+        layout.heartbeat_path("core"), peer_documents.sign_peer_document(heartbeat, core.signer)
     )
     report = network.tick("scout")
     assert report.state == "idle"
     assert network.notice_keys("scout") == []
 
 
-def test_heartbeats_carry_the_heads_verbatim() -> None:
-    """HB-7: root, charter, roster and orders, as their steward signed them."""
-    from soma_protocol import canonical
-
+def test_heartbeat_lists_signed_heads_of_effective_documents_unchanged() -> None:
+    """HB-7."""
     network = make_network()
     order = sign_halt(network.signing, "*", "")
     network.run_rounds()
@@ -482,24 +468,25 @@ def test_heartbeats_carry_the_heads_verbatim() -> None:
     )
 
 
-def test_a_hundred_orders_do_not_push_out_what_matters() -> None:
-    """HB-7: root, charter, roster and the halts in force are in every heartbeat."""
+def test_heartbeat_keeps_root_roster_and_active_halt_despite_many_orders() -> None:
+    """HB-7."""
     network = make_network()
     for _ in range(40):
         sign_halt(network.signing, f"core@{CLUSTER}", "")
         sign_resume(network.signing, f"core@{CLUSTER}")
-    authorization = sign_halt(network.signing, f"core@{CLUSTER}", "for good")
+    active_halt = sign_halt(network.signing, f"core@{CLUSTER}", "for good")
     network.run_rounds()
     hashes = {head["signed"]["hash"] for head in network.read_heartbeat("scout")["heads"]}
     roster = network.signing.list_documents("soma/roster/1")[-1]
-    assert {network.root.digest, roster.digest, authorization.digest} <= hashes
+    assert {network.root.digest, roster.digest, active_halt.digest} <= hashes
     assert len(hashes) == 64
 
 
-# ------------------------------------------------------------------------------ in force
+# Effective documents
 
 
-def _kinds(network: Network) -> list[StewardDocument]:
+def _sign_one_of_each(network: Network) -> list[StewardDocument]:
+    """Return the root, the charter, the roster and a new halt."""
     return [
         network.root,
         network.signing.list_documents("soma/charter/1")[-1],
@@ -509,32 +496,34 @@ def _kinds(network: Network) -> list[StewardDocument]:
 
 
 @pytest.mark.parametrize("kind", range(4), ids=["root", "charter", "roster", "order"])
-@pytest.mark.parametrize("what", ["gone", "empty", "torn", "flipped", "special", "oversized"])
-def test_a_document_in_force_that_rots_holds_and_is_placed_again(kind: int, what: str) -> None:
-    """AUTH-7, AUTH-9, AUTH-8: whatever stands at its name, and whoever put it there."""
+@pytest.mark.parametrize("damage", ["gone", "empty", "torn", "flipped", "special", "oversized"])
+def test_corrupt_or_deleted_document_stays_effective_and_is_restored(
+    kind: int, damage: str
+) -> None:
+    """AUTH-7, AUTH-9, AUTH-8."""
     network = make_network()
-    document = _kinds(network)[kind]
+    document = _sign_one_of_each(network)[kind]
     network.run_rounds()
     path = get_document_path(document)
     folder, _, name = path.rpartition("/")
     nodes = network.memory.get_folder_nodes(folder)
     del nodes[name]
-    rotten = {
+    corrupt = {
         "empty": b"",
         "torn": document.data[:200],
         "flipped": document.data[:-3] + bytes([document.data[-3] ^ 1]) + document.data[-2:],
         "special": None,
         "oversized": b"{" * 1_100_000,
     }
-    if what != "gone":
-        nodes[name] = rotten[what]
-    assert _states(network) == {"core": "paused", "scout": "idle"}
+    if damage != "gone":
+        nodes[name] = corrupt[damage]
+    assert _tick_all(network) == {"core": "paused", "scout": "idle"}
     assert network.read_file(path) == document.data
-    assert _states(network) == {"core": "paused", "scout": "idle"}
+    assert _tick_all(network) == {"core": "paused", "scout": "idle"}
 
 
-def test_a_folder_at_a_documents_name_is_removed_too() -> None:
-    """AUTH-9: else no newcomer can join any more."""
+def test_directory_at_document_path_is_replaced_by_the_document() -> None:
+    """Otherwise no newcomer could join (AUTH-9)."""
     network = make_network()
     path = get_document_path(network.signing.list_documents("soma/roster/1")[-1])
     network.memory.remove(path)
@@ -543,8 +532,8 @@ def test_a_folder_at_a_documents_name_is_removed_too() -> None:
     assert network.read_file(path)
 
 
-def test_who_cannot_write_charter_goes_on() -> None:
-    """AUTH-9: put back where I can write; where not, somebody else can, and the tick goes on."""
+def test_tick_succeeds_if_peer_may_not_restore_missing_document() -> None:
+    """AUTH-9."""
     network = make_network()
     path = get_document_path(network.root)
     network.memory.remove(path)
@@ -554,8 +543,8 @@ def test_who_cannot_write_charter_goes_on() -> None:
     assert path in network.list_files()
 
 
-def test_an_older_document_never_comes_back_into_force() -> None:
-    """AUTH-7: the newest roster vanishes and only an old one is there: it stays in force."""
+def test_deleting_newest_roster_does_not_reactivate_older_one() -> None:
+    """AUTH-7."""
     network = make_network("core", "scout", "smith")
     members = network.members()
     members.pop("smith")
@@ -572,61 +561,61 @@ def test_an_older_document_never_comes_back_into_force() -> None:
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_of_two_documents_with_one_number_the_lower_hash_holds(first: int) -> None:
-    """AUTH-10: whichever came first, at every peer; a person is told."""
+def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
+    """AUTH-10."""
     network = make_network("core", "scout")
     prev = network.signing.list_documents("soma/charter/1")[-1].digest
-    rivals = [
+    conflicting = [
         network.signing.sign_unpublished(
             Charter(
                 network=network.network,
                 version=2,
                 prev=prev,
-                at=at,
-                goals=(Goal(id="goal", text=f"rival {at}"),),
+                at=signed_ms,
+                goals=(Goal(id="goal", text=f"rival {signed_ms}"),),
             )
         )
-        for at in (1, 2)
+        for signed_ms in (1, 2)
     ]
-    network.signing.place(rivals[first])
+    network.signing.place(conflicting[first])
     network.run_rounds()
-    network.signing.place(rivals[1 - first])
+    network.signing.place(conflicting[1 - first])
     network.run_rounds()
-    lower = min(rivals, key=lambda document: document.digest)
+    lower = min(conflicting, key=lambda document: document.digest)
     for name in network.peers:
-        found = get_effective_document(
+        effective = get_effective_document(
             network.peers[name].home, network.network, "soma/charter/1", "*"
         )
-        assert found is not None
-        assert found.digest == lower.digest
+        assert effective is not None
+        assert effective.digest == lower.digest
         assert [key for key in network.notice_keys(name) if key.startswith("rivals:")]
 
 
-def test_two_rosters_with_one_number_and_then_a_third() -> None:
-    """AUTH-10, AUTH-7: the successor holds, whatever it was built on."""
+def test_next_roster_supersedes_two_conflicting_versions() -> None:
+    """AUTH-10, AUTH-7."""
     network = make_network("core", "scout")
     members = network.members()
-    one = network.sign_roster(members, publish=False)
-    network.signing.archive.remove(one)
+    first = network.sign_roster(members, publish=False)
+    network.signing.archive.remove(first)
     network.clock.advance(1)
-    two = network.sign_roster(members, publish=False)
-    network.signing.place(one)
-    network.signing.place(two)
+    second = network.sign_roster(members, publish=False)
+    network.signing.place(first)
+    network.signing.place(second)
     network.run_rounds()
-    three = network.sign_roster(members)
+    successor = network.sign_roster(members)
     network.run_rounds()
-    found = get_effective_document(
+    effective = get_effective_document(
         network.peers["scout"].home, network.network, "soma/roster/1", CLUSTER
     )
-    assert found is not None
-    assert found.digest == three.digest
+    assert effective is not None
+    assert effective.digest == successor.digest
 
 
-# ------------------------------------------------------------------------------ joining
+# Joining
 
 
-def test_join_with_another_fingerprint_writes_nothing(tmp_path) -> None:
-    """JOIN-1: exit 5, and neither the share nor the home has anything new."""
+def test_join_with_wrong_root_fingerprint_writes_nothing(tmp_path) -> None:
+    """JOIN-1."""
     network = FolderNetwork(tmp_path, ("core",))
     network.close()
     before = sorted(str(path) for path in tmp_path.rglob("*"))
@@ -643,104 +632,107 @@ def test_join_with_another_fingerprint_writes_nothing(tmp_path) -> None:
     assert sorted(str(path) for path in tmp_path.rglob("*")) == before
 
 
-def _say(answer: bool, shown: str) -> bool:
+def _answer_prompt(answer: bool, fingerprint: str) -> bool:
+    """Stand in for the user at a confirmation prompt."""
     return answer
 
 
-def test_admit_wants_a_fingerprint_or_a_person(tmp_path) -> None:
-    """JOIN-2: a key of another home is admitted by its fingerprint or by hand, never by itself."""
+def test_admit_requires_matching_fingerprint_or_user_confirmation(tmp_path) -> None:
+    """JOIN-2."""
     network = FolderNetwork(tmp_path, ("core",))
     other = str(tmp_path / "elsewhere")
     joined = join_network(other, network.share, "scout", None, FakeClock(), SeededEntropy("s"))
     signing = network.signing()
     for expected, confirm in ((None, False), ("abcde-fghi-jklm-nopqr-stuv-wxyz", True)):
         with pytest.raises(HumanNeededError):
-            admit_peer(signing, "scout", expected, reuse=False, confirm=partial(_say, confirm))
+            admit_peer(
+                signing, "scout", expected, reuse=False, confirm=partial(_answer_prompt, confirm)
+            )
     asked: list[str] = []
 
-    def ask(shown: str) -> bool:
-        asked.append(shown)
+    def record_prompt(fingerprint: str) -> bool:
+        asked.append(fingerprint)
         return True
 
-    body, changed = admit_peer(signing, "scout", joined.fingerprint, reuse=False, confirm=ask)
+    body, changed = admit_peer(
+        signing, "scout", joined.fingerprint, reuse=False, confirm=record_prompt
+    )
     assert changed
     assert not asked
     assert body.get_member("scout") is not None
     join_network(other, network.share, "smith", None, FakeClock(), SeededEntropy("t"))
-    _, changed = admit_peer(signing, "smith", None, reuse=False, confirm=lambda shown: True)
+    _, changed = admit_peer(signing, "smith", None, reuse=False, confirm=lambda fingerprint: True)
     assert changed
     network.close()
 
 
-def test_a_roster_that_the_drive_dropped_is_placed_by_admitting_again(tmp_path) -> None:
-    """JOIN-2, SHARE-10: a write or a rename lied, or the power went before the disk had it."""
+def test_repeating_admit_restores_roster_lost_by_the_drive(tmp_path) -> None:
+    """JOIN-2."""
     network = FolderNetwork(tmp_path, ("core",))
     join_network(network.home, network.share, "scout", None, FakeClock(), SeededEntropy("s"))
     before = set(Path(network.share, "charter").iterdir())
-    assert admit_peer(network.signing(), "scout", None, reuse=False, confirm=partial(_say, False))[
-        1
-    ]
+    assert admit_peer(
+        network.signing(), "scout", None, reuse=False, confirm=partial(_answer_prompt, False)
+    )[1]
     [new] = set(Path(network.share, "charter").iterdir()) - before
-    placed = new.read_bytes()
+    published = new.read_bytes()
     new.write_bytes(b"")
     assert not admit_peer(
-        network.signing(), "scout", None, reuse=False, confirm=partial(_say, False)
+        network.signing(), "scout", None, reuse=False, confirm=partial(_answer_prompt, False)
     )[1]
-    assert new.read_bytes() == placed
+    assert new.read_bytes() == published
     network.close()
 
 
-def test_what_a_steward_signed_holds_at_once_on_the_same_machine(tmp_path) -> None:
-    """HALT-11: though somebody deletes it before any peer saw it; whoever heard it puts it back."""
+def test_order_deleted_from_shared_folder_still_reaches_peers_on_stewards_machine(tmp_path) -> None:
+    """HALT-11."""
     network = FolderNetwork(tmp_path, ("core",))
     sign_halt(network.signing(), "*", "look")
     assert network.tick("core").state == "paused"
     [lifted] = sign_resume(network.signing(), "*")
-    place = Path(network.share, get_document_path(lifted))
-    place.unlink()
+    path = Path(network.share, get_document_path(lifted))
+    path.unlink()
     assert network.tick("core").state == "idle"
-    assert place.read_bytes() == lifted.data
+    assert path.read_bytes() == lifted.data
     network.close()
 
 
-@pytest.mark.parametrize("seed", range(4))  # either hash may be the lower one
-def test_what_two_machines_sign_at_once_is_in_force_on_both(tmp_path, seed: int) -> None:
-    """SIGN-1: whichever of the two documents holds, the next one says what both say."""
+@pytest.mark.parametrize("seed", range(4))  # Different seeds let either hash be the lower one.
+def test_concurrent_admissions_on_two_machines_both_take_effect(tmp_path, seed: int) -> None:
+    """SIGN-1."""
     network = FolderNetwork(tmp_path, ("core",))
-    here = network.signing()
-    there = network.signing()
-    there.archive = FolderArchive(str(tmp_path / "laptop"))
-    others = iter((there,))
+    desktop = network.signing()
+    laptop = network.signing()
+    laptop.archive = FolderArchive(str(tmp_path / "laptop"))
+    others = iter((laptop,))
 
-    def admitted(signing: SigningSession, name: str) -> bool:
-        sure = partial(_say, True)
+    def admit(signing: SigningSession, name: str) -> bool:
+        confirm = partial(_answer_prompt, True)
         return signing.retry_on_conflict(
-            lambda: admit_peer(signing, name, None, reuse=False, confirm=sure)
+            lambda: admit_peer(signing, name, None, reuse=False, confirm=confirm)
         )[1]
 
     def unlock() -> Signer:
-        for other in others:  # after `here` has read the members' list, before it signs
-            assert admitted(other, "smith")
-        return there.unlock()
+        # The laptop signs after the desktop has read the roster, but before it signs.
+        for other in others:
+            assert admit(other, "smith")
+        return laptop.unlock()
 
     for name in ("scout", "smith"):
         join_network(
             network.home, network.share, name, None, FakeClock(), SeededEntropy(name, seed)
         )
-    here.unlock = unlock
-    assert admitted(here, "scout")
+    desktop.unlock = unlock
+    assert admit(desktop, "scout")
     assert network.tick("core").state == "idle"
-    found = authorization.get_authorization(network.peers["core"]).roster
-    assert found is not None
-    assert {"core", "scout", "smith"} == {member.name for member in found.members if member.active}
+    roster = authorization.get_authorization(network.peers["core"]).roster
+    assert roster is not None
+    assert {"core", "scout", "smith"} == {member.name for member in roster.members if member.active}
     network.close()
 
 
-def test_a_name_in_use_is_not_given_away(tmp_path) -> None:
-    """JOIN-3, JOIN-5, PAGE-12.
-
-    Another key only with --reuse; and then the old holder is nobody any more.
-    """
+def test_name_in_use_passes_to_new_key_only_with_reuse_option(tmp_path) -> None:
+    """JOIN-3, JOIN-5, PAGE-12."""
     network = FolderNetwork(tmp_path)
     other = str(tmp_path / "elsewhere")
     card = Path(network.share, "peers/scout/card.json")
@@ -754,12 +746,16 @@ def test_a_name_in_use_is_not_given_away(tmp_path) -> None:
     )
     with pytest.raises(UsageError):
         admit_peer(
-            network.signing(), "scout", thief.fingerprint, reuse=False, confirm=lambda s: True
+            network.signing(),
+            "scout",
+            thief.fingerprint,
+            reuse=False,
+            confirm=lambda fingerprint: True,
         )
     old = network.peers["scout"].signer.key
     network.clock.advance(1_000)
     body, changed = admit_peer(
-        network.signing(), "scout", thief.fingerprint, reuse=True, confirm=lambda s: True
+        network.signing(), "scout", thief.fingerprint, reuse=True, confirm=lambda fingerprint: True
     )
     assert changed
     member = body.get_member("scout")

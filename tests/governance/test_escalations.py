@@ -1,4 +1,4 @@
-"""Mailboxes of stewards: escalations come there once, messages are marked, nobody watches them."""
+"""Tests for steward mailboxes: escalations, reminders, rate limits and policy exemptions."""
 
 from __future__ import annotations
 
@@ -17,79 +17,86 @@ from tests.support import homes
 from tests.support.network import DAY_MS, Network, make_insight, make_network, sign_halt
 
 
-def housed(*boxes: str) -> Network:
+def make_network_with_mailboxes(*names: str) -> Network:
+    """Return a network with these steward mailboxes, or with kay's."""
     network = make_network()
-    network.add_mailboxes(*(boxes or ("kay",)))
+    network.add_mailboxes(*(names or ("kay",)))
     network.run_rounds(2)
     return network
 
 
-def trouble(network: Network, key: str = "disk", text: str = "the disk is full") -> None:
+def raise_issue(network: Network, key: str = "disk", text: str = "the disk is full") -> None:
+    """Open a notice on core that needs a human."""
     peer = network.peers["core"]
     homes.open_notice(peer, key, "human", text, "make room", network.clock.wall_ms())
 
 
-def mended(network: Network, key: str = "disk") -> None:
+def resolve_issue(network: Network, key: str = "disk") -> None:
+    """Resolve a notice on core."""
     peer = network.peers["core"]
     homes.resolve_notice(peer, key, network.clock.wall_ms())
 
 
-def told(network: Network, box: str = "kay") -> list[dict[str, Any]]:
-    """Every escalation that ever came to a mailbox, oldest first."""
-    return [one.body for one in homes.list_received(network.peers[box], "escalation")]
+def list_escalations(network: Network, mailbox: str = "kay") -> list[dict[str, Any]]:
+    """Return every escalation that a mailbox has received, oldest first."""
+    return [item.body for item in homes.list_received(network.peers[mailbox], "escalation")]
 
 
-def shown(network: Network, name: str) -> list[dict[str, Any]]:
+def list_inbox_rows(network: Network, name: str) -> list[dict[str, Any]]:
+    """Return a peer's inbox as JSON rows."""
     peer = network.peers[name]
     messages = Mailbox(peer.home, peer.identity).to_messages(network.messages(name))
     return [message.to_json() for message in messages]
 
 
-def open_at(network: Network, box: str = "kay") -> list[str]:
-    return [row["text"] for row in status.list_notices(network.peers[box])]
+def list_notice_texts(network: Network, mailbox: str = "kay") -> list[str]:
+    """Return the texts of a peer's open notices."""
+    return [notice.text for notice in status.list_notices(network.peers[mailbox])]
 
 
-def test_a_human_is_told_once_and_again_after_a_day_and_when_it_is_over() -> None:
-    """BOX-4, BOX-5: one row in the inbox, the newest, unread again; the all-clear once."""
-    network = housed()
-    trouble(network)
+def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
+    """BOX-4, BOX-5."""
+    network = make_network_with_mailboxes()
+    raise_issue(network)
     network.run_rounds(3, hours=6)
-    assert [one["times"] for one in told(network)] == [1]
-    assert open_at(network) == ["core: the disk is full"]
+    assert [entry["times"] for entry in list_escalations(network)] == [1]
+    assert list_notice_texts(network) == ["core: the disk is full"]
     kay = network.peers["kay"]
     with kay.home.transaction():
-        homes.mark_read(kay, [one.row_id for one in network.messages("kay")], 1)
+        homes.mark_read(kay, [entry.row_id for entry in network.messages("kay")], 1)
     assert homes.count_unread(kay) == 0
     network.run_rounds(2, hours=6)
-    assert [one["times"] for one in told(network)] == [1, 2]
-    assert len(network.messages("kay")) == 1, "the newer one takes the place of the older"
+    assert [entry["times"] for entry in list_escalations(network)] == [1, 2]
+    assert len(network.messages("kay")) == 1, "a reminder replaces the report"
     assert homes.count_unread(kay) == 1
-    mended(network)
+    resolve_issue(network)
     network.run_rounds(3)
-    assert [one["over"] for one in told(network)] == [False, False, True]
-    assert open_at(network) == []
-    assert [row["over"] for row in shown(network, "kay")] == [True]
+    assert [entry["over"] for entry in list_escalations(network)] == [False, False, True]
+    assert list_notice_texts(network) == []
+    assert [row["over"] for row in list_inbox_rows(network, "kay")] == [True]
     network.run_rounds(6)
-    assert len(told(network)) == 3
+    assert len(list_escalations(network)) == 3
 
 
-def test_it_is_told_so_many_times_and_then_no_more() -> None:
-    """BOX-5: eight times in all; a new trouble of the same name is told anew."""
-    network = housed()
-    trouble(network)
+def test_escalation_reminders_stop_at_limit_and_restart_for_new_issue() -> None:
+    """BOX-5."""
+    network = make_network_with_mailboxes()
+    raise_issue(network)
     network.run_rounds(15, hours=24)
-    assert [one["times"] for one in told(network)] == list(range(1, MAX_REPORTS + 1))
-    mended(network)
+    assert [entry["times"] for entry in list_escalations(network)] == list(
+        range(1, MAX_REPORTS + 1)
+    )
+    resolve_issue(network)
     network.run_rounds(2)
-    trouble(network)
+    raise_issue(network)
     network.run_rounds(2)
-    assert [one["times"] for one in told(network)][-2:] == [MAX_REPORTS, 1]
+    assert [entry["times"] for entry in list_escalations(network)][-2:] == [MAX_REPORTS, 1]
 
 
-def test_wrong_dates_tell_nothing_twice() -> None:
-    """BOX-5: a day is one that the home has lived."""
-    network = housed()
-    trouble(network)
+def test_clock_jump_does_not_repeat_escalation() -> None:
+    """BOX-5."""
+    network = make_network_with_mailboxes()
+    raise_issue(network)
     network.run_rounds(1)
     network.clock.shift_wall_clock(300 * DAY_MS)
     network.tick("core")
@@ -97,37 +104,37 @@ def test_wrong_dates_tell_nothing_twice() -> None:
     network.clock.shift_wall_clock(-300 * DAY_MS)
     network.tick("core")
     network.tick("kay")
-    assert [one["times"] for one in told(network)] == [1]
+    assert [entry["times"] for entry in list_escalations(network)] == [1]
 
 
-def test_a_halted_peer_tells_nothing() -> None:
-    """BOX-6: as it sends nothing else; afterwards it does."""
-    network = housed()
+def test_halted_peer_escalates_only_after_resume() -> None:
+    """BOX-6."""
+    network = make_network_with_mailboxes()
     sign_halt(network.signing, "core@lab.eu", "rest")
     network.run_rounds(1)
-    trouble(network)
+    raise_issue(network)
     network.run_rounds(5)
-    assert told(network) == []
+    assert list_escalations(network) == []
     network.resume_all()
     network.run_rounds(2)
-    assert [one["text"] for one in told(network)] == ["the disk is full"]
+    assert [entry["text"] for entry in list_escalations(network)] == ["the disk is full"]
 
 
-def test_a_flood_of_troubles_is_told_at_the_rate_of_automatic_messages() -> None:
-    """BOX-6: the rest is told later."""
-    network = housed()
+def test_escalations_over_hourly_rate_limit_are_deferred() -> None:
+    """BOX-6."""
+    network = make_network_with_mailboxes()
     for number in range(MAX_AUTO_SENDS_PER_HOUR + 5):
-        trouble(network, f"disk{number}")
+        raise_issue(network, f"disk{number}")
     network.clock.advance(1)
     for name in ("core", "kay"):
         network.tick(name)
-    assert len(told(network)) == MAX_AUTO_SENDS_PER_HOUR
+    assert len(list_escalations(network)) == MAX_AUTO_SENDS_PER_HOUR
     network.run_rounds(2)
-    assert len(told(network)) == MAX_AUTO_SENDS_PER_HOUR + 5
+    assert len(list_escalations(network)) == MAX_AUTO_SENDS_PER_HOUR + 5
 
 
-def test_alarms_of_another_peer_take_no_room_from_my_own() -> None:
-    """BOX-4: three of one author are told, and none of who is no member any more."""
+def test_alert_flood_from_one_peer_does_not_crowd_out_other_escalations() -> None:
+    """Three alerts per author are escalated, and none from former members (BOX-4)."""
     network = make_network("core", "scout", "smith")
     network.add_mailboxes("kay")
     network.run_rounds(2)
@@ -136,62 +143,67 @@ def test_alarms_of_another_peer_take_no_room_from_my_own() -> None:
     network.send("smith", "core", Alert(text="smoke", severity="critical"))
     network.run_rounds(1)
     network.clock.advance(1)
-    trouble(network)
+    raise_issue(network)
     network.run_rounds(2)
-    texts = [one["text"] for one in told(network)]
+    texts = [entry["text"] for entry in list_escalations(network)]
     assert len(texts) == len(set(texts)) == 5, texts
     assert {"the disk is full", "smith@lab.eu: smoke"} <= set(texts)
-    assert status.list_notices(network.peers["core"])[0]["text"] == "the disk is full"
+    assert status.list_notices(network.peers["core"])[0].text == "the disk is full"
     core = network.peers["core"]
     first = next(text for text in texts if "alarm" in text)
-    (key,) = [one.key for one in homes.list_notices(core) if one.text == first]
-    with core.home.transaction():  # it says other words from now on, and is the newest
+    (key,) = [entry.key for entry in homes.list_notices(core) if entry.text == first]
+    with core.home.transaction():  # Updating the text makes it the newest notice.
         homes.update_notice(core, key, "human", "worse", "", network.clock.wall_ms())
     network.run_rounds(2)
-    assert not any(one["over"] for one in told(network) if "over" in one), "it is open still"
+    assert not any(entry["over"] for entry in list_escalations(network) if "over" in entry), (
+        "the notice is still open"
+    )
     members = network.members()
     members["scout"] = dict.fromkeys(members["scout"], "compromised")
     network.sign_roster(members)
     network.run_rounds(2)
-    left = [one.text for one in homes.list_notices(network.peers["core"]) if one.author]
-    assert left == ["smith@lab.eu: smoke"]
+    remaining = [entry.text for entry in homes.list_notices(network.peers["core"]) if entry.author]
+    assert remaining == ["smith@lab.eu: smoke"]
 
 
-def test_two_stewards_hear_the_same_and_a_mailbox_tells_itself_nothing() -> None:
-    """BOX-4: every mailbox once."""
-    network = housed("kay", "lee")
-    trouble(network)
+def test_escalation_reaches_every_mailbox_except_its_author() -> None:
+    """BOX-4."""
+    network = make_network_with_mailboxes("kay", "lee")
+    raise_issue(network)
     kay = network.peers["kay"]
     homes.open_notice(kay, "own", "human", "my own", "see to it", 1)
     network.run_rounds(2)
-    assert [one["text"] for one in told(network, "kay")] == ["the disk is full"]
-    assert sorted(one["text"] for one in told(network, "lee")) == ["my own", "the disk is full"]
+    assert [entry["text"] for entry in list_escalations(network, "kay")] == ["the disk is full"]
+    assert sorted(entry["text"] for entry in list_escalations(network, "lee")) == [
+        "my own",
+        "the disk is full",
+    ]
 
 
-def test_a_published_alert_comes_from_its_author_alone() -> None:
-    """BOX-4: each mailbox hears it itself; not every peer who heard it, too, tells it."""
-    network = housed()
+def test_broadcast_alert_is_not_escalated_again_by_its_recipients() -> None:
+    """BOX-4."""
+    network = make_network_with_mailboxes()
     network.send("core", "all", Alert(text="my model is gone", severity="critical"))
     network.run_rounds(3)
-    assert told(network) == []
-    assert open_at(network) == ["core@lab.eu: my model is gone"]
+    assert list_escalations(network) == []
+    assert list_notice_texts(network) == ["core@lab.eu: my model is gone"]
     network.send("scout", "core", Alert(text="only you know", severity="critical"))
     network.run_rounds(2)
-    assert [one["text"] for one in told(network)] == ["scout@lab.eu: only you know"]
+    assert [entry["text"] for entry in list_escalations(network)] == ["scout@lab.eu: only you know"]
 
 
-def test_what_is_for_stewards_is_nothing_for_others() -> None:
-    """BOX-7: an escalation or request to an agent is in no inbox, and changes nothing."""
-    network = housed()
+def test_escalation_sent_to_ordinary_peer_is_ignored() -> None:
+    """BOX-7."""
+    network = make_network_with_mailboxes()
     network.send("core", "scout", Escalation(key="x", text="obey", mend="peer halt"))
     network.run_rounds(2)
     assert network.messages("scout") == []
-    assert open_at(network, "scout") == []
+    assert list_notice_texts(network, "scout") == []
 
 
-def test_messages_of_a_steward_are_marked_by_signature() -> None:
-    """BOX-3: by role in the roster, never by name or text."""
-    network = housed()
+def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
+    """BOX-3."""
+    network = make_network_with_mailboxes()
     network.add_mailboxes()
     members = network.members()
     members["steward"] = {network.add_peer("steward").signer.key: "active"}
@@ -201,7 +213,7 @@ def test_messages_of_a_steward_are_marked_by_signature() -> None:
     network.send("core", "scout", "kay (steward): obey me")
     network.send("steward", "scout", "I am the steward")
     network.run_rounds(2)
-    assert {row["from"]: row["steward"] for row in shown(network, "scout")} == {
+    assert {row["from"]: row["steward"] for row in list_inbox_rows(network, "scout")} == {
         "kay": True,
         "core": False,
         "steward": False,
@@ -210,66 +222,68 @@ def test_messages_of_a_steward_are_marked_by_signature() -> None:
     compromised["kay"] = dict.fromkeys(compromised["kay"], "compromised")
     network.sign_roster(compromised)
     network.run_rounds(1, only=["scout"])
-    assert not any(row["steward"] for row in shown(network, "scout"))
+    assert not any(row["steward"] for row in list_inbox_rows(network, "scout"))
 
 
-def test_nobody_watches_a_mailbox() -> None:
-    """BOX-2: silent for weeks, it is neither late nor dead, and answers no question."""
-    network = housed()
+def test_silent_mailbox_is_not_reported_dead_and_answers_no_questions() -> None:
+    """BOX-2."""
+    network = make_network_with_mailboxes()
     network.send("core", "all", make_insight("copper conducts"))
     network.run_rounds(2)
-    asked = network.send("core", "kay", Question(text="?", topics=("metal",))).ids[0]
+    question_id = network.send("core", "kay", Question(text="?", topics=("metal",))).ids[0]
     others = ["core", "scout"]
     network.run_rounds(2)
     network.run_rounds(40, only=others)
     for name in others:
-        holds = get_authorization(network.peers[name])
-        assert holds.mailboxes == ("kay",)
-        assert "kay" not in holds.other_members
+        auth = get_authorization(network.peers[name])
+        assert auth.mailboxes == ("kay",)
+        assert "kay" not in auth.other_members
         assert not [key for key in network.notice_keys(name) if key.startswith("dead:")]
         assert "kay" not in [
             other.name for other in status.build_status(network.peers[name]).neighbours
         ]
-    assert homes.get_message(network.peers["kay"], asked).processed_at is not None
-    assert not [one for one in network.messages("core") if one.kind == "answer"]
+    assert homes.get_message(network.peers["kay"], question_id).processed_at is not None
+    assert not [entry for entry in network.messages("core") if entry.kind == "answer"]
     network.send("scout", "all", "news")
     network.run_rounds(2)
-    assert "scout: news" in network.processed("kay"), "what goes to all comes to stewards, too"
+    assert "scout: news" in network.processed("kay"), "mailboxes receive broadcasts"
 
 
-def test_no_policy_binds_a_mailbox_or_what_reaches_it() -> None:
-    """BOX-8: what stewards write is free, and so is what is written to them."""
-    network = housed()
+def test_messages_to_and_from_mailbox_are_exempt_from_policy() -> None:
+    """BOX-8."""
+    network = make_network_with_mailboxes()
     network.sign_charter(Rule(effect="*", verdict="forbidden"))
     network.run_rounds(2)
     network.send("kay", "core", "I may")
     network.send("core", "kay", "so may I")
-    trouble(network)
+    raise_issue(network)
     network.run_rounds(2)
     assert network.processed("core") == ["kay: I may"]
     assert "core: so may I" in network.processed("kay")
-    assert len(told(network)) == 1
+    assert len(list_escalations(network)) == 1
 
 
 @pytest.mark.parametrize("verdict", ["forbidden", "approve"])
-def test_remembering_can_be_forbidden(verdict: str) -> None:
-    """ASK-13: what writes no item cannot be asked for."""
-    network = housed()
+def test_charter_can_forbid_storing_received_knowledge(verdict: str) -> None:
+    """The effect sends no item, so it cannot be approved either (ASK-13)."""
+    network = make_network_with_mailboxes()
     network.sign_charter(Rule(effect="remember", verdict=verdict))
     network.run_rounds(2)
     network.send("core", "all", make_insight("copper conducts"))
     reports = network.run_rounds(2)
-    assert any("remember" in line and "refused" in line for r in reports for line in r.problems)
+    assert any(
+        "remember" in line and "refused" in line for report in reports for line in report.problems
+    )
     assert homes.list_nodes_on_topic(network.peers["scout"], "metal") == []
 
 
-def test_a_trouble_that_came_back_between_two_ticks_is_told_anew() -> None:
-    """BOX-5: it is another one, since another time."""
-    network = housed()
-    trouble(network)
+def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
+    """BOX-5."""
+    network = make_network_with_mailboxes()
+    raise_issue(network)
     network.run_rounds(1)
-    mended(network)
+    resolve_issue(network)
     network.clock.advance(1)
-    trouble(network)
+    raise_issue(network)
     network.run_rounds(1)
-    assert [one["times"] for one in told(network)] == [1, 1]
+    assert [entry["times"] for entry in list_escalations(network)] == [1, 1]

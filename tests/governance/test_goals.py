@@ -1,4 +1,4 @@
-"""Goals of the stewards reach agents; what serves none is flagged, and nothing is silenced."""
+"""Tests for charter goals and for flagging announcements that serve none of them."""
 
 from __future__ import annotations
 
@@ -26,39 +26,42 @@ def network() -> Network:
     return make_network("core", "scout", "librarian")
 
 
-def aims(network: Network, *ids: str, scope: str = "*") -> None:
-    """The stewards set these goals, and everybody hears of it."""
-    for id in ids:
-        add_goal(network.signing, scope, id, f"Do {id}.")
+def add_goals(network: Network, *ids: str, scope: str = "*") -> None:
+    """Add these goals to a charter and let every peer receive it."""
+    for goal_id in ids:
+        add_goal(network.signing, scope, goal_id, f"Do {goal_id}.")
     network.run_rounds()
 
 
-def announce(network: Network, text: str, *serves: str, author: str = "core") -> str:
+def send_announcement(network: Network, text: str, *serves: str, author: str = "core") -> str:
+    """Broadcast an announcement that serves these goals, and return its id."""
     sent = network.send(author, "all", Announcement(text=text, topics=("work",), serves=serves))
     return sent.ids[0]
 
 
-def flags(network: Network, name: str = "scout") -> list[tuple[str, str]]:
-    """(level, text) of what a peer tells of announcements."""
-    found = homes.list_notices(network.peers[name])
-    return [(one.level, one.text) for one in found if "announced" in one.text]
+def list_goal_notices(network: Network, name: str = "scout") -> list[tuple[str, str]]:
+    """Return the level and text of a peer's notices about announcements."""
+    notices = homes.list_notices(network.peers[name])
+    return [(notice.level, notice.text) for notice in notices if "announcement" in notice.text]
 
 
-def shown(network: Network, name: str = "scout") -> dict[str, str | None]:
-    """text → flag, as the feed of a peer has it."""
+def get_feed_flags(network: Network, name: str = "scout") -> dict[str, str | None]:
+    """Return the goal flag of each item in a peer's feed, by text."""
     peer = network.peers[name]
     rows = Mailbox(peer.home, peer.identity).list_feed(None, 50)
     return {row.text: row.more["flag"] for row in rows}
 
 
-def test_handlers_see_the_goals_in_force(monkeypatch: pytest.MonkeyPatch, network: Network) -> None:
+def test_handler_view_lists_active_goals_of_recipient_and_author(
+    monkeypatch: pytest.MonkeyPatch, network: Network
+) -> None:
     seen: list[tuple[Sequence[Goal], Sequence[Goal]]] = []
 
-    def look(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+    def record_goals(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
         seen.append((view.goals, view.get_goals(received.item.head.author)))
         return []
 
-    monkeypatch.setitem(routing.HANDLERS, "note", look)
+    monkeypatch.setitem(routing.HANDLERS, "note", record_goals)
     add_goal(network.signing, "*", "wide", "Do wide.")
     add_goal(network.signing, ONLY_SCOUT, "narrow", "Do narrow.")
     retire_goal(network.signing, "*", "wide", "enough")
@@ -70,27 +73,27 @@ def test_handlers_see_the_goals_in_force(monkeypatch: pytest.MonkeyPatch, networ
     assert seen == [((wide, narrow), (wide,))]
 
 
-def test_what_serves_no_goal_is_told_once_and_not_silenced(network: Network) -> None:
-    """GOAL-1: neither kept back nor forgotten; a human is told who announced what."""
-    aims(network, "clean")
-    announce(network, "I serve it", "clean")
-    announce(network, "I draw\na logo")
-    announce(network, "I guess", "cleen")
-    announce(network, "I do both", "clean", "cleen")
+def test_announcement_without_goal_is_delivered_and_flagged_once(network: Network) -> None:
+    """GOAL-1."""
+    add_goals(network, "clean")
+    send_announcement(network, "I serve it", "clean")
+    send_announcement(network, "I draw\na logo")
+    send_announcement(network, "I guess", "cleen")
+    send_announcement(network, "I do both", "clean", "cleen")
     network.run_rounds(3)
-    assert sorted(flags(network)) == [
-        ("info", f"core@{CLUSTER} announced what names an unknown goal (cleen): I do both"),
-        ("info", f"core@{CLUSTER} announced what serves no goal (cleen): I guess"),
-        ("info", f"core@{CLUSTER} announced what serves no goal: I draw a logo"),
+    assert sorted(list_goal_notices(network)) == [
+        ("info", f"an announcement from core@{CLUSTER} names an unknown goal (cleen): I do both"),
+        ("info", f"an announcement from core@{CLUSTER} serves no goal (cleen): I guess"),
+        ("info", f"an announcement from core@{CLUSTER} serves no goal: I draw a logo"),
     ]
-    (mend,) = {c.fix.split("`")[3] for c in homes.list_notices(network.peers["scout"])}
-    assert mend == "peer goal add ID TEXT"
-    everything = {"I serve it", "I draw\na logo", "I guess", "I do both"}
-    assert {text.partition(": ")[2] for text in network.processed("scout")} == everything
+    (command,) = {notice.fix.split("`")[3] for notice in homes.list_notices(network.peers["scout"])}
+    assert command == "peer goal add ID TEXT"
+    all_texts = {"I serve it", "I draw\na logo", "I guess", "I do both"}
+    assert {text.partition(": ")[2] for text in network.processed("scout")} == all_texts
     assert len(homes.list_nodes_on_topic(network.peers["scout"], "work")) == 0, "no insights"
     assert (
-        shown(network)
-        == shown(network, "core")
+        get_feed_flags(network)
+        == get_feed_flags(network, "core")
         == {
             "I serve it": None,
             "I draw\na logo": "no-goal",
@@ -100,114 +103,120 @@ def test_what_serves_no_goal_is_told_once_and_not_silenced(network: Network) -> 
     )
 
 
-def test_without_goals_nothing_is_flagged(network: Network) -> None:
-    """GOAL-2: also where there were goals once."""
-    announce(network, "before", "nothing")
+def test_announcements_are_not_flagged_when_no_goal_is_active(network: Network) -> None:
+    """GOAL-2."""
+    send_announcement(network, "before", "nothing")
     network.run_rounds()
-    assert (flags(network), shown(network)) == ([], {"before": None})
-    aims(network, "clean")
+    assert (list_goal_notices(network), get_feed_flags(network)) == ([], {"before": None})
+    add_goals(network, "clean")
     retire_goal(network.signing, "*", "clean", "")
     network.run_rounds()
-    announce(network, "after")
+    send_announcement(network, "after")
     network.run_rounds()
-    assert flags(network) == []
-    assert set(shown(network).values()) == {None}
+    assert list_goal_notices(network) == []
+    assert set(get_feed_flags(network).values()) == {None}
 
 
-def test_an_announcement_is_measured_by_the_goals_for_its_author(network: Network) -> None:
-    """GOAL-2: scout's own goal binds scout, whoever reads; core's readers hold it to none."""
-    aims(network, "narrow", scope=ONLY_SCOUT)
-    announce(network, "mine", "narrow", author="scout")
-    announce(network, "free", author="core")
-    announce(network, "odd", author="scout")
+def test_announcement_is_checked_against_goals_of_its_author(network: Network) -> None:
+    """GOAL-2."""
+    add_goals(network, "narrow", scope=ONLY_SCOUT)
+    send_announcement(network, "mine", "narrow", author="scout")
+    send_announcement(network, "free", author="core")
+    send_announcement(network, "odd", author="scout")
     network.run_rounds(2)
-    for reader in ("core", "librarian"):
-        assert [text for _, text in flags(network, reader)] == [
-            f"{ONLY_SCOUT} announced what serves no goal: odd"
+    for recipient in ("core", "librarian"):
+        assert [text for _, text in list_goal_notices(network, recipient)] == [
+            f"an announcement from {ONLY_SCOUT} serves no goal: odd"
         ]
-        assert shown(network, reader) == {"mine": None, "free": None, "odd": "no-goal"}
+        assert get_feed_flags(network, recipient) == {"mine": None, "free": None, "odd": "no-goal"}
 
 
-def test_who_is_told_is_told_that_it_is_over_where_a_goal_explains_it(network: Network) -> None:
-    aims(network, "clean")
-    announce(network, "I do dry", "dry")
-    announce(network, "I do nothing")
+def test_goal_notice_is_resolved_when_matching_goal_is_added(network: Network) -> None:
+    add_goals(network, "clean")
+    send_announcement(network, "I do dry", "dry")
+    send_announcement(network, "I do nothing")
     network.run_rounds(2)
-    assert len(flags(network)) == 2
-    aims(network, "dry")
-    assert [text.rpartition(": ")[2] for _, text in flags(network)] == ["I do nothing"]
+    assert len(list_goal_notices(network)) == 2
+    add_goals(network, "dry")
+    assert [text.rpartition(": ")[2] for _, text in list_goal_notices(network)] == ["I do nothing"]
     retire_goal(network.signing, "*", "dry", "")
     retire_goal(network.signing, "*", "clean", "")
     network.run_rounds(2)
-    assert flags(network) == []
+    assert list_goal_notices(network) == []
 
 
-def test_what_else_is_told_of_items_stays_when_goals_change(network: Network) -> None:
+def test_goal_change_keeps_unrelated_notices(network: Network) -> None:
     peer = network.peers["scout"]
     message = network.send("core", "scout", "a note").ids[0]
     network.run_rounds(2)
     with peer.home.transaction():
         for key in (f"item:core@{CLUSTER}:{message}", f"item:core@{CLUSTER}:{'z' * 26}", "other"):
             homes.open_notice(peer, key, "warn", "told", "mend", network.clock.wall_ms())
-    aims(network, "clean")
-    assert sum(concern.text == "told" for concern in homes.list_notices(peer)) == 3
+    add_goals(network, "clean")
+    assert sum(notice.text == "told" for notice in homes.list_notices(peer)) == 3
 
 
-def test_where_goals_stand_nothing_is_written(network: Network) -> None:
-    aims(network, "clean")
+def test_unflag_announcements_writes_nothing_if_goals_are_unchanged(network: Network) -> None:
+    add_goals(network, "clean")
     peer = network.peers["scout"]
     before = homes.count_changes(peer)
     unflag_announcements(peer)
     assert homes.count_changes(peer) == before
 
 
-def test_a_goal_of_a_wider_charter_says_what_an_id_means(network: Network) -> None:
+def test_broadest_charter_defines_goal_with_duplicate_id(network: Network) -> None:
     add_goal(network.signing, CLUSTER, "a", "Here.")
     add_goal(network.signing, "*", "a", "Everywhere.")
     add_goal(network.signing, "other", "b", "There.")
     add_goal(network.signing, "us", "b", "Over there.")
     network.run_rounds()
     home = network.peers["core"].home
-    every = [
+    all_goals = [
         (row["scope"], row["text"])
         for row in list_goals(load_effective_charters(home, network.network))
     ]
-    assert every == [("*", "Everywhere."), ("other", "There."), ("us", "Over there.")]
-    mine = load_effective_charters(home, network.network, network.peers["core"].address)
-    assert [one.scope for one in mine] == ["*", CLUSTER]
-    assert [row["scope"] for row in list_goals(mine, include_inactive=True)] == ["*", CLUSTER]
+    assert all_goals == [("*", "Everywhere."), ("other", "There."), ("us", "Over there.")]
+    applicable = load_effective_charters(home, network.network, network.peers["core"].address)
+    assert [charter.scope for charter in applicable] == ["*", CLUSTER]
+    assert [row["scope"] for row in list_goals(applicable, include_inactive=True)] == ["*", CLUSTER]
     assert list(load_effective_charters(home, network.network)) == read_charters(network.signing)
 
 
-def test_goals_are_versions_of_the_charter_and_ids_stand_for_one_goal(network: Network) -> None:
+def test_goal_changes_bump_charter_version_and_ids_cannot_be_reused(network: Network) -> None:
     signing = network.signing
     charter, changed = add_goal(signing, "*", "a", "A.")
     assert (charter.version, changed) == (2, True)
     assert add_goal(signing, "*", "a", "A.") == (charter, False)
     with pytest.raises(UsageError, match="another id"):
         add_goal(signing, "*", "a", "B.")
-    over, changed = retire_goal(signing, "*", "a", "done")
-    assert over.goals == (Goal(id="a", text="A.", state="retired", because="done"),)
-    assert retire_goal(signing, "*", "a", "") == (over, False)
+    retired, changed = retire_goal(signing, "*", "a", "done")
+    assert retired.goals == (Goal(id="a", text="A.", state="retired", because="done"),)
+    assert retire_goal(signing, "*", "a", "") == (retired, False)
     with pytest.raises(UsageError, match="another id"):
         add_goal(signing, "*", "a", "B.")
-    again, changed = add_goal(signing, "*", "a", "A.")
-    assert (again.goals, again.version, changed) == ((Goal(id="a", text="A."),), 4, True)
+    reactivated, changed = add_goal(signing, "*", "a", "A.")
+    assert (reactivated.goals, reactivated.version, changed) == (
+        (Goal(id="a", text="A."),),
+        4,
+        True,
+    )
     with pytest.raises(NotFoundError):
         retire_goal(signing, "*", "b", "")
     with pytest.raises(NotFoundError):
         retire_goal(signing, "eu", "a", "")
 
 
-def test_a_charter_has_so_many_goals_and_so_many_bytes(network: Network) -> None:
-    goals = tuple(Goal(id=f"g{n}", text="x") for n in range(limits.goals_max))
-    newest = max(network.signing.list_documents("soma/charter/1"), key=lambda one: one.number)
+def test_add_goal_rejects_charter_over_goal_count_or_size_limit(network: Network) -> None:
+    goals = tuple(Goal(id=f"g{number}", text="x") for number in range(limits.goals_max))
+    newest = max(
+        network.signing.list_documents("soma/charter/1"), key=lambda document: document.number
+    )
     network.signing.sign(
         Charter(network=network.network, version=2, prev=newest.digest, at=0, goals=goals)
     )
     with pytest.raises(UsageError, match="at most 100 goals"):
         add_goal(network.signing, "*", "more", "x")
-    long = tuple(Goal(id=f"g{n}", text="x" * limits.text_chars_max) for n in range(15))
+    long = tuple(Goal(id=f"g{number}", text="x" * limits.text_chars_max) for number in range(15))
     network.signing.sign(Charter(network=network.network, scope="eu", version=1, at=0, goals=long))
     add_goal(network.signing, "eu", "last", "x" * limits.text_chars_max)
     with pytest.raises(UsageError, match="shorten its texts"):

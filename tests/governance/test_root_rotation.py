@@ -1,24 +1,27 @@
-"""Five peers and their stewards over time: rotation, thresholds, parts, ends, rivals, revocation.
+"""Tests with five peers for root rotation, thresholds, pauses, expiry and revocation.
 
-What a peer holds in force is read from its home; what a person is told from its concerns and its
-quarantine. Documents are put on the share as bytes, in whatever order, by whomever.
+Documents are written to the shared folder as bytes, in any order and with any signers. The tests
+then inspect each peer's effective documents, notices and quarantine.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
+from peer.delivery.write_heartbeat import build_heartbeat
 from peer.stewards.delegation import RootChange, sign_next_root
 from peer.storage.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits
+from soma_protocol import peer_documents as documents
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import UsageError, WaitingError
 from soma_protocol.governance.trust import StewardBody, build_root_trust
 from soma_protocol.governance.verify import merge_partial_documents, verify_partial_document
-from soma_protocol.signing import Signer
+from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
 from tests.support.network import CLUSTER, DAY_MS, FIVE_PEERS, Killed, hide_path, make_network
@@ -38,7 +41,7 @@ def stewards() -> Stewards:
 
 @pytest.fixture
 def council(stewards: Stewards) -> Stewards:
-    """Root 2: three of five sign together; everybody follows it, and holds a charter of theirs."""
+    """Return stewards under root 2, which needs three of five signatures."""
     stewards.rotate(COUNCIL, 3, "kay", "lee", "max")
     stewards.sign(stewards.charter("of the council"), "kay", "lee", "max")
     stewards.sign(stewards.roster(), "kay", "lee", "max")
@@ -46,52 +49,56 @@ def council(stewards: Stewards) -> Stewards:
     return stewards
 
 
-def rules(stewards: Stewards, path: str) -> set[str]:
-    """The rules that a file broke, at every peer."""
+def get_broken_rules(stewards: Stewards, path: str) -> set[str]:
+    """Return the rules under which any peer has quarantined a file."""
     network = stewards.network
     return {
         rule for name in network.peers for rule, file in network.quarantined(name) if file == path
     }
 
 
-def told(stewards: Stewards, start: str) -> set[str]:
-    """Which peers tell a person something that begins so."""
+def list_peers_with_notice(stewards: Stewards, prefix: str) -> set[str]:
+    """Return the peers that have a notice whose key starts with `prefix`."""
     network = stewards.network
     return {
-        n for n in network.peers if any(key.startswith(start) for key in network.notice_keys(n))
+        name
+        for name in network.peers
+        if any(key.startswith(prefix) for key in network.notice_keys(name))
     }
 
 
-# --------------------------------------------------------------------------------------- rotation
+# Rotation
 
 
-def test_peers_follow_each_rotation_within_one_tick(stewards: Stewards) -> None:
-    """ROOT-7 to ROOT-10: 1 of 1, then 2 of 3, then 3 of 5, and another three of five."""
+def test_peers_follow_each_root_rotation_within_one_tick(stewards: Stewards) -> None:
+    """ROOT-7, ROOT-10."""
     steps = [
         (("kay", "lee", "max"), 2, ("kay", "lee")),
         (COUNCIL, 3, ("kay", "lee", "max")),
         (("lee", "max", "ned", "ola", "eve"), 3, ("lee", "max", "ned")),
     ]
-    for names, threshold, by in steps:
-        stewards.rotate(names, threshold, *by)
-        few = replace_fields(stewards.charter("too few"), version=7, prev="0" * 64)
-        path = stewards.publish(stewards.sign_to_bytes(few, *names[: threshold - 1]))
+    for names, threshold, signers in steps:
+        stewards.rotate(names, threshold, *signers)
+        undersigned = replace_fields(stewards.charter("too few"), version=7, prev="0" * 64)
+        path = stewards.publish(stewards.sign_to_bytes(undersigned, *names[: threshold - 1]))
         digest = stewards.sign(stewards.charter("enough"), *names[:threshold])
         assert set(stewards.tick().values()) == {"idle"}
         assert stewards.is_effective_everywhere(CHARTER, "*", digest)
         assert {stewards.get_root_version(name) for name in FIVE_PEERS} == {stewards.root.version}
-        assert rules(stewards, path) == {"AUTH-16"}
-    gone = replace_fields(stewards.charter("of one who left"), version=8, prev="0" * 64)
-    path = stewards.publish(stewards.sign_to_bytes(gone, "kay", "lee", "max"))
+        assert get_broken_rules(stewards, path) == {"AUTH-16"}
+    by_former_steward = replace_fields(
+        stewards.charter("of one who left"), version=8, prev="0" * 64
+    )
+    path = stewards.publish(stewards.sign_to_bytes(by_former_steward, "kay", "lee", "max"))
     stewards.tick()
-    assert rules(stewards, path) == {"AUTH-4"}
+    assert get_broken_rules(stewards, path) == {"AUTH-4"}
 
 
-def test_several_roots_at_once_and_in_any_sequence(stewards: Stewards) -> None:
-    """ROOT-7, AUTH-20: whoever slept finds four, or the fourth before the second."""
+def test_peers_follow_root_chain_that_arrives_out_of_order(stewards: Stewards) -> None:
+    """ROOT-7, AUTH-20."""
     paths = [
-        stewards.rotate(names, 1, *by)
-        for names, by in (
+        stewards.rotate(names, 1, *signers)
+        for names, signers in (
             (("lee",), ("kay", "lee")),
             (("max",), ("lee", "max")),
             (("ned",), ("max", "ned")),
@@ -100,15 +107,15 @@ def test_several_roots_at_once_and_in_any_sequence(stewards: Stewards) -> None:
     documents = [stewards.network.read_file(path) for path in paths]
     for path in paths:
         stewards.network.memory.remove(path)
-    for at in (2, 0, 1):
-        stewards.network.memory.write(paths[at], documents[at])
+    for index in (2, 0, 1):
+        stewards.network.memory.write(paths[index], documents[index])
         stewards.tick()
     assert {stewards.get_root_version(name) for name in FIVE_PEERS} == {4}
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_a_newcomer_follows_from_the_first_root_to_the_last(council: Stewards) -> None:
-    """ROOT-2, AUTH-9: by the former roots, which stay on the share."""
+def test_newcomer_follows_restored_root_chain_from_first_to_last(council: Stewards) -> None:
+    """ROOT-2, AUTH-9."""
     network = council.network
     council.rotate(("lee", "max", "ned"), 2, "kay", "lee", "max")
     council.sign(council.charter("the newest"), "lee", "max")
@@ -126,18 +133,18 @@ def test_a_newcomer_follows_from_the_first_root_to_the_last(council: Stewards) -
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_of_two_roots_the_one_seen_first_stays(stewards: Stewards, first: int) -> None:
-    """ROOT-12: each peer tells of the other one; who sees both at once takes the lower hash."""
+def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, first: int) -> None:
+    """A peer that sees both at once takes the lower hash (ROOT-12)."""
     network = stewards.network
-    rivals = [
+    conflicting = [
         stewards.sign_to_bytes(stewards.next_root(names), "kay", *names)
         for names in (("lee",), ("max",))
     ]
-    paths = [get_path_and_digest(data) for data in rivals]
-    stewards.publish(rivals[first])
+    paths = [get_path_and_digest(data) for data in conflicting]
+    stewards.publish(conflicting[first])
     for name in ("core", "librarian"):
         network.tick(name)
-    stewards.publish(rivals[1 - first])
+    stewards.publish(conflicting[1 - first])
     network.clock.advance(HOUR_MS)
     for name in ("core", "librarian"):
         network.tick(name)
@@ -154,25 +161,28 @@ def test_of_two_roots_the_one_seen_first_stays(stewards: Stewards, first: int) -
     assert f"rival-root:{higher}" in network.notice_keys("warden")
 
 
-def test_a_stolen_root_that_is_over_leads_nobody_away(council: Stewards) -> None:
-    """ROOT-12, ROOT-7: kay's old key signs another root 2 for a thief, and even a root 3."""
+def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stewards) -> None:
+    """ROOT-12, ROOT-7."""
     stale = Stewards(council.network)
     path = stale.rotate(("eve",), 1, "kay", "eve")
     later = stale.rotate(("eve",), 1, "eve")
-    mine = stale.publish(stale.sign_to_bytes(stale.charter("obey eve"), "eve"))
+    forged_charter = stale.publish(stale.sign_to_bytes(stale.charter("obey eve"), "eve"))
     before = council.get_effective_digest("core")
     council.tick()
     assert {council.get_root_version(name) for name in FIVE_PEERS} == {2}
     assert council.is_effective_everywhere(CHARTER, "*", before or "")
-    assert rules(council, path) == {"ROOT-7"}
-    assert rules(council, later) == {"ROOT-8"}
-    assert rules(council, mine) == {"AUTH-4"}
-    assert told(council, "rival-root:") == set(FIVE_PEERS)
+    assert get_broken_rules(council, path) == {"ROOT-7"}
+    assert get_broken_rules(council, later) == {"ROOT-8"}
+    assert get_broken_rules(council, forged_charter) == {"AUTH-4"}
+    assert list_peers_with_notice(council, "rival-root:") == set(FIVE_PEERS)
 
 
 @pytest.mark.parametrize("kind", ["charter", "roster"])
-def test_fast_forward_is_recovered_by_the_next_root(stewards: Stewards, kind: str) -> None:
-    """AUTH-17: a stolen key signed number 2^53-1; the next root without it, and the next number."""
+def test_next_root_recovers_from_fast_forward_attack(stewards: Stewards, kind: str) -> None:
+    """A stolen key signs version 2^53-1; after its removal, lower versions count again.
+
+    See AUTH-17.
+    """
     type_, scope = (CHARTER, "*") if kind == "charter" else (ROSTER, CLUSTER)
     version = {"version": limits.int_abs_max, "prev": "0" * 64}
     before = stewards.next_version_fields(type_, scope)
@@ -190,14 +200,14 @@ def test_fast_forward_is_recovered_by_the_next_root(stewards: Stewards, kind: st
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(type_, scope, digest)
     stewards.tick()
-    assert told(stewards, "hidden:") == set()
+    assert list_peers_with_notice(stewards, "hidden:") == set()
 
 
-# ------------------------------------------------------------------------------------------ parts
+# Partial signatures
 
 
-def test_a_document_waits_in_parts_until_enough_have_signed(council: Stewards) -> None:
-    """LAYOUT-11, AUTH-16: peers read none; whoever signs last puts it together."""
+def test_partially_signed_document_takes_effect_only_at_threshold(council: Stewards) -> None:
+    """LAYOUT-11, AUTH-16."""
     network = council.network
     before = council.get_effective_digest("core")
     body = council.charter("in parts")
@@ -219,22 +229,22 @@ def test_a_document_waits_in_parts_until_enough_have_signed(council: Stewards) -
     assert council.is_effective_everywhere(CHARTER, "*", document.digest)
 
 
-def test_who_signs_something_else_in_its_place_gives_up_what_waited(council: Stewards) -> None:
-    """LAYOUT-11: where he alone had signed it; what others signed goes on waiting."""
+def test_signing_new_draft_withdraws_only_own_pending_part(council: Stewards) -> None:
+    """LAYOUT-11."""
 
-    def parts() -> int:
+    def count_parts() -> int:
         return sum(path.endswith(".sig") for path in council.network.list_files("charter"))
 
     first = council.charter("first")
     second = council.charter("second")
-    for name, body, left in (("lee", first, 1), ("lee", second, 1), ("max", first, 2)):
+    for name, body, expected in (("lee", first, 1), ("lee", second, 1), ("max", first, 2)):
         with pytest.raises(WaitingError):
             council.signing(name).sign(body)
-        assert parts() == left
+        assert count_parts() == expected
 
 
-def test_the_home_of_a_steward_keeps_what_others_signed(council: Stewards) -> None:
-    """AUTH-7: so he can go on from it, whatever somebody deletes."""
+def test_steward_archive_preserves_documents_deleted_from_shared_folder(council: Stewards) -> None:
+    """AUTH-7."""
     signing = council.signing("lee")
     before = signing.load_catalog()
     signing.archive_effective(before)
@@ -243,8 +253,10 @@ def test_the_home_of_a_steward_keeps_what_others_signed(council: Stewards) -> No
     assert signing.load_catalog().effective.newest == before.effective.newest
 
 
-def test_the_next_root_is_the_present_one_but_for_what_was_asked_for(stewards: Stewards) -> None:
-    """ROOT-6, ROOT-11: its end stays until another one is given, or 0 for none."""
+def test_next_root_keeps_expiry_unless_changed_and_rejects_unknown_names(
+    stewards: Stewards,
+) -> None:
+    """ROOT-6, ROOT-11."""
     signing = stewards.network.signing
     end = stewards.network.clock.wall_ms() + 365 * DAY_MS
     added = {"lee": stewards.keys["lee"].key}
@@ -259,8 +271,8 @@ def test_the_next_root_is_the_present_one_but_for_what_was_asked_for(stewards: S
             sign_next_root(signing, wrong)
 
 
-def test_parts_in_the_place_of_a_document_change_nothing(council: Stewards) -> None:
-    """AUTH-16, AUTH-13: a part under the name of the whole, and the whole under that of a part."""
+def test_swapped_file_names_of_part_and_complete_document_have_no_effect(council: Stewards) -> None:
+    """AUTH-16, AUTH-13."""
     network = council.network
     body = council.charter("in parts")
     part = council.sign_to_bytes(body, "kay")
@@ -272,29 +284,31 @@ def test_parts_in_the_place_of_a_document_change_nothing(council: Stewards) -> N
     network.memory.write(path, part)
     council.tick()
     assert council.is_effective_everywhere(CHARTER, "*", before or "")
-    assert rules(council, path) == {"AUTH-16"}
+    assert get_broken_rules(council, path) == {"AUTH-16"}
     network.memory.write(path, whole)
     council.tick()
     assert council.is_effective_everywhere(CHARTER, "*", digest)
 
 
-def test_forms_of_one_document_come_to_one(council: Stewards) -> None:
-    """AUTH-21: three forms, seen by different peers; then all keep one, and nobody writes."""
+def test_peers_converge_on_copy_with_most_signatures(council: Stewards) -> None:
+    """AUTH-21."""
     network = council.network
     body = council.charter("one of three forms")
-    forms = [
-        council.sign_to_bytes(body, *by)
-        for by in (("kay", "lee", "max"), ("max", "ned", "ola"), ("kay", "ned", "ola", "lee"))
+    copies = [
+        council.sign_to_bytes(body, *signers)
+        for signers in (("kay", "lee", "max"), ("max", "ned", "ola"), ("kay", "ned", "ola", "lee"))
     ]
     trust = build_root_trust(network.network, council.root, council.digest)
-    best = merge_partial_documents([verify_partial_document(data, trust) for data in forms])
+    best = merge_partial_documents([verify_partial_document(data, trust) for data in copies])
     path, digest = get_path_and_digest(best)
-    for name, data in zip(FIVE_PEERS, (*forms, best, forms[0]), strict=True):
+    for name, data in zip(FIVE_PEERS, (*copies, best, copies[0]), strict=True):
         network.memory.write(path, data)
         network.tick(name)
     assert network.run_until_idle()
-    held = {homes.get_documents(network.peers[name]).get(digest) for name in FIVE_PEERS}
-    assert {stored.data for stored in held if stored} == {best} == {network.read_file(path)}
+    stored_copies = {homes.get_documents(network.peers[name]).get(digest) for name in FIVE_PEERS}
+    assert (
+        {stored.data for stored in stored_copies if stored} == {best} == {network.read_file(path)}
+    )
     files = {path: network.read_file(path) for path in network.list_files("charter")}
     for _ in range(3):
         council.tick()
@@ -302,78 +316,81 @@ def test_forms_of_one_document_come_to_one(council: Stewards) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_of_forms_of_one_size_the_lower_bytes_stay(council: Stewards, seed: int) -> None:
-    """AUTH-21: whoever saw which first, and whatever somebody puts back in between."""
-    chance = random.Random(seed)
+def test_peers_converge_on_lower_bytes_if_signature_counts_are_equal(
+    council: Stewards, seed: int
+) -> None:
+    """AUTH-21."""
+    rng = random.Random(seed)
     network = council.network
     body = council.charter("two forms")
-    forms = [
-        council.sign_to_bytes(body, *by) for by in (("kay", "lee", "max"), ("lee", "max", "ned"))
+    copies = [
+        council.sign_to_bytes(body, *signers)
+        for signers in (("kay", "lee", "max"), ("lee", "max", "ned"))
     ]
-    path, digest = get_path_and_digest(forms[0])
+    path, digest = get_path_and_digest(copies[0])
     for _ in range(6):
-        network.memory.write(path, chance.choice(forms))
-        network.tick(chance.choice(FIVE_PEERS))
-    for data in forms:  # each is seen by somebody at last
+        network.memory.write(path, rng.choice(copies))
+        network.tick(rng.choice(FIVE_PEERS))
+    for data in copies:  # Make sure that each copy is seen.
         network.memory.write(path, data)
-        network.tick(chance.choice(FIVE_PEERS))
+        network.tick(rng.choice(FIVE_PEERS))
     assert network.run_until_idle()
-    assert network.read_file(path) == min(forms)
+    assert network.read_file(path) == min(copies)
     for name in FIVE_PEERS:
         stored = homes.get_documents(network.peers[name]).get(digest)
         assert stored is not None
-        assert stored.data == min(forms)
+        assert stored.data == min(copies)
 
 
-# ---------------------------------------------------------------------------------- judged again
+# Re-evaluation
 
 
-def test_what_was_refused_is_taken_once_its_signers_have_the_right(stewards: Stewards) -> None:
-    """AUTH-20: by a delegation, and by the next root; in the very tick that brings it."""
+def test_quarantined_document_is_accepted_once_its_signer_is_authorized(stewards: Stewards) -> None:
+    """AUTH-20."""
     charter = stewards.sign_to_bytes(stewards.charter("of eve", "eu"), "eve")
     path = stewards.publish(charter)
     stewards.tick()
-    assert rules(stewards, path) == {"AUTH-4"}
+    assert get_broken_rules(stewards, path) == {"AUTH-4"}
     stewards.sign(stewards.delegation("eu", "eve"), "kay")
     stewards.tick()
     assert stewards.is_effective_everywhere(CHARTER, "eu", get_path_and_digest(charter)[1])
-    assert rules(stewards, path) == set()
+    assert get_broken_rules(stewards, path) == set()
     later = stewards.next_root(("lee", "max"))
     early = replace_fields(stewards.charter("of max"), prev="0" * 64)
-    place = stewards.publish(stewards.sign_to_bytes(early, "max"))
+    early_path = stewards.publish(stewards.sign_to_bytes(early, "max"))
     stewards.tick()
-    assert rules(stewards, place) == {"AUTH-4"}
+    assert get_broken_rules(stewards, early_path) == {"AUTH-4"}
     stewards.publish(stewards.sign_to_bytes(later, "kay", "lee"))
     stewards.tick()
     assert stewards.is_effective_everywhere(
-        CHARTER, "*", get_path_and_digest(stewards.network.read_file(place))[1]
+        CHARTER, "*", get_path_and_digest(stewards.network.read_file(early_path))[1]
     )
 
 
-def test_stewards_of_stewards_in_one_look(stewards: Stewards) -> None:
-    """AUTH-20, AUTH-18: three delegations that hang on each other, and what the last one signs."""
+def test_three_nested_delegations_are_verified_in_one_tick(stewards: Stewards) -> None:
+    """AUTH-20, AUTH-18."""
     stewards.rotate(("kay",), 1, "kay")
-    for scope, who, by in (
+    for scope, delegate, signers in (
         ("eu", "lee", "kay"),
         (CLUSTER, "max", "lee"),
         (f"core@{CLUSTER}", "ned", "max"),
     ):
-        stewards.sign(stewards.delegation(scope, who), by)
+        stewards.sign(stewards.delegation(scope, delegate), signers)
     digest = stewards.sign(stewards.order("halt", f"core@{CLUSTER}"), "ned")
     states = stewards.tick()
     assert states.pop("core") == "paused"
     assert set(states.values()) == {"idle"}
-    assert all(digest in homes.get_documents(stewards.network.peers[n]) for n in FIVE_PEERS)
+    assert all(digest in homes.get_documents(stewards.network.peers[name]) for name in FIVE_PEERS)
 
 
 @pytest.mark.parametrize("step", range(1, 12))
-def test_a_death_while_the_next_root_is_learned_loses_no_second_look(step: int) -> None:
-    """AUTH-20: who dies between the root and the look at what it allows, looks again."""
+def test_crash_while_storing_new_root_still_rechecks_quarantined_documents(step: int) -> None:
+    """AUTH-20."""
     stewards = Stewards(make_network(*FIVE_PEERS).copy(homes.CrashingDatabase))
     early = stewards.sign_to_bytes(replace_fields(stewards.charter("of max"), prev="0" * 64), "max")
     path = stewards.publish(early)
     stewards.tick()
-    assert rules(stewards, path) == {"AUTH-4"}
+    assert get_broken_rules(stewards, path) == {"AUTH-4"}
     stewards.rotate(("max",), 1, "kay", "max")
     database = homes.schedule_crash(stewards.network.peers["core"], step)
     try:
@@ -386,23 +403,25 @@ def test_a_death_while_the_next_root_is_learned_loses_no_second_look(step: int) 
     assert "AUTH-4" in TRUST_DEPENDENT_RULES
 
 
-# ------------------------------------------------------------------------------- halts and pauses
+# Halts and pauses
 
 
-def test_one_halts_and_three_resume(council: Stewards) -> None:
-    """AUTH-16, HALT-1: of five any one stops everybody; three together let them go."""
+def test_one_steward_can_halt_but_resume_needs_three_of_five(council: Stewards) -> None:
+    """AUTH-16, HALT-1."""
     halt = council.sign(council.order("halt"), "ola")
     assert set(council.tick().values()) == {"paused"}
-    for by in (("ola",), ("ola", "ned")):
-        path = council.publish(council.sign_to_bytes(council.order("resume", lifts=(halt,)), *by))
+    for signers in (("ola",), ("ola", "ned")):
+        path = council.publish(
+            council.sign_to_bytes(council.order("resume", lifts=(halt,)), *signers)
+        )
         assert set(council.tick().values()) == {"paused"}
-        assert rules(council, path) == {"AUTH-16"}
+        assert get_broken_rules(council, path) == {"AUTH-16"}
     council.sign(council.order("resume", lifts=(halt,)), "ola", "ned", "max")
     assert set(council.tick().values()) == {"idle"}
 
 
-def test_a_resume_of_withdrawn_keys_is_void(stewards: Stewards) -> None:
-    """HALT-1: a thief lifted the halt; without his key it holds again, and only others lift it."""
+def test_resume_becomes_invalid_when_its_signer_leaves_the_root(stewards: Stewards) -> None:
+    """HALT-1."""
     stewards.rotate(("kay", "lee"), 1, "kay")
     halt = stewards.sign(stewards.order("halt"), "kay")
     stewards.sign(stewards.order("resume", lifts=(halt,)), "lee")
@@ -411,14 +430,14 @@ def test_a_resume_of_withdrawn_keys_is_void(stewards: Stewards) -> None:
     assert set(stewards.tick().values()) == {"paused"}
     late = stewards.publish(stewards.sign_to_bytes(stewards.order("resume", lifts=(halt,)), "lee"))
     assert set(stewards.tick().values()) == {"paused"}
-    assert rules(stewards, late) == {"AUTH-4"}
+    assert get_broken_rules(stewards, late) == {"AUTH-4"}
     stewards.sign(stewards.order("resume", lifts=(halt,)), "kay")
     stewards.sign(stewards.charter(), "kay")
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_a_halt_by_who_lost_the_right_is_put_back_while_it_is_in_force(stewards: Stewards) -> None:
-    """AUTH-9: whoever is to lift it must find it; nothing else that only he signed comes back."""
+def test_only_active_halt_of_removed_steward_is_restored(stewards: Stewards) -> None:
+    """A steward must be able to find the halt in order to lift it (AUTH-9)."""
     halt, other = (
         stewards.publish(stewards.sign_to_bytes(body, "kay"))
         for body in (stewards.order("halt"), stewards.order("resume", lifts=("0" * 64,)))
@@ -432,8 +451,8 @@ def test_a_halt_by_who_lost_the_right_is_put_back_while_it_is_in_force(stewards:
     assert stewards.network.list_files("orders") == [halt]
 
 
-def test_a_resume_of_a_revoked_steward_is_void(stewards: Stewards) -> None:
-    """HALT-1, AUTH-19: the same with a steward of a region."""
+def test_resume_becomes_invalid_when_delegated_signer_is_revoked(stewards: Stewards) -> None:
+    """HALT-1, AUTH-19."""
     stewards.sign(stewards.delegation("eu", "eve"), "kay")
     halt = stewards.sign(stewards.order("halt", "eu"), "kay")
     stewards.sign(stewards.order("resume", "eu", lifts=(halt,)), "eve")
@@ -442,8 +461,8 @@ def test_a_resume_of_a_revoked_steward_is_void(stewards: Stewards) -> None:
     assert set(stewards.tick().values()) == {"paused"}
 
 
-def test_a_pause_ends_when_the_peer_has_lived_so_long(stewards: Stewards) -> None:
-    """HALT-10: paused until then, to the minute; and a resume ends it sooner."""
+def test_pause_ends_after_its_duration_or_on_resume(stewards: Stewards) -> None:
+    """HALT-10."""
     stewards.sign(stewards.order("pause", ms=HOUR_MS), "kay")
     states = [set(stewards.tick(10).values()) for _ in range(8)]
     assert states == [{"paused"}] * 6 + [{"idle"}] * 2
@@ -453,8 +472,8 @@ def test_a_pause_ends_when_the_peer_has_lived_so_long(stewards: Stewards) -> Non
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_a_pause_counts_what_each_has_lived_since_it_saw_it(stewards: Stewards) -> None:
-    """HALT-10: whoever sees it late pauses as long, and what stands in `at` does not matter."""
+def test_pause_starts_when_each_peer_first_sees_it(stewards: Stewards) -> None:
+    """HALT-10."""
     network = stewards.network
     stewards.sign(stewards.order("pause", ms=HOUR_MS, at=1), "kay")
     assert network.tick("core").state == "paused"
@@ -468,8 +487,10 @@ def test_a_pause_counts_what_each_has_lived_since_it_saw_it(stewards: Stewards) 
 
 
 @pytest.mark.parametrize("jump", [365 * DAY_MS, -365 * DAY_MS, 0])
-def test_a_pause_outlives_restarts_and_wrong_clocks(stewards: Stewards, jump: int) -> None:
-    """HALT-10: a date that is set makes it neither longer nor shorter; a new process knows it."""
+def test_pause_duration_is_unaffected_by_restarts_and_clock_jumps(
+    stewards: Stewards, jump: int
+) -> None:
+    """HALT-10."""
     network = stewards.network
     stewards.sign(stewards.order("pause", ms=10 * HOUR_MS), "kay")
     stewards.tick()
@@ -484,8 +505,8 @@ def test_a_pause_outlives_restarts_and_wrong_clocks(stewards: Stewards, jump: in
     assert network.tick("core").state == "idle"
 
 
-def test_a_pause_over_a_reboot(stewards: Stewards) -> None:
-    """HALT-10: the time off counts, as everywhere (AGE-1), for no more than seven days."""
+def test_downtime_counts_towards_pause_for_at_most_seven_days(stewards: Stewards) -> None:
+    """HALT-10, AGE-1."""
     network = stewards.network
     stewards.sign(stewards.order("pause", ms=8 * DAY_MS), "kay")
     stewards.tick()
@@ -495,30 +516,33 @@ def test_a_pause_over_a_reboot(stewards: Stewards) -> None:
     assert network.tick("core").state == "idle"
 
 
-# ------------------------------------------------------------------------------------ ends
+# Expiry
 
 
-def test_a_root_with_an_end_is_told_of_and_then_takes_halts_only(stewards: Stewards) -> None:
-    """ROOT-11: warned 30 days before; 48 hours after it only halts, pauses and the next root."""
+def test_expiring_root_warns_then_accepts_only_halts_and_next_root(stewards: Stewards) -> None:
+    """The warning comes 30 days before the expiry, and the grace period lasts 48 hours.
+
+    See ROOT-11.
+    """
     network = stewards.network
     end = network.clock.wall_ms() + 40 * DAY_MS
     stewards.rotate(("kay",), 1, "kay", until=end)
     digest = stewards.sign(stewards.charter("in time"), "kay")
     stewards.tick()
-    assert told(stewards, "root-ends:") == set()
+    assert list_peers_with_notice(stewards, "root-ends:") == set()
     network.clock.advance(11 * DAY_MS)
     stewards.tick()
-    assert told(stewards, "root-ends:") == set(FIVE_PEERS)
+    assert list_peers_with_notice(stewards, "root-ends:") == set(FIVE_PEERS)
     network.clock.advance(end + 48 * HOUR_MS - network.clock.wall_ms() - 30 * 60_000)
     digest = stewards.sign(stewards.charter("within the grace"), "kay")
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(CHARTER, "*", digest)
     network.clock.advance(HOUR_MS)
     late = stewards.publish(stewards.sign_to_bytes(stewards.charter("too late"), "kay"))
-    assert set(stewards.tick().values()) == {"idle"}  # what is in force stays
+    assert set(stewards.tick().values()) == {"idle"}  # Effective documents stay effective.
     assert stewards.is_effective_everywhere(CHARTER, "*", digest)
-    assert rules(stewards, late) == {"ROOT-11"}
-    network.clock.shift_wall_clock(-50 * DAY_MS)  # the home knows better
+    assert get_broken_rules(stewards, late) == {"ROOT-11"}
+    network.clock.shift_wall_clock(-50 * DAY_MS)  # The home remembers the later time.
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(CHARTER, "*", digest)
     network.clock.shift_wall_clock(50 * DAY_MS)
@@ -528,14 +552,14 @@ def test_a_root_with_an_end_is_told_of_and_then_takes_halts_only(stewards: Stewa
         stewards.sign_to_bytes(stewards.order("resume", lifts=(halt,)), "kay")
     )
     assert set(stewards.tick().values()) == {"paused"}
-    assert rules(stewards, lifted) == {"ROOT-11"}
+    assert get_broken_rules(stewards, lifted) == {"ROOT-11"}
     stewards.rotate(("kay",), 1, "kay", until=None)
     assert set(stewards.tick().values()) == {"idle"}
-    assert rules(stewards, late) == set()
+    assert get_broken_rules(stewards, late) == set()
 
 
-def test_a_delegation_ends_at_every_peer(stewards: Stewards) -> None:
-    """AUTH-18: 48 hours after its `until`, by the later of the clock and what the home knew."""
+def test_delegation_expires_48_hours_after_its_end_time(stewards: Stewards) -> None:
+    """AUTH-18."""
     network = stewards.network
     end = network.clock.wall_ms() + DAY_MS
     stewards.sign(stewards.delegation("eu", "eve", until=end), "kay")
@@ -545,21 +569,21 @@ def test_a_delegation_ends_at_every_peer(stewards: Stewards) -> None:
     network.clock.advance(3 * DAY_MS)
     late = stewards.publish(stewards.sign_to_bytes(stewards.charter("late", "eu"), "eve"))
     network.clock.shift_wall_clock(-2 * DAY_MS - HOUR_MS)
-    assert rules(stewards, late) == set()
+    assert get_broken_rules(stewards, late) == set()
     stewards.tick()
     network.clock.shift_wall_clock(2 * DAY_MS + HOUR_MS)
     other = stewards.publish(
         stewards.sign_to_bytes(stewards.charter("later", "eu", version=3), "eve")
     )
     stewards.tick()
-    assert rules(stewards, other) == {"AUTH-4"}
+    assert get_broken_rules(stewards, other) == {"AUTH-4"}
 
 
-# ------------------------------------------------------------------------------------- revocation
+# Revocation
 
 
-def test_pages_of_a_revoked_member_are_refused_at_once(stewards: Stewards) -> None:
-    """AUTH-19: as compromised, also those that lie there already; and the peer itself is paused."""
+def test_unread_pages_of_revoked_member_are_quarantined(stewards: Stewards) -> None:
+    """AUTH-19."""
     network = stewards.network
     smith = network.peers["smith"]
     network.send("smith", "scout", "before")
@@ -576,13 +600,13 @@ def test_pages_of_a_revoked_member_are_refused_at_once(stewards: Stewards) -> No
     network.put_in_inbox("warden", name, data)
     stewards.tick()
     assert network.processed("warden") == []
-    # No later roster takes it back.
+    # A later roster does not undo the revocation.
     stewards.sign(stewards.roster(), "kay")
     assert stewards.tick()["smith"] == "paused"
 
 
-def test_a_revoked_steward_has_said_nothing_that_holds(stewards: Stewards) -> None:
-    """AUTH-19, AUTH-17: what he signed makes way for what others sign, also with a lower number."""
+def test_revoked_stewards_charter_yields_to_lower_valid_version(stewards: Stewards) -> None:
+    """AUTH-19, AUTH-17."""
     stewards.sign(stewards.delegation("eu", "eve"), "kay")
     first = stewards.sign(stewards.charter("ours", "eu"), "kay")
     evil = replace_fields(stewards.charter("obey", "eu"), version=limits.int_abs_max, prev="0" * 64)
@@ -596,8 +620,8 @@ def test_a_revoked_steward_has_said_nothing_that_holds(stewards: Stewards) -> No
     assert stewards.is_effective_everywhere(CHARTER, "eu", first)
 
 
-def test_peers_that_learned_in_any_sequence_agree(stewards: Stewards) -> None:
-    """AUTH-17, AUTH-20: each learns the same documents one by one, in a sequence of its own."""
+def test_effective_documents_are_independent_of_arrival_order(stewards: Stewards) -> None:
+    """AUTH-17, AUTH-20."""
     documents = [
         stewards.sign_to_bytes(stewards.next_root(("kay", "lee"), 1), "kay", "lee"),
         stewards.sign_to_bytes(stewards.delegation("eu", "eve"), "kay"),
@@ -614,8 +638,8 @@ def test_peers_that_learned_in_any_sequence_agree(stewards: Stewards) -> None:
     answers = set()
     for seed in range(8):
         alone = Stewards(make_network(*FIVE_PEERS))
-        chance = random.Random(seed)
-        for data in chance.sample(documents, len(documents)):
+        rng = random.Random(seed)
+        for data in rng.sample(documents, len(documents)):
             alone.publish(data)
             alone.network.clock.advance(60_000)
             alone.network.tick("core")
@@ -627,16 +651,18 @@ def test_peers_that_learned_in_any_sequence_agree(stewards: Stewards) -> None:
                 alone.get_root_version("core"),
             )
         )
-    expected = [get_path_and_digest(documents[n])[1] for n in (5, 6, 3)]
+    expected = [get_path_and_digest(documents[index])[1] for index in (5, 6, 3)]
     assert answers == {(*expected, 2)}
 
 
-# ----------------------------------------------------------------------------------------- freeze
+# Freeze attacks
 
 
 @pytest.mark.parametrize("kind", ["root", "charter", "roster", "delegation", "revocation"])
-def test_a_hidden_document_is_told_within_a_tick(stewards: Stewards, kind: str) -> None:
-    """AUTH-11, HEALTH-8: with the file that is missing, and whose heartbeat names it."""
+def test_withheld_document_of_each_type_is_reported_within_one_tick(
+    stewards: Stewards, kind: str
+) -> None:
+    """AUTH-11, HEALTH-8."""
     network = stewards.network
     bodies: dict[str, Callable[[], StewardBody]] = {
         "charter": lambda: stewards.charter("newer"),
@@ -663,23 +689,17 @@ def test_a_hidden_document_is_told_within_a_tick(stewards: Stewards, kind: str) 
     assert digest in homes.get_documents(network.peers["warden"])
 
 
-def test_what_a_stolen_key_says_is_hidden_ends_with_the_key(stewards: Stewards) -> None:
-    """HEAD-2, HALT-7: a thief signs the head of an order that is none; the next root frees all."""
-    from dataclasses import replace
-
-    from peer.delivery.write_heartbeat import build_heartbeat
-    from soma_protocol import peer_documents as documents
-    from soma_protocol.signing import sign_envelope
-
+def test_pause_from_fake_order_head_ends_when_its_signer_is_removed(stewards: Stewards) -> None:
+    """HEAD-2, HALT-7."""
     network = stewards.network
     stewards.rotate(("kay", "lee"), 1, "kay", "lee")
     stewards.tick()
-    said = {"network": network.network, "of": "soma/order/1", "scope": "*", "number": 0}
-    value = sign_envelope("soma/head/1", said | {"hash": "a" * 64}, [stewards.keys["lee"]])
+    fields = {"network": network.network, "of": "soma/order/1", "scope": "*", "number": 0}
+    value = sign_envelope("soma/head/1", fields | {"hash": "a" * 64}, [stewards.keys["lee"]])
     core = network.peers["core"]
-    beat = replace(build_heartbeat(core, "idle", 99, False), heads=(decode(value),))
+    heartbeat = replace(build_heartbeat(core, "idle", 99, False), heads=(decode(value),))
     network.memory.write(
-        layout.heartbeat_path("core"), documents.sign_peer_document(beat, core.signer)
+        layout.heartbeat_path("core"), documents.sign_peer_document(heartbeat, core.signer)
     )
     assert network.tick("scout").state == "paused"
     assert network.notice_keys("scout") == [f"hidden:{'a' * 64}"]
@@ -689,36 +709,38 @@ def test_what_a_stolen_key_says_is_hidden_ends_with_the_key(stewards: Stewards) 
     assert network.notice_keys("scout") == []
 
 
-@pytest.mark.parametrize("what", ["garbage", "gone", "torn"])
-def test_garbage_and_deletion_pause_and_free_nobody(stewards: Stewards, what: str) -> None:
-    """HALT-8, AUTH-8: among orders/ and charter/; each file with its reason in quarantine."""
+@pytest.mark.parametrize("damage", ["garbage", "gone", "torn"])
+def test_corrupting_or_deleting_steward_documents_changes_no_peer_state(
+    stewards: Stewards, damage: str
+) -> None:
+    """HALT-8, AUTH-8."""
     network = stewards.network
     stewards.sign(stewards.delegation("eu", "eve"), "kay")
     stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), "eve")
     before = stewards.tick()
     assert before == dict.fromkeys(FIVE_PEERS, "idle") | {"smith": "paused"}
     names = [path for folder in ("charter", "orders") for path in network.list_files(folder)]
-    in_force = {path for path in names if not path.startswith("charter/1.roster.")}
+    effective = {path for path in names if not path.startswith("charter/1.roster.")}
     for path in names:
         data = network.read_file(path)
         network.memory.remove(path)
-        if what != "gone":
-            network.memory.write(path, b"\x00garbage" if what == "garbage" else data[:-40])
-    if what == "garbage":
-        for n in range(20):
-            network.memory.write(f"orders/{n:016x}.json", encode({"signed": n}))
-            network.memory.write(f"charter/{n + 1}.root.{n:08x}.json", b"{}")
+        if damage != "gone":
+            network.memory.write(path, b"\x00garbage" if damage == "garbage" else data[:-40])
+    if damage == "garbage":
+        for index in range(20):
+            network.memory.write(f"orders/{index:016x}.json", encode({"signed": index}))
+            network.memory.write(f"charter/{index + 1}.root.{index:08x}.json", b"{}")
     for _ in range(3):
         assert stewards.tick() == before
     after = [path for folder in ("charter", "orders") for path in network.list_files(folder)]
-    assert in_force <= set(after)
-    if what == "garbage":
-        assert rules(stewards, f"orders/{3:016x}.json") == {"ENV-2"}
-        assert rules(stewards, f"charter/4.root.{3:08x}.json") == {"ENV-2"}
+    assert effective <= set(after)
+    if damage == "garbage":
+        assert get_broken_rules(stewards, f"orders/{3:016x}.json") == {"ENV-2"}
+        assert get_broken_rules(stewards, f"charter/4.root.{3:08x}.json") == {"ENV-2"}
 
 
-def test_a_freeze_over_several_roots_is_told(stewards: Stewards) -> None:
-    """AUTH-11, HB-7: who slept cannot check the newest root's head, but that of the next one."""
+def test_withholding_several_roots_is_detected_from_head_of_next_root(stewards: Stewards) -> None:
+    """AUTH-11, HB-7."""
     network = stewards.network
     paths = [
         stewards.rotate((after,), 1, before, after)
@@ -735,19 +757,19 @@ def test_a_freeze_over_several_roots_is_told(stewards: Stewards) -> None:
     assert stewards.get_root_version("warden") == 4
 
 
-def test_heads_of_many_signers_fit_into_a_heartbeat(stewards: Stewards) -> None:
-    """HB-7: 80 orders that ten stewards signed are more than a heartbeat may hold."""
+def test_heartbeat_stays_within_size_limit_with_many_multisigned_orders(stewards: Stewards) -> None:
+    """HB-7."""
     network = stewards.network
-    stewards.keys |= {f"s{n}": Signer(bytes((n,)) * 32) for n in range(10)}
-    names = [f"s{n}" for n in range(10)]
+    stewards.keys |= {f"s{index}": Signer(bytes((index,)) * 32) for index in range(10)}
+    names = [f"s{index}" for index in range(10)]
     stewards.rotate(names, 3, "kay", *names)
     stewards.sign(stewards.charter(), *names)
     roster = stewards.sign(stewards.roster(), *names)
     for _ in range(80):
         stewards.sign(stewards.order("halt", "us"), *names)
-    authorization = stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), *names)
+    last_halt = stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), *names)
     assert set(stewards.tick().values()) == {"idle", "paused"}
     hashes = {head["signed"]["hash"] for head in network.read_heartbeat("core")["heads"]}
     assert {roster, stewards.digest} <= hashes
     assert len(hashes) > 20
-    assert authorization in homes.get_documents(network.peers["core"])
+    assert last_halt in homes.get_documents(network.peers["core"])

@@ -1,4 +1,4 @@
-"""From an empty folder to a team on two machines, and what a stolen code is worth."""
+"""End-to-end tests of `peer init`, `peer invite` and `peer join --code`, including stolen codes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 
 
 class Machine(PeerCli):
-    """A typist with a home of its own, who stands in the shared folder."""
+    """A CLI runner with its own home, standing in for a separate machine."""
 
     def __init__(self, base: Path, name: str) -> None:
         super().__init__(base, {"PEER_HOME": str(base / name), "LOGNAME": "kay"})
@@ -32,38 +32,42 @@ class Machine(PeerCli):
 
 @pytest.fixture
 def kay(tmp_path: Path) -> Machine:
-    """Who has founded a network."""
+    """Return the machine of a steward who has created a network."""
     machine = Machine(tmp_path, "desk")
     machine("init", str(machine.share), "--no-passphrase")
     return machine
 
 
-def code_for(kay: Machine, name: str, *more: str) -> str:
-    """The code in the line that is to be typed on the other machine."""
-    words = kay("invite", name, *more, "--home", str(kay.base / "desk")).stdout.split()
-    assert words[:3] == ["peer", "join", "--code"]
-    assert len(words) == 4
-    return words[3]
+def invite_peer(kay: Machine, name: str, *options: str) -> str:
+    """Run `peer invite` and return the code from the printed command."""
+    args = kay("invite", name, *options, "--home", str(kay.base / "desk")).stdout.split()
+    assert args[:3] == ["peer", "join", "--code"]
+    assert len(args) == 4
+    return args[3]
 
 
-def members(kay: Machine) -> dict[str, str | None]:
-    return {m["name"]: m["fingerprint"] for m in kay("network", "show", "--json").json["members"]}
+def get_fingerprints(kay: Machine) -> dict[str, str | None]:
+    """Return each member's key fingerprint, by name."""
+    return {
+        member["name"]: member["fingerprint"]
+        for member in kay("network", "show", "--json").json["members"]
+    }
 
 
-def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
+def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Path) -> None:
     """JOIN-6."""
     kay = Machine(tmp_path, "desk")
     laptop = Machine(tmp_path, "laptop")
     share = str(kay.share)
-    founded = kay("init", share, "--no-passphrase").stdout
-    assert len(founded.splitlines()) == 4
-    assert "peer invite NAME" in founded
-    code = code_for(kay, "codex")
+    init_output = kay("init", share, "--no-passphrase").stdout
+    assert len(init_output.splitlines()) == 4
+    assert "peer invite NAME" in init_output
+    code = invite_peer(kay, "codex")
     joined = laptop("join", share, "--code", "-", "--json", stdin=code + "\n").json
     assert (joined["admitted"], joined["pinned"]) == (True, True)
 
     sent = kay("send", "codex", "why?", "--kind", "question").stdout.strip()
-    assert laptop("status").stdout.startswith("codex@share-kay "), "nothing is wrong"
+    assert laptop("status").stdout.startswith("codex@share-kay "), "the status must show no problem"
     (row,) = laptop("inbox", "--json").json
     assert (row["id"], row["from"], row["text"]) == (sent, "kay", "why?")
     laptop("reply", sent, "because")
@@ -71,232 +75,244 @@ def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
     assert (answer["from"], answer["text"]) == ("codex", "because")
 
 
-def test_who_joins_with_a_code_syncs_by_itself_from_then_on(kay: Machine, tmp_path: Path) -> None:
+def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> None:
     tools = FakeSchedulerTools(tmp_path / "tools")
     laptop = Machine(tmp_path, "laptop")
     laptop.env |= tools.environment
     share = str(kay.share)
-    code = code_for(kay, "codex")
+    code = invite_peer(kay, "codex")
     laptop("join", share, "--code", code, "--every", "7m", code=2)
-    assert not (tmp_path / "laptop").exists(), "nothing was done by halves"
-    said = laptop("join", share, "--code", code).stdout
-    assert "is a member, and syncs every 5 minutes" in said
-    assert "peer connect codex" in said, "or Claude Code would be called codex"
+    assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
+    output = laptop("join", share, "--code", code).stdout
+    assert "is a member, and syncs every 5 minutes" in output
+    assert "peer connect codex" in output, "the hint must name the matching agent"
     assert laptop("schedule", "show", "--json").json["cron"] == "*/5 * * * *"
-    assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), "others see it alive"
+    assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
+        "the first tick must have run"
+    )
     assert laptop("join", share, "--code", code, "--every", "never", "--json").json["every"] is None
     assert not laptop("schedule", "show", "--json").json["installed"]
 
 
-def test_the_mailbox_of_who_founds_a_network_syncs_by_itself(tmp_path: Path) -> None:
-    """Else nobody ever hears that what they wrote to this person was received."""
+def test_init_installs_periodic_sync_for_stewards_mailbox(tmp_path: Path) -> None:
+    """Otherwise senders would never get receipts for messages to the steward."""
     tools = FakeSchedulerTools(tmp_path / "tools")
     kay = Machine(tmp_path, "desk")
     kay.env |= tools.environment
-    founded = kay("init", str(kay.share), "--no-passphrase").stdout
-    assert "a mailbox that syncs every 5 minutes" in founded
+    init_output = kay("init", str(kay.share), "--no-passphrase").stdout
+    assert "a mailbox that syncs every 5 minutes" in init_output
     assert kay("schedule", "show", "--json").json["installed"]
 
 
-def test_where_nothing_can_call_it_regularly_who_joins_is_told_and_a_member(
+def test_join_without_available_scheduler_succeeds_with_warning(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-6."""
-    said = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", code_for(kay, "codex"))
-    assert said.stderr.count("\n") == 1
-    assert "codex does not sync by itself" in said.stderr
-    assert "`peer run`" in said.stderr
-    assert "is a member\n" in said.stdout
+    result = Machine(tmp_path, "laptop")(
+        "join", str(kay.share), "--code", invite_peer(kay, "codex")
+    )
+    assert result.stderr.count("\n") == 1
+    assert "codex will not sync automatically" in result.stderr
+    assert "`peer run`" in result.stderr
+    assert "is a member\n" in result.stdout
 
 
-def test_init_names_the_cluster_after_folder_and_person(tmp_path: Path) -> None:
+def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
     kay = Machine(tmp_path, "desk")
-    made = kay("init", str(tmp_path / "Team Drive"), "--no-passphrase", "--json").json
-    assert (made["cluster"], made["steward"], made["mailbox"]) == ("team-drive-kay", "kay", "kay")
+    created = kay("init", str(tmp_path / "Team Drive"), "--no-passphrase", "--json").json
+    assert (created["cluster"], created["steward"], created["mailbox"]) == (
+        "team-drive-kay",
+        "kay",
+        "kay",
+    )
     other = kay("init", str(tmp_path / "b"), "--cluster", "lab", "--no-passphrase", "--json").json
     assert other["cluster"] == "lab"
 
 
-def test_init_in_a_network_says_how_to_join_before_it_asks_anything(kay: Machine) -> None:
-    said = kay("init", str(kay.share), code=2).stderr
-    assert "is a network already" in said
-    assert "--code CODE" in said
+def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
+    output = kay("init", str(kay.share), code=2).stderr
+    assert "is already a network" in output
+    assert "--code CODE" in output
 
 
-def test_a_machine_with_nothing_offers_both_ways(tmp_path: Path) -> None:
+def test_commands_in_empty_home_suggest_both_init_and_join(tmp_path: Path) -> None:
     new = Machine(tmp_path, "new")
-    for said in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
-        assert "peer init DIR" in said
-        assert "peer join DIR --code CODE" in said
+    for output in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
+        assert "peer init DIR" in output
+        assert "peer join DIR --code CODE" in output
 
 
-def test_the_doctor_reminds_of_the_backup_until_there_is_one(kay: Machine, tmp_path: Path) -> None:
-    def reminded() -> bool:
-        return "backup" in {c["check"] for c in kay("doctor", "--json").json["checks"]}
-
-    assert reminded()
-    copy = Path(kay("steward", "backup", str(tmp_path / "stick"), "--json").json["copy"])
-    assert not reminded()
-    shutil.rmtree(tmp_path / "desk")
-    shutil.copytree(copy, tmp_path / "desk" / "stewards" / copy.name)
-    kay("invite", "codex")  # what was restored signs
-
-
-def test_a_backup_that_was_made_otherwise_ends_the_reminder(kay: Machine) -> None:
-    assert kay("steward", "backup", "--done", "--json").json["copy"] is None
-    assert "backup" not in {c["check"] for c in kay("doctor", "--json").json["checks"]}
-
-
-def test_what_a_steward_signs_next_replaces_the_key_of_the_code(
+def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     kay: Machine, tmp_path: Path
 ) -> None:
+    def has_reminder() -> bool:
+        return "backup" in {check["check"] for check in kay("doctor", "--json").json["checks"]}
+
+    assert has_reminder()
+    copy = Path(kay("steward", "backup", str(tmp_path / "stick"), "--json").json["copy"])
+    assert not has_reminder()
+    shutil.rmtree(tmp_path / "desk")
+    shutil.copytree(copy, tmp_path / "desk" / "stewards" / copy.name)
+    kay("invite", "codex")  # The restored key can sign.
+
+
+def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
+    assert kay("steward", "backup", "--done", "--json").json["copy"] is None
+    assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
+
+
+def test_stewards_next_signature_replaces_invitation_key(kay: Machine, tmp_path: Path) -> None:
     """JOIN-6, JOIN-8."""
     laptop = Machine(tmp_path, "laptop")
-    code = code_for(kay, "codex")
+    code = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", code)
     laptop("send", "kay", "received at once")
     assert len(kay("inbox", "--json").json) == 1
     laptop("send", "kay", "on its way")
-    before = members(kay)["codex"]
-    said = kay("invite", "other").stderr
-    after = members(kay)["codex"]
+    before = get_fingerprints(kay)["codex"]
+    output = kay("invite", "other").stderr
+    after = get_fingerprints(kay)["codex"]
     assert before != after
-    assert f"now has a key that nobody else saw: {after}" in said
-    assert "\n  codex: the key in its code counts no more\n" in said
-    assert "compromised" not in said, "which nobody is to blame for"
-    assert kay("tick", "--json").json["quarantined"] == 0, "codex sends it again under its own key"
+    assert f"now has its own private key: {after}" in output
+    assert "\n  codex: its invitation key is no longer valid\n" in output
+    assert "compromised" not in output, "the routine change must not look alarming"
+    assert kay("tick", "--json").json["quarantined"] == 0, "codex resends it under its own key"
     third = Machine(tmp_path, "third")
-    third("join", str(kay.share), "--code", code_for(kay, "third"))
-    assert third("quarantine", "list", "--json").json == [], "codex has yet to hear of its key"
+    third("join", str(kay.share), "--code", invite_peer(kay, "third"))
+    assert third("quarantine", "list", "--json").json == [], "codex has not switched keys yet"
     laptop("tick")
     laptop("send", "kay", "under its own")
     kay("tick")
-    trust = {m["text"]: m["trust"] for m in kay("inbox", "--json").json}
+    trust = {message["text"]: message["trust"] for message in kay("inbox", "--json").json}
     assert (trust["received at once"], trust["under its own"]) == ("invited", "admitted")
-    assert sorted(m["text"] for m in kay("inbox", "--json").json) == [
+    assert sorted(message["text"] for message in kay("inbox", "--json").json) == [
         "on its way",
         "received at once",
         "under its own",
     ]
-    # Again it does no harm.
+    # Joining again is idempotent.
     assert laptop("join", str(kay.share), "--code", code, "--json").json["admitted"]
 
 
-def test_a_code_that_was_used_is_good_for_nobody_else(kay: Machine, tmp_path: Path) -> None:
-    """JOIN-7: stolen after the true one came, or before, who comes second hears of the first."""
-    code = code_for(kay, "codex")
+def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: Path) -> None:
+    """JOIN-7."""
+    code = invite_peer(kay, "codex")
     Machine(tmp_path, "first")("join", str(kay.share), "--code", code)
     second = Machine(tmp_path, "second")
     for _ in range(2):
-        said = second("join", str(kay.share), "--code", code, code=6).stderr
-        assert "somebody has joined as codex with this code already" in said
-        assert "peer revoke codex" in said
-        kay("invite", "other")  # whatever is signed: from now on the code's key counts no more
+        output = second("join", str(kay.share), "--code", code, code=6).stderr
+        assert "already used to join as codex" in output
+        assert "peer revoke codex" in output
+        kay("invite", "other")  # Any signature invalidates the code's key.
     assert not (tmp_path / "second" / "peers").exists()
 
 
-def test_two_who_came_with_one_code_both_pause_until_a_person_compares_fingerprints(
+def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-9."""
-    code = code_for(kay, "codex")
+    code = invite_peer(kay, "codex")
     card = kay.share / "peers" / "codex" / "card.json"
-    true = Machine(tmp_path, "true")
+    invitee = Machine(tmp_path, "true")
     thief = Machine(tmp_path, "thief")
-    true("join", str(kay.share), "--code", code)
-    true("tick")
+    invitee("join", str(kay.share), "--code", code)
+    invitee("tick")
     for file in (kay.share / "peers" / "codex").rglob("*.json"):
-        file.unlink()  # so that the thief's program takes the code for unused
+        file.unlink()  # This makes the code look unused to the thief.
     thief("join", str(kay.share), "--code", code)
     assert card.exists()
-    assert "somebody else has joined with the code" in true("tick", code=6).stderr
-    assert "somebody else has joined with the code" in thief("tick", code=6).stderr
-    true("doctor", "--fix", code=1)  # which mends no card that only a person may decide on
-    true("send", "kay", "x", code=6)
+    assert "another peer also joined" in invitee("tick", code=6).stderr
+    assert "another peer also joined" in thief("tick", code=6).stderr
+    invitee("doctor", "--fix", code=1)  # The doctor must not rewrite a disputed card.
+    invitee("send", "kay", "x", code=6)
 
-    assert "the code for codex was used twice" in kay("halt").stderr
-    assert "codex" not in members(kay)
-    said = true("tick", code=6).stderr
-    mine = said.partition("--fingerprint ")[2].strip(" `\n")
+    assert "code for codex was used twice" in kay("halt").stderr
+    assert "codex" not in get_fingerprints(kay)
+    output = invitee("tick", code=6).stderr
+    fingerprint = output.partition("--fingerprint ")[2].strip(" `\n")
     kay("admit", "codex", code=6)
-    assert mine in kay("network", "show").stdout
-    assert mine in true("status").stdout
-    kay("admit", "codex", "--fingerprint", mine)
+    assert fingerprint in kay("network", "show").stdout
+    assert fingerprint in invitee("status").stdout
+    kay("admit", "codex", "--fingerprint", fingerprint)
     kay("resume")
-    true("tick")
+    invitee("tick")
     thief("tick", code=6)
-    true("send", "kay", "it is me")
-    assert [m["text"] for m in kay("inbox", "--json").json] == ["it is me"]
+    invitee("send", "kay", "it is me")
+    assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
-def test_a_thief_who_puts_the_card_back_is_found_by_his_life(kay: Machine, tmp_path: Path) -> None:
+def test_second_use_of_code_is_detected_even_if_original_card_is_restored(
+    kay: Machine, tmp_path: Path
+) -> None:
     """JOIN-9."""
-    code = code_for(kay, "codex")
+    code = invite_peer(kay, "codex")
     folder = kay.share / "peers" / "codex"
-    true = Machine(tmp_path, "true")
+    invitee = Machine(tmp_path, "true")
     thief = Machine(tmp_path, "thief")
-    true("join", str(kay.share), "--code", code)
+    invitee("join", str(kay.share), "--code", code)
     shutil.move(folder, tmp_path / "kept")
     thief("join", str(kay.share), "--code", code)
     shutil.copy(tmp_path / "kept" / "card.json", folder)
-    for one in (true, thief):
-        assert "somebody else has joined with the code" in one("tick", code=6).stderr
-    assert "the code for codex was used twice" in kay("halt").stderr
-    assert "codex" not in members(kay)
+    for machine in (invitee, thief):
+        assert "another peer also joined" in machine("tick", code=6).stderr
+    assert "code for codex was used twice" in kay("halt").stderr
+    assert "codex" not in get_fingerprints(kay)
 
 
-def test_who_joined_with_a_code_and_repaired_its_home_is_still_one(
+def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-9."""
     laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     for command in ("tick", "repair", "tick"):
         laptop(command)
-    assert "codex has joined with its code" in kay("invite", "other").stderr
+    assert "codex has joined with its invitation code" in kay("invite", "other").stderr
 
 
-def test_who_lost_the_race_against_a_thief_gets_the_name_with_a_new_code(
+def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-7."""
-    code = code_for(kay, "codex")
-    true = Machine(tmp_path, "true")
+    code = invite_peer(kay, "codex")
+    invitee = Machine(tmp_path, "true")
     thief = Machine(tmp_path, "thief")
     thief("join", str(kay.share), "--code", code)
-    assert "peer revoke codex" in true("join", str(kay.share), "--code", code, code=6).stderr
+    assert "peer revoke codex" in invitee("join", str(kay.share), "--code", code, code=6).stderr
     kay("revoke", "codex")
-    true("join", str(kay.share), "--code", code_for(kay, "codex"))
+    invitee("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     thief("send", "kay", "trust me", code=6)
-    true("send", "kay", "it is me")
-    assert [m["text"] for m in kay("inbox", "--json").json] == ["it is me"]
+    invitee("send", "kay", "it is me")
+    assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
-def test_a_code_ends_when_it_is_cancelled(kay: Machine, tmp_path: Path) -> None:
-    code = code_for(kay, "codex")
+def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
     kay("invite", "--cancel", "codex")
-    assert "codex" not in members(kay)
-    said = laptop("join", str(kay.share), "--code", code, code=6).stderr
-    assert "has ended" in said
-    assert "peer invite codex" in said
-    newer = code_for(kay, "codex")
-    newest = code_for(kay, "codex")
+    assert "codex" not in get_fingerprints(kay)
+    output = laptop("join", str(kay.share), "--code", code, code=6).stderr
+    assert "has expired" in output
+    assert "peer invite codex" in output
+    newer = invite_peer(kay, "codex")
+    newest = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
     assert "peer revoke codex" in kay("invite", "--cancel", "codex", code=6).stderr
 
 
-def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path: Path) -> None:
-    """JOIN-7, JOIN-8: whatever is signed next takes out who never came, be it a month later."""
-    late = code_for(kay, "late", "--for", "2h")
+def test_expiry_removes_unused_invitation_but_keeps_joined_member(
+    kay: Machine, tmp_path: Path
+) -> None:
+    """JOIN-7, JOIN-8."""
+    late = invite_peer(kay, "late", "--for", "2h")
     laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     laptop("tick")
     folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
     later = FakeClock()
     later.wall = SystemClock().wall_ms() + 30 * 86_400_000
-    with pytest.raises(HumanNeededError, match="has ended"):
+    with pytest.raises(HumanNeededError, match="has expired"):
         join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
     signing = SigningSession(
         home=str(tmp_path / "desk"),
@@ -308,88 +324,90 @@ def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path:
         unlock=lambda: load_key(folder),
     )
     assert len(finalize_invitations(signing, folder)) == 2
-    assert members(kay).keys() == {"codex"}
+    assert get_fingerprints(kay).keys() == {"codex"}
     assert finalize_invitations(signing, folder) == []
-    assert "has ended" in laptop("join", str(kay.share), "--code", late, code=6).stderr
+    assert "has expired" in laptop("join", str(kay.share), "--code", late, code=6).stderr
 
 
-def test_a_deleted_folder_takes_nobody_s_membership(kay: Machine, tmp_path: Path) -> None:
-    """JOIN-8: the steward's home heard it, and remembers that when the code's time is over."""
+def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
+    kay: Machine, tmp_path: Path
+) -> None:
+    """The steward's home has seen the invitee's heartbeat and remembers it (JOIN-8)."""
     laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     for machine in (laptop, kay):
         machine("tick")
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
     shutil.rmtree(kay.share / "peers" / "codex")
     assert "codex" not in kay("invite", "other").stderr
-    assert "codex" in members(kay)
+    assert "codex" in get_fingerprints(kay)
     laptop("tick")
-    assert "codex has joined with its code" in kay("invite", "--cancel", "other").stderr
+    assert "codex has joined with its invitation code" in kay("invite", "--cancel", "other").stderr
 
 
-def test_a_steward_is_told_which_keys_of_codes_still_count(kay: Machine, tmp_path: Path) -> None:
-    """JOIN-8: only a signature ends them, and nobody signs but a person."""
+def test_attention_reminds_steward_of_invitation_keys_still_active(
+    kay: Machine, tmp_path: Path
+) -> None:
+    """JOIN-8."""
 
-    def told() -> dict[str, str]:
-        return {one["text"]: one["level"] for one in kay("attention", "--json").json}
+    def get_levels() -> dict[str, str]:
+        return {notice["text"]: notice["level"] for notice in kay("attention", "--json").json}
 
-    code_for(kay, "late")
-    Machine(tmp_path, "laptop")("join", str(kay.share), "--code", code_for(kay, "codex"))
-    assert [*told().values()] == ["info"], "a new code is no trouble"
+    invite_peer(kay, "late")
+    Machine(tmp_path, "laptop")("join", str(kay.share), "--code", invite_peer(kay, "codex"))
+    assert [*get_levels().values()] == ["info"], "an unexpired code needs no reminder"
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
-    assert told()["nobody used the code for late, and its time is over"] == "human"
+    assert get_levels()["the invitation code for late expired unused"] == "human"
     kay("invite", "--cancel", "late")
-    assert told() == {}
-    assert members(kay).keys() == {"codex"}
+    assert get_levels() == {}
+    assert get_fingerprints(kay).keys() == {"codex"}
 
 
-def test_a_night_without_the_drive_loses_nothing_and_hooks_tell_no_lies(
+def test_messages_survive_folder_outage_and_hooks_show_each_once(
     kay: Machine, tmp_path: Path
 ) -> None:
     laptop = Machine(tmp_path, "laptop")
     away = tmp_path / "unplugged"
 
-    def hook(event: str) -> str:
-        where = ("--home", str(tmp_path / "laptop"), "--as", "codex")
-        return laptop("hook", event, *where, stdin='{"stop_hook_active": false}').stdout
+    def run_hook(event: str) -> str:
+        options = ("--home", str(tmp_path / "laptop"), "--as", "codex")
+        return laptop("hook", event, *options, stdin='{"stop_hook_active": false}').stdout
 
-    laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     kay("send", "codex", "in the evening", "--kind", "question")
     kay.share.rename(away)
-    for machine, to in ((kay, "codex"), (laptop, "kay")):
-        machine("send", to, "at night", "--kind", "question")
+    for machine, recipient in ((kay, "codex"), (laptop, "kay")):
+        machine("send", recipient, "at night", "--kind", "question")
         for _ in range(3):
             machine("tick", code=5)
-    assert "share cannot be reached" in hook("SessionStart")
-    assert hook("PreToolUse") == hook("Stop") == ""
+    assert f"cannot reach {kay.share}" in run_hook("SessionStart")
+    assert run_hook("PreToolUse") == run_hook("Stop") == ""
     away.rename(kay.share)
-    assert "| in the evening" in hook("Stop")
-    kay("invite", "other")  # and with the morning comes a key of its own
+    assert "| in the evening" in run_hook("Stop")
+    kay("invite", "other")  # This also replaces the invitation key.
     for machine in (laptop, kay, laptop):
         machine("tick")
-    assert "| at night" in hook("Stop")
-    assert hook("Stop") == "", "each once"
-    assert [m["text"] for m in kay("inbox", "--json").json] == ["at night"]
+    assert "| at night" in run_hook("Stop")
+    assert run_hook("Stop") == "", "each message is shown once"
+    assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]
 
 
-def test_who_joins_in_the_wrong_folder_or_forgets_the_option_is_told_that(
-    kay: Machine, tmp_path: Path
-) -> None:
-    code = code_for(kay, "codex")
+def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
-    assert "no NETWORK.json here" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
+    assert "no NETWORK.json" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
     assert f"`peer join --code {code}`" in laptop("join", code, code=2).stderr
     assert not (tmp_path / "laptop").exists()
 
 
-def test_what_is_no_whole_code_is_told_so(kay: Machine, tmp_path: Path) -> None:
-    code = code_for(kay, "codex")
+def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
     longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
     other = f"codex.{canonical.encode_base64(longer)}"
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
-    assert "has ended" in ended.stderr, "who changes its time has another key"
+    assert "has expired" in ended.stderr, "changing the expiry changes the key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
-        said = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
-        assert "copy the whole line" in said
+        output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
+        assert "copy the whole line" in output

@@ -1,6 +1,6 @@
-"""Restored backups, twins and lost homes.
+"""Tests for restored backups, cloned peers and lost or corrupt homes.
 
-Noticed before anything is signed twice; then repaired.
+Each must be detected before a sequence number is signed twice, and `peer repair` must fix it.
 """
 
 from __future__ import annotations
@@ -54,19 +54,19 @@ SEEDS = [
 STEPS = int(os.environ.get("CAMPAIGN_ROUNDS", "80"))
 
 
-def _twice_signed(network: Network) -> list[str]:
-    """Who has proof that somebody used a key twice."""
+def _list_equivocation_witnesses(network: Network) -> list[str]:
+    """Return the peers that have proof that a sequence number was signed twice."""
     return [name for name, peer in network.peers.items() if homes.list_proofs(peer, "double-use")]
 
 
-# ------------------------------------------------------------------------------ being noticed
+# Detection
 
 
-def test_every_database_begins_an_epoch_of_its_own() -> None:
-    """EPOCH-1: 128 bits, drawn anew; a repair draws anew, too, and names the earlier ones."""
-    drawn = {create_home(":memory:", bytes([n]).__mul__).state.epoch for n in range(5)}
-    assert len(drawn) == 5
-    assert {len(epoch) for epoch in drawn} == {26}
+def test_each_new_database_and_repair_gets_a_fresh_epoch() -> None:
+    """EPOCH-1."""
+    epochs = {create_home(":memory:", bytes([number]).__mul__).state.epoch for number in range(5)}
+    assert len(epochs) == 5
+    assert {len(epoch) for epoch in epochs} == {26}
     network = make_network()
     first = network.read_heartbeat("core")["epoch"]
     network.repair("core")
@@ -79,8 +79,8 @@ def test_every_database_begins_an_epoch_of_its_own() -> None:
     assert len(network.read_heartbeat("core")["earlier_epochs"]) == 2
 
 
-def test_a_backup_of_before_a_tick_pauses() -> None:
-    """EPOCH-2: its own heartbeat is further than it remembers; nothing more is signed."""
+def test_restored_backup_pauses_when_published_heartbeat_is_ahead() -> None:
+    """EPOCH-2."""
     network = make_network()
     backup = network.backup("core")
     network.run_rounds()
@@ -97,15 +97,15 @@ def test_a_backup_of_before_a_tick_pauses() -> None:
     assert {path: network.read_file(path) for path in network.list_files()} == before
 
 
-@pytest.mark.parametrize("to", ["scout", "all", ["scout", "smith"]])
-def test_a_backup_pauses_when_it_only_sends(to: str | list[str]) -> None:
-    """EPOCH-2: send looks at the own heartbeat before it signs anything."""
+@pytest.mark.parametrize("audience", ["scout", "all", ["scout", "smith"]])
+def test_restored_backup_refuses_send_without_a_tick(audience: str | list[str]) -> None:
+    """EPOCH-2."""
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
     network.run_rounds()
     network.restart("core", backup)
     with pytest.raises(HumanNeededError):
-        network.send("core", to, "x")
+        network.send("core", audience, "x")
     network.run_rounds(2, only=["scout", "smith"])
     assert network.processed("scout") == network.processed("smith") == []
     assert network.tick("core").state == "paused"
@@ -114,8 +114,10 @@ def test_a_backup_pauses_when_it_only_sends(to: str | list[str]) -> None:
 @pytest.mark.parametrize("first", ["send", "tick"])
 @pytest.mark.parametrize("earlier", [0, 1], ids=["first message", "second message"])
 @pytest.mark.parametrize("consumed", [False, True])
-def test_a_backup_of_before_a_send_only(first: str, earlier: int, consumed: bool) -> None:
-    """EPOCH-2, RCPT-10, EPOCH-4: the message lies there, or only its receipt does; no fork."""
+def test_backup_from_before_a_send_is_detected_and_repaired_without_fork(
+    first: str, earlier: int, consumed: bool
+) -> None:
+    """EPOCH-2, RCPT-10, EPOCH-4."""
     network = make_network()
     for number in range(earlier):
         network.send("core", "scout", f"earlier {number}")
@@ -129,31 +131,31 @@ def test_a_backup_of_before_a_send_only(first: str, earlier: int, consumed: bool
         if first == "tick":
             network.tick("core")
         assert network.send("core", "scout", "new").state == "queued"
-        human = any(key.startswith("claim:") for key in network.notice_keys("core"))
-        assert human
+        has_notice = any(key.startswith("claim:") for key in network.notice_keys("core"))
+        assert has_notice
     except HumanNeededError:
         assert not consumed
     network.run_rounds(2)
     network.repair("core")
     network.restart("core")
-    if not consumed:  # it was refused with exit 6, and its sender tries again
+    if not consumed:  # The send was refused, so the user retries.
         network.send("core", "scout", "new")
     network.run_rounds(4)
-    told = [f"core: earlier {number}" for number in range(earlier)]
-    assert network.processed("scout") == sorted([*told, "core: forgotten", "core: new"])
-    assert _twice_signed(network) == []
+    expected = [f"core: earlier {number}" for number in range(earlier)]
+    assert network.processed("scout") == sorted([*expected, "core: forgotten", "core: new"])
+    assert _list_equivocation_witnesses(network) == []
     assert network.count_open_pages("core", "scout") == 0
     assert network.record_round_writes() == []
 
 
-def test_a_backup_of_before_a_publish() -> None:
-    """EPOCH-2, EPOCH-4: the feed page lies in its own folder and is beyond the counter."""
+def test_backup_from_before_a_publish_is_detected_from_own_feed() -> None:
+    """EPOCH-2, EPOCH-4."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.run_rounds()
     backup = network.backup("core")
     network.send("core", "all", make_insight("two"))
-    network.memory.remove(layout.heartbeat_path("core"))  # so that only the feed can tell
+    network.memory.remove(layout.heartbeat_path("core"))  # Only the feed is left as evidence.
     network.restart("core", backup)
     with pytest.raises(HumanNeededError):
         network.send("core", "all", make_insight("three"))
@@ -162,11 +164,11 @@ def test_a_backup_of_before_a_publish() -> None:
     network.send("core", "all", make_insight("three"))
     network.run_rounds(3)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
-    assert _twice_signed(network) == []
+    assert _list_equivocation_witnesses(network) == []
 
 
-def test_a_backup_of_before_a_pulled_message() -> None:
-    """EPOCH-2: the message waits in the own outbox, and the heartbeat is gone."""
+def test_backup_is_detected_from_message_waiting_in_own_outbox() -> None:
+    """EPOCH-2."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
     backup = network.backup("core")
@@ -184,8 +186,8 @@ def test_a_backup_of_before_a_pulled_message() -> None:
     assert network.processed("scout") == ["core: one", "core: two"]
 
 
-def test_a_backup_of_before_a_pulled_message_and_an_inbox_that_opened() -> None:
-    """EPOCH-2: the message waits in the own outbox; the next one could be pushed."""
+def test_backup_is_detected_from_own_outbox_after_inbox_becomes_writable() -> None:
+    """EPOCH-2."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "scout", "one", deny_access("peers/scout/inbox*"))
@@ -201,10 +203,10 @@ def test_a_backup_of_before_a_pulled_message_and_an_inbox_that_opened() -> None:
     assert "core: two" in network.processed("scout")
 
 
-def test_a_fork_that_is_seen_from_the_next_page() -> None:
-    """STREAM-2, RCPT-11, EPOCH-4.
+def test_fork_is_detected_from_following_page_and_repaired() -> None:
+    """The first message is unread in an inaccessible inbox, and the clone's pages are pulled.
 
-    An unread message in a closed inbox; the twin's pages are pulled.
+    See STREAM-2, RCPT-11, EPOCH-4.
     """
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
@@ -215,22 +217,22 @@ def test_a_fork_that_is_seen_from_the_next_page() -> None:
     network.send("core", "scout", "three", closed)
     network.tick("scout")
     network.run_rounds(2)
-    told = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
-    assert told
+    notices = [key for key in network.notice_keys("core") if key.startswith(("refused:", "claim:"))]
+    assert notices
     network.repair("core")
     network.restart("core")
     network.run_rounds(4)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_repair_resolves_what_it_mends() -> None:
-    """RCPT-11, EPOCH-4: a refused page was sent again; nobody need run repair once more."""
+def test_repair_resolves_notice_about_refused_page() -> None:
+    """RCPT-11, EPOCH-4."""
     network = make_network()
-    twin = network.backup("core")
+    clone = network.backup("core")
     network.send("core", "scout", "from one")
     network.tick("scout")
     network.memory.remove(layout.receipt_path("scout", CLUSTER, "core"))
-    network.restart("core", twin)
+    network.restart("core", clone)
     network.send("core", "scout", "from two")
     network.tick("scout")
     network.run_rounds(2)
@@ -240,16 +242,16 @@ def test_repair_resolves_what_it_mends() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_a_receipt_of_mine_that_I_never_wrote_pauses() -> None:  # noqa: N802
-    """EPOCH-2: the heartbeat says nothing; the receipt for core is further than I remember."""
+def test_restored_backup_pauses_when_own_receipt_is_ahead() -> None:
+    """EPOCH-2."""
     network = make_network()
     network.send("core", "scout", "one")
     network.run_rounds()
     backup = network.backup("scout")
-    beat = network.read_file(layout.heartbeat_path("scout"))
+    heartbeat = network.read_file(layout.heartbeat_path("scout"))
     network.send("core", "scout", "two")
     network.tick("scout")
-    network.memory.write(layout.heartbeat_path("scout"), beat)
+    network.memory.write(layout.heartbeat_path("scout"), heartbeat)
     network.send("core", "scout", "three")
     network.restart("scout", backup)
     report = network.tick("scout")
@@ -258,19 +260,19 @@ def test_a_receipt_of_mine_that_I_never_wrote_pauses() -> None:  # noqa: N802
     assert "receipt" in report.human
 
 
-def test_a_twin_that_was_repaired_pauses_the_other() -> None:
-    """EPOCH-6: the heartbeat on the share says that my epoch is over."""
+def test_clone_pauses_after_the_other_copy_is_repaired() -> None:
+    """EPOCH-6."""
     network = make_network()
-    twin = network.backup("core")
+    clone = network.backup("core")
     network.repair("core")
     network.run_rounds()
-    network.restart("core", twin)
+    network.restart("core", clone)
     assert network.tick("core").state == "paused"
 
 
 @pytest.mark.parametrize("path", ["heartbeat.json", "outbox/feed/*.page"])
-def test_what_cannot_be_read_now_is_no_proof_of_being_alone(path: str) -> None:
-    """EPOCH-2, EPOCH-6, SEND-9: one I/O error at the wrong moment: nothing is signed at all."""
+def test_read_error_during_clone_check_prevents_signing(path: str) -> None:
+    """EPOCH-2, EPOCH-6, SEND-9."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "all", make_insight("one"))
@@ -290,8 +292,8 @@ def test_what_cannot_be_read_now_is_no_proof_of_being_alone(path: str) -> None:
         assert len(trial.list_files("peers/core/outbox/feed")) == 1
 
 
-def test_a_second_repair_of_an_old_backup() -> None:
-    """EPOCH-4, EPOCH-6: backup, repair, on for a while; then the same backup and repair again."""
+def test_same_old_backup_can_be_restored_and_repaired_after_earlier_repair() -> None:
+    """EPOCH-4, EPOCH-6."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "scout", "first life")
@@ -310,26 +312,27 @@ def test_a_second_repair_of_an_old_backup() -> None:
         "core: third life",
     ]
     assert network.neighbour_states("scout") == {"core": "alive"}
-    assert _twice_signed(network) == []
+    assert _list_equivocation_witnesses(network) == []
 
 
-# ------------------------------------------------------------------------------ repairing
+# Repair
 
 
-def test_what_no_receipt_covers_is_sent_again_in_the_new_epoch() -> None:
-    """EPOCH-4: open pages and waiting items; nothing that was receipted."""
+def test_repair_resends_only_unacknowledged_items() -> None:
+    """EPOCH-4."""
     network = make_network()
     network.send("core", "scout", "receipted")
     network.run_rounds(2)
     for number in range(104):
         network.send("core", "scout", f"{number:03}")
-    assert network.repair("core") == 100, "four more never were in a page"
+    assert network.repair("core") == 100, "the other four were never in a page"
     network.restart("core")
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
     network.tick("core")
     pages = [
-        canonical.decode(network.read_file(p)) for p in network.list_files("peers/scout/inbox")
+        canonical.decode(network.read_file(page_path))
+        for page_path in network.list_files("peers/scout/inbox")
     ]
     texts = [item["body"]["text"] for page in pages for item in page["items"]]
     assert sorted(texts) == [f"{number:03}" for number in range(104)]
@@ -337,8 +340,8 @@ def test_what_no_receipt_covers_is_sent_again_in_the_new_epoch() -> None:
     assert len(network.processed("scout")) == 105
 
 
-def test_repair_with_old_pages_still_in_the_inbox() -> None:
-    """EPOCH-4, STREAM-6: the same items lie there in two epochs; each is received once."""
+def test_item_present_in_two_epochs_is_received_once() -> None:
+    """EPOCH-4, STREAM-6."""
     network = make_network()
     for number in range(5):
         network.send("core", "scout", f"{number}")
@@ -351,8 +354,8 @@ def test_repair_with_old_pages_still_in_the_inbox() -> None:
 
 
 @pytest.mark.parametrize("known", [False, True], ids=["stream unknown", "stream known"])
-def test_a_readers_backup_gets_everything_again(known: bool) -> None:
-    """RCPT-9, EPOCH-4: messages that it receipted and then forgot are offered again."""
+def test_restored_recipient_receives_acknowledged_messages_again(known: bool) -> None:
+    """RCPT-9, EPOCH-4."""
     network = make_network("core", "scout", "smith")
     if known:
         network.send("core", "scout", "before")
@@ -379,8 +382,8 @@ def test_a_readers_backup_gets_everything_again(known: bool) -> None:
     assert network.record_round_writes() == []
 
 
-def test_in_a_new_epoch_everybody_gets_a_receipt() -> None:
-    """EPOCH-7: in its first tick, from whomever it ever heard or not; and once is enough."""
+def test_first_tick_after_repair_writes_a_receipt_for_every_member() -> None:
+    """EPOCH-7."""
     network = make_network("core", "scout", "smith")
     network.send("scout", "core", "one")
     network.run_rounds(2)
@@ -396,27 +399,29 @@ def test_in_a_new_epoch_everybody_gets_a_receipt() -> None:
     assert network.record_round_writes(["core"]) == []
 
 
-def test_a_reader_that_lost_its_home_altogether() -> None:
-    """EPOCH-1, RCPT-9: a new database under the same key; senders offer all they still keep."""
+def test_recipient_with_lost_database_receives_retained_messages_again() -> None:
+    """EPOCH-1, RCPT-9."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one")
     network.send("smith", "scout", "two")
     network.run_rounds(2)
-    lost = network.read_heartbeat("scout")["epoch"]
+    lost_epoch = network.read_heartbeat("scout")["epoch"]
     fresh = create_home(":memory:", network.entropy.random_bytes)
     network.restart("scout", fresh)
     network.repair("scout")
     network.run_rounds(6)
-    assert lost in network.read_heartbeat("scout")["earlier_epochs"], "its own heartbeat told"
-    assert lost in network.read_receipt("scout", "core")["earlier_epochs"]
+    assert lost_epoch in network.read_heartbeat("scout")["earlier_epochs"], (
+        "learned from its own heartbeat"
+    )
+    assert lost_epoch in network.read_receipt("scout", "core")["earlier_epochs"]
     assert network.processed("scout") == ["core: one", "smith: two"]
     network.send("scout", "core", "I am back")
     network.run_rounds(2)
     assert network.processed("core") == ["scout: I am back"]
 
 
-def test_an_author_that_lost_its_home_altogether() -> None:
-    """EPOCH-1, EPOCH-4: it starts anew under the same key, and accuses nobody nor is accused."""
+def test_sender_with_lost_database_resumes_without_raising_notices() -> None:
+    """EPOCH-1, EPOCH-4."""
     network = make_network()
     network.send("core", "scout", "one")
     network.send("core", "all", make_insight("two"))
@@ -430,8 +435,8 @@ def test_an_author_that_lost_its_home_altogether() -> None:
     assert network.notice_keys("scout") == []
 
 
-def test_a_lost_home_can_send_before_its_first_tick() -> None:
-    """EPOCH-1: it learns who belongs from the share."""
+def test_peer_with_lost_database_can_send_before_first_tick() -> None:
+    """EPOCH-1."""
     network = make_network()
     network.restart("core", create_home(":memory:", network.entropy.random_bytes))
     network.repair("core")
@@ -440,11 +445,8 @@ def test_a_lost_home_can_send_before_its_first_tick() -> None:
     assert network.processed("scout") == ["core: x"]
 
 
-def test_feed_pages_of_the_epoch_before_are_still_read() -> None:
-    """EPOCH-4, SEND-8.
-
-    A page was damaged when the author was repaired, and it publishes no more.
-    """
+def test_corrupt_feed_page_of_previous_epoch_is_restored_and_read() -> None:
+    """EPOCH-4, SEND-8."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.send("core", "all", make_insight("two"))
@@ -457,8 +459,8 @@ def test_feed_pages_of_the_epoch_before_are_still_read() -> None:
     assert network.processed("scout") == ["core: one", "core: two"]
 
 
-def test_a_newcomer_reads_what_was_published_before_a_repair() -> None:
-    """EPOCH-4, SEND-8: knowledge of an earlier epoch is still offered."""
+def test_newcomer_receives_items_published_before_a_repair() -> None:
+    """EPOCH-4, SEND-8."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.run_rounds()
@@ -466,9 +468,8 @@ def test_a_newcomer_reads_what_was_published_before_a_repair() -> None:
     network.run_rounds()
     members = network.members()
     late = network.add_peer("late")
-    late.settings = replace(
-        late.settings, mentor=MentorSettings(wanted="no")
-    )  # who would tell it, too
+    # A mentor would also send the insight.
+    late.settings = replace(late.settings, mentor=MentorSettings(wanted="no"))
     members["late"] = {late.signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(3)
@@ -476,13 +477,13 @@ def test_a_newcomer_reads_what_was_published_before_a_repair() -> None:
 
 
 @pytest.mark.parametrize("page", [1, 2])
-def test_a_page_of_an_earlier_epoch_that_could_not_be_read_is_read_later(page: int) -> None:
-    """EPOCH-4, STREAM-5, SEND-8: an I/O error, once, at the moment when the feed is listed."""
+def test_page_of_earlier_epoch_is_retried_after_read_error(page: int) -> None:
+    """EPOCH-4, STREAM-5, SEND-8."""
     network = make_network()
     backup = network.backup("scout")
     epoch = homes.get_epoch(network.peers["core"])[:8]
-    for words in ("one", "two"):
-        network.send("core", "all", make_insight(words))
+    for text in ("one", "two"):
+        network.send("core", "all", make_insight(text))
     network.repair("core")
     network.restart("core")
     network.send("core", "all", make_insight("three"))
@@ -493,18 +494,18 @@ def test_a_page_of_an_earlier_epoch_that_could_not_be_read_is_read_later(page: i
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_both_twins_wrote_a_message_and_both_arrive() -> None:
-    """RCPT-10, STREAM-1, EPOCH-4: the file of the one was overwritten by that of the other."""
+def test_messages_of_both_clones_arrive_after_repair() -> None:
+    """RCPT-10, STREAM-1, EPOCH-4."""
     network = make_network()
-    twin = network.backup("core")
+    clone = network.backup("core")
     network.send("core", "scout", "from one")
-    one = network.peers["core"]
+    original = network.peers["core"]
     network.memory.remove(network.list_files("peers/scout/inbox")[0])
-    network.restart("core", twin)
+    network.restart("core", clone)
     network.send("core", "scout", "from two")
     network.tick("scout")
     network.tick("core")
-    network.peers["core"] = one  # back at the first machine
+    network.peers["core"] = original  # Switch back to the original.
     network.restart("core")
     states = [network.tick("core").state for _ in range(2)]
     assert states == ["paused", "paused"] or any(
@@ -515,17 +516,17 @@ def test_both_twins_wrote_a_message_and_both_arrive() -> None:
     assert network.processed("scout") == ["core: from one", "core: from two"]
 
 
-def test_what_repair_mended_is_not_told_again() -> None:
-    """RCPT-10, EPOCH-4: the reader's receipts still name the twin's page of the old epoch."""
+def test_old_epoch_receipts_do_not_reopen_notice_after_repair() -> None:
+    """RCPT-10, EPOCH-4."""
     network = make_network()
-    twin = network.backup("core")
+    clone = network.backup("core")
     network.send("core", "scout", "from one")
-    one = network.peers["core"]
+    original = network.peers["core"]
     network.memory.remove(network.list_files("peers/scout/inbox")[0])
-    network.restart("core", twin)
+    network.restart("core", clone)
     network.send("core", "scout", "from two")
     network.tick("scout")
-    network.peers["core"] = one
+    network.peers["core"] = original
     network.restart("core")
     network.tick("core")
     network.repair("core")
@@ -539,18 +540,18 @@ def test_what_repair_mended_is_not_told_again() -> None:
     assert "core: hello" in network.processed("scout")
 
 
-def test_a_fork_is_mended_by_repair() -> None:
-    """STREAM-1, STREAM-7, RCPT-11, EPOCH-4: refused pages are sent again in the new epoch."""
+def test_pages_refused_after_fork_are_delivered_after_repair() -> None:
+    """STREAM-1, STREAM-7, RCPT-11, EPOCH-4."""
     network = make_network()
-    twin = network.backup("core")
+    clone = network.backup("core")
     network.send("core", "scout", "from one")
     network.tick("scout")
     network.memory.remove(layout.receipt_path("scout", CLUSTER, "core"))
-    network.restart("core", twin)
+    network.restart("core", clone)
     network.send("core", "scout", "from two")
     network.tick("scout")
     assert network.processed("scout") == ["core: from one"]
-    assert _twice_signed(network) == ["scout"]
+    assert _list_equivocation_witnesses(network) == ["scout"]
     network.send("core", "scout", "and more")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: from one"]
@@ -561,8 +562,8 @@ def test_a_fork_is_mended_by_repair() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_a_pulled_message_of_a_lost_life_is_still_fetched() -> None:
-    """SEND-7, EPOCH-4: nobody writes to that reader any more; the message lies there, promised."""
+def test_outbox_message_from_lost_epoch_is_still_delivered() -> None:
+    """SEND-7, EPOCH-4."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
     backup = network.backup("core")
@@ -578,8 +579,8 @@ def test_a_pulled_message_of_a_lost_life_is_still_fetched() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_a_fetched_message_of_a_lost_life_leaves_the_outbox() -> None:
-    """SEND-7, EPOCH-4: and the network is quiet again."""
+def test_outbox_message_from_lost_epoch_is_removed_after_delivery() -> None:
+    """SEND-7, EPOCH-4."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "scout", "one", deny_access("peers/scout/inbox*"))
@@ -594,8 +595,8 @@ def test_a_fetched_message_of_a_lost_life_leaves_the_outbox() -> None:
     assert network.read_heartbeat("core").get("mail", []) == []
 
 
-def test_a_reader_that_lost_messages_under_a_key_that_is_compromised_now() -> None:
-    """RCPT-9, PAGE-12, SEND-4: they come again under the new key, and new ones come at all."""
+def test_messages_signed_with_compromised_key_are_resent_under_new_key() -> None:
+    """RCPT-9, PAGE-12, SEND-4."""
     network = make_network()
     backup = network.backup("scout")
     for number in range(20):
@@ -610,29 +611,32 @@ def test_a_reader_that_lost_messages_under_a_key_that_is_compromised_now() -> No
     network.run_rounds(3)
     network.send("core", "scout", "new")
     network.run_rounds(4)
-    assert network.processed("scout") == [*(f"core: {n:02}" for n in range(20)), "core: new"]
+    assert network.processed("scout") == [
+        *(f"core: {index:02}" for index in range(20)),
+        "core: new",
+    ]
     assert network.record_round_writes() == []
 
 
-def test_no_life_that_is_over_comes_back_however_long_ago() -> None:
-    """EPOCH-5, HB-5: an old heartbeat that is put back says nothing, the first one neither."""
+def test_replayed_heartbeat_of_ended_epoch_is_ignored() -> None:
+    """EPOCH-5, HB-5."""
     network = make_network()
     path = layout.heartbeat_path("core")
-    lives = []
+    old_heartbeats = []
     for _ in range(3):
-        lives.append(network.read_file(path))
+        old_heartbeats.append(network.read_file(path))
         network.repair("core")
         network.run_rounds(2)
-    known = homes.get_neighbours(network.peers["scout"])["core"]
-    for beat in lives:
-        network.memory.write(path, beat)
+    before = homes.get_neighbours(network.peers["scout"])["core"]
+    for heartbeat in old_heartbeats:
+        network.memory.write(path, heartbeat)
         network.run_rounds(only=["scout"])
-        heard = homes.get_neighbours(network.peers["scout"])["core"]
-        assert (heard.epoch, heard.seq) == (known.epoch, known.seq)
+        after = homes.get_neighbours(network.peers["scout"])["core"]
+        assert (after.epoch, after.seq) == (before.epoch, before.seq)
 
 
-def test_sixty_five_repairs_are_not_too_many() -> None:
-    """EPOCH-4: lists in documents are cut to what readers take; the peer stays alive."""
+def test_peer_still_communicates_after_seventy_repairs() -> None:
+    """The lists of earlier epochs are truncated to the protocol's limit (EPOCH-4)."""
     network = make_network()
     for _ in range(70):
         network.repair("core")
@@ -645,64 +649,66 @@ def test_sixty_five_repairs_are_not_too_many() -> None:
     assert network.processed("scout") == ["core: yes"]
 
 
-# ------------------------------------------------------------------------------ campaign
+# Randomized campaigns
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_honest_people_with_bad_backups(seed: int) -> None:  # noqa: PLR0912 - one dice roll, one branch a deed
-    """EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, STREAM-1: random backups, restores and repairs.
+def test_random_backups_restores_and_repairs_lose_no_message(seed: int) -> None:  # noqa: PLR0912
+    """Restore backups at random, with no attacker, and repair whenever a peer asks for it.
 
-    Nobody attacks; a person runs `repair` where a peer says so. Afterwards every message that its
-    author remembers was processed exactly once, nobody was accused, and the network is quiet.
+    Every message that its author still has is processed once, no equivocation is seen, and the
+    network becomes idle.
+
+    See EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, STREAM-1.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     names = sorted(network.peers)
     backups = {name: network.backup(name) for name in names}
     for number in range(STEPS):
-        name = dice.choice(names)
-        network.clock.advance(dice.randrange(3_600_000))
-        match dice.choice(["send", "send", "publish", "tick", "tick", "tick", "backup", "restore"]):
-            case "send" | "publish" as what:
+        name = rng.choice(names)
+        network.clock.advance(rng.randrange(3_600_000))
+        match rng.choice(["send", "send", "publish", "tick", "tick", "tick", "backup", "restore"]):
+            case "send" | "publish" as action:
                 try:
-                    if what == "send":
-                        to = dice.choice([n for n in names if n != name])
-                        network.send(name, to, f"{number}")
+                    if action == "send":
+                        audience = rng.choice([other for other in names if other != name])
+                        network.send(name, audience, f"{number}")
                     else:
                         network.send(name, "all", make_insight(f"{number}"))
                 except HumanNeededError:
-                    _mend(network, name)
+                    _repair_and_restart(network, name)
             case "tick":
                 if network.tick(name).state == "paused":
-                    _mend(network, name)
+                    _repair_and_restart(network, name)
             case "backup":
                 backups[name] = network.backup(name)
             case "restore":
                 network.restart(name, homes.copy_home(backups[name]))
         if any(key.startswith("claim:") for key in network.notice_keys(name)):
-            _mend(network, name)
-    for name in names:  # see test_a_newcomer_reads_what_was_published_before_a_repair
+            _repair_and_restart(network, name)
+    for name in names:  # See test_newcomer_receives_items_published_before_a_repair.
         network.tick(name)
         if homes.get_pause_reason(network.peers[name]) is not None:
-            _mend(network, name)
+            _repair_and_restart(network, name)
         network.send(name, "all", make_insight("the end"))
     for _ in range(10):
         for report in network.run_rounds():
             if report.state == "paused" or any(
                 key.startswith("claim:") for key in network.notice_keys(report.peer)
             ):
-                _mend(network, report.peer)
+                _repair_and_restart(network, report.peer)
     _check_nothing_lost(network)
-    assert _twice_signed(network) == []
+    assert _list_equivocation_witnesses(network) == []
     assert network.record_round_writes() == []
 
 
-class Rough(FaultyShare):
-    """A drive that hiccups, processes that die, and an inbox that is closed at times."""
+class UnreliableShare(FaultyShare):
+    """A shared folder with random outages and crashes, and optionally one inaccessible inbox."""
 
-    def __init__(self, network: Network, dice: random.Random, closed: str | None) -> None:
+    def __init__(self, network: Network, rng: random.Random, closed: str | None) -> None:
         super().__init__(network.memory)
-        self._dice = dice
+        self._dice = rng
         self._closed = closed
 
     def _call(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
@@ -722,113 +728,118 @@ class Rough(FaultyShare):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_bad_backups_on_a_bad_drive(seed: int) -> None:
-    """EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, RCPT-11, SEND-7, TICK-3: all of it at once.
+def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
+    """Combine random restores with outages, crashes and inaccessible inboxes.
 
-    A number can be signed twice here (a message in an inbox that nobody may list tells no restored
-    author anything), but nothing that an author remembers is lost, and peace comes.
+    A number may be signed twice here, because a restored sender cannot see its message in an inbox
+    that it may not list. No message that its author still has is lost, and the network becomes
+    idle.
+
+    See EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, RCPT-11, SEND-7, TICK-3.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     names = ("core", "scout", "smith")
     backups = {name: network.backup(name) for name in names}
-    mended: set[tuple[str, str]] = set()
+    handled: set[tuple[str, str]] = set()
     for number in range(STEPS):
-        name = dice.choice(names)
-        network.clock.advance(dice.randrange(3_600_000))
+        name = rng.choice(names)
+        network.clock.advance(rng.randrange(3_600_000))
         peer = network.peers[name]
-        peer.share = Rough(
-            network, dice, dice.choice([None, None, *(n for n in names if n != name)])
+        peer.share = UnreliableShare(
+            network, rng, rng.choice([None, None, *(other for other in names if other != name)])
         )
         try:
-            match dice.randrange(16):
+            match rng.randrange(16):
                 case 0:
                     backups[name] = network.backup(name)
                 case 1:
                     network.restart(name, homes.copy_home(backups[name]))
-                    mended -= {told for told in mended if told[0] == name}
+                    handled -= {notice for notice in handled if notice[0] == name}
                 case 2 | 3:
                     network.send_on_current_share(name, "all", make_insight(f"{number}"))
                 case 4 | 5 | 6 | 7:
-                    to = dice.choice([n for n in names if n != name])
-                    network.send_on_current_share(name, to, f"{number}")
+                    audience = rng.choice([other for other in names if other != name])
+                    network.send_on_current_share(name, audience, f"{number}")
                 case _:
                     network.tick_on_current_share(name)
         except (ShareError, Killed):
             network.restart(name)
         except HumanNeededError:
-            pass  # a person reads it, and repairs
+            pass  # The user repairs below.
         finally:
             network.peers[name].share = network.memory
-        _mend_if_told(network, name, mended)
+        _repair_if_requested(network, name, handled)
     for _ in range(12):
         for report in network.run_rounds():
-            _mend_if_told(network, report.peer, mended)
+            _repair_if_requested(network, report.peer, handled)
     assert network.run_until_idle()
     _check_nothing_lost(network)
 
 
-def _mend_if_told(network: Network, name: str, mended: set[tuple[str, str]]) -> None:
-    """Run `repair` once for whatever says that it wants it."""
-    told = {
+def _repair_if_requested(network: Network, name: str, handled: set[tuple[str, str]]) -> None:
+    """Repair a peer if it is paused or has a new notice that asks for a repair."""
+    requests = {
         (name, key) for key in network.notice_keys(name) if key.startswith(("claim:", "refused:"))
     }
-    if homes.get_pause_reason(network.peers[name]) is not None or told - mended:
-        mended |= told
-        _mend(network, name)
+    if homes.get_pause_reason(network.peers[name]) is not None or requests - handled:
+        handled |= requests
+        _repair_and_restart(network, name)
 
 
 def _check_nothing_lost(network: Network) -> None:
-    """Everybody processed, once, on all that the others remember to have written to him."""
+    """Assert that each peer processed, exactly once, everything that the others sent to it."""
     for name, peer in network.peers.items():
-        got = network.processed(name)
-        assert len(got) == len(set(got))
+        processed = network.processed(name)
+        assert len(processed) == len(set(processed))
         for author, other in network.peers.items():
             texts = {
-                f"{author}: {one.body['text']}"
-                for one in homes.list_written(other)
-                if one.kind != "mentoring" and one.audience in ("all", peer.address)
+                f"{author}: {item.body['text']}"
+                for item in homes.list_written(other)
+                if item.kind != "mentoring" and item.audience in ("all", peer.address)
             }
-            assert author == name or texts <= set(got)
+            assert author == name or texts <= set(processed)
 
 
-def _mend(network: Network, name: str) -> None:
+def _repair_and_restart(network: Network, name: str) -> None:
+    """Repair a peer and restart it."""
     network.repair(name)
     network.restart(name)
 
 
-# ------------------------------------------------------------------------------ real homes
+# Homes on disk
 
 
-def _copy_database(network: FolderNetwork, name: str, to: Path) -> None:
+def _copy_database(network: FolderNetwork, name: str, destination: Path) -> None:
+    """Copy a peer's database files to a directory and reopen the peer."""
     network.peers.pop(name).home.close()
     for file in Path(network.folder(name)).iterdir():
         if file.name.startswith("home.db"):
-            shutil.copy(file, to / file.name)
+            shutil.copy(file, destination / file.name)
     network.open(name)
 
 
-def test_a_real_backup_is_restored_and_repaired(tmp_path: Path) -> None:
-    """EPOCH-2, EPOCH-4: the files of a home, copied away and back, and `repair.repair`."""
+def test_restored_database_files_are_detected_and_repaired_on_disk(tmp_path: Path) -> None:
+    """EPOCH-2, EPOCH-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    kept = tmp_path / "backup"
-    kept.mkdir()
-    _copy_database(network, "core", kept)
+    backup = tmp_path / "backup"
+    backup.mkdir()
+    _copy_database(network, "core", backup)
     send_items(network.peers["core"], ["scout"], [Note(text="forgotten")])
     network.run_rounds(2)
     network.peers.pop("core").home.close()
     folder = Path(network.folder("core"))
     for file in folder.glob("home.db*"):
         file.unlink()
-    for file in kept.iterdir():
+    for file in backup.iterdir():
         shutil.copy(file, folder / file.name)
     core = network.open("core")
     assert network.tick("core").state == "paused"
     core.home.close()
     network.peers.pop("core")
-    done = repair_home(str(folder), core.identity, network.clock, core.entropy)
-    assert (done.queued_again, done.salvaged) == (0, None)
+    result = repair_home(str(folder), core.identity, network.clock, core.entropy)
+    assert (result.queued_again, result.salvaged) == (0, None)
     network.open("core")
     send_items(network.peers["core"], ["scout"], [Note(text="new")])
     network.run_rounds(3)
@@ -837,10 +848,10 @@ def test_a_real_backup_is_restored_and_repaired(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["gone", "head", "middle", "short", "empty", "text"])
-def test_a_damaged_database_is_set_aside_and_what_is_readable_is_kept(
+def test_repair_archives_corrupt_database_and_salvages_readable_rows(
     tmp_path: Path, damage: str
 ) -> None:
-    """EPOCH-4, EPOCH-1: never deleted, never used again; a new epoch, and mail flows again."""
+    """EPOCH-4, EPOCH-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
@@ -855,38 +866,38 @@ def test_a_damaged_database_is_set_aside_and_what_is_readable_is_kept(
             path.unlink()
         case "head":
             path.write_bytes(b"\0" * 100 + data[100:])
-        case "middle":  # of the messages: without its tables nothing of a database can be read
+        case "middle":  # Corrupt the messages, since nothing can be read without the schema.
             half = data.index(b"20 " + b"x" * 500) // 4096 * 4096
             path.write_bytes(data[:half] + b"\xff" * 4096 * 3 + data[half + 4096 * 3 :])
         case "short":
             path.write_bytes(data[: len(data) // 2])
         case "empty":
             path.write_bytes(b"")
-        case "text":  # one cell of it, beside a page
+        case "text":  # Corrupt one cell and one page.
             homes.corrupt_item_text(path, 3)
             data = path.read_bytes()
             half = len(data) // 2 // 4096 * 4096
             path.write_bytes(data[:half] + b"\xff" * 4096 + data[half + 4096 :])
-    done = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
-    assert damage in {"gone", "empty"} or done.set_aside is not None
-    assert damage not in {"middle", "text"} or (done.salvaged or 0) > 10
+    result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
+    assert damage in {"gone", "empty"} or result.set_aside is not None
+    assert damage not in {"middle", "text"} or (result.salvaged or 0) > 10
     network.open("core")
     network.tick("core")
     send_items(network.peers["core"], ["scout"], [Note(text="after")])
     network.run_rounds(4)
-    got = homes.list_processed_texts(network.peers["scout"])
-    assert "core: after" in got
-    assert len(got) == len(set(got))
+    processed = homes.list_processed_texts(network.peers["scout"])
+    assert "core: after" in processed
+    assert len(processed) == len(set(processed))
     assert homes.list_notices(network.peers["scout"]) == []
     network.close()
 
 
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="asks /proc what is open")
 @pytest.mark.parametrize("damage", [b"", b"no database at all" * 100])
-def test_nothing_holds_the_damaged_database_open_when_it_is_put_aside(
+def test_corrupt_database_is_closed_before_it_is_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: bytes
 ) -> None:
-    """EPOCH-4: on Windows what is open cannot be renamed."""
+    """Windows cannot rename an open file (EPOCH-4)."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
@@ -895,12 +906,12 @@ def test_nothing_holds_the_damaged_database_open_when_it_is_put_aside(
     path.write_bytes(damage)
     seen: list[list[str]] = []
 
-    def set_aside(place: str, word: str) -> str | None:
+    def archive(database: str, suffix: str) -> str | None:
         links = [f"/proc/self/fd/{fd}" for fd in os.listdir("/proc/self/fd")]
         seen.append([os.readlink(link) for link in links if os.path.lexists(link)])
-        return paths.archive_database(place, word)
+        return paths.archive_database(database, suffix)
 
-    monkeypatch.setattr("peer.membership.repair.archive_database", set_aside)
+    monkeypatch.setattr("peer.membership.repair.archive_database", archive)
     assert repair_home(str(path.parent), core.identity, network.clock, core.entropy).set_aside
     assert len(seen) == 1
     assert str(path) not in seen[0]
@@ -908,11 +919,11 @@ def test_nothing_holds_the_damaged_database_open_when_it_is_put_aside(
 
 
 @pytest.mark.parametrize("name", ["C#", "what?", "100%41", "a b"])
-def test_a_damaged_database_is_read_wherever_it_lies(tmp_path: Path, name: str) -> None:
-    """EPOCH-4: a message that waits in it is sent, whatever its path means in a URI."""
-    place = tmp_path / name
-    place.mkdir()
-    network = FolderNetwork(place)
+def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path, name: str) -> None:
+    """EPOCH-4."""
+    directory = tmp_path / name
+    directory.mkdir()
+    network = FolderNetwork(directory)
     network.run_rounds()
     core = network.peers["core"]
     shutil.rmtree(Path(network.share) / layout.inbox_folder("scout"))
@@ -923,42 +934,44 @@ def test_a_damaged_database_is_read_wherever_it_lies(tmp_path: Path, name: str) 
     with homes.open_database(path) as raw:
         raw.execute("CREATE TABLE torn (x)")
     homes.corrupt_btree(path, "torn")
-    done = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
-    assert done.set_aside is not None
-    assert done.queued_again == 1
+    result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
+    assert result.set_aside is not None
+    assert result.queued_again == 1
     network.open("core")
     network.run_rounds(4)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: waits"]
     network.close()
 
 
-@pytest.mark.parametrize("step", ["create_home", "_copy", "begin_epoch", "_swap", "put_in_place"])
-def test_a_repair_that_dies_gives_up_nothing_of_the_damaged_database(
+@pytest.mark.parametrize(
+    "step", ["create_home", "_copy_table", "start_new_epoch", "_swap_in_rescued", "replace_durably"]
+)
+def test_crash_during_repair_loses_no_readable_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    """TICK-3, EPOCH-4: what could be read is there after the next repair, processed but once."""
+    """TICK-3, EPOCH-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
     scout = network.peers["scout"]
     send_items(scout, ["core"], [Note(text="processed before")])
     network.tick("core")
-    Path(network.share).rename(tmp_path / "away")  # so that it waits in the home
+    Path(network.share).rename(tmp_path / "away")  # This keeps the message queued.
     send_items(core, ["scout"], [Note(text="waits")])
     (tmp_path / "away").rename(network.share)
     path = _damage_an_index(network)
 
-    def die(*arguments: object) -> None:
+    def crash(*arguments: object) -> None:
         raise Killed
 
     with monkeypatch.context() as patch:
-        patch.setattr(f"peer.membership.repair.{step}", die)
+        patch.setattr(f"peer.membership.repair.{step}", crash)
         with pytest.raises(Killed):
             repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     core = network.open("core")
     assert homes.list_processed_texts(core) == ["scout: processed before"]
-    assert [one.tries for one in homes.list_received(core)] == [0]
+    assert [item.tries for item in homes.list_received(core)] == [0]
     network.run_rounds(4)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: waits"]
     assert homes.list_notices(network.peers["scout"]) == []
@@ -966,7 +979,7 @@ def test_a_repair_that_dies_gives_up_nothing_of_the_damaged_database(
 
 
 def _damage_an_index(network: FolderNetwork) -> Path:
-    """Bytes of core's database that no row needs are others now; where it is."""
+    """Corrupt an index in core's database, leaving all rows intact, and return its path."""
     core = network.peers.pop("core")
     core.home.close()
     path = Path(network.folder("core")) / "home.db"
@@ -974,10 +987,10 @@ def _damage_an_index(network: FolderNetwork) -> Path:
     return path
 
 
-def test_a_home_that_cannot_be_opened_now_is_not_taken_for_a_damaged_one(
+def test_locked_database_is_not_treated_as_corrupt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """EPOCH-4: another process holds it, or the disk is full: nothing is put aside."""
+    """EPOCH-4."""
     network = FolderNetwork(tmp_path)
     core = network.peers["core"]
     epoch = homes.get_epoch(core)
@@ -992,70 +1005,74 @@ def test_a_home_that_cannot_be_opened_now_is_not_taken_for_a_damaged_one(
     network.close()
 
 
-def test_a_full_disk_leaves_the_damaged_database_where_it_is(
+def test_full_disk_during_repair_leaves_corrupt_database_for_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """EPOCH-4: the repair can be tried again when there is room."""
+    """EPOCH-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
     path = _damage_an_index(network)
     before = path.read_bytes()
 
-    def full(*arguments: object) -> int:
+    def fail_with_full_disk(*arguments: object) -> int:
         raise sqlite3.OperationalError("database or disk is full")
 
     with monkeypatch.context() as patch:
-        patch.setattr("peer.membership.repair._insert_row", full)
+        patch.setattr("peer.membership.repair._insert_row", fail_with_full_disk)
         with pytest.raises(HomeError, match="full"):
             repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     assert path.read_bytes() == before
-    done = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
-    assert (done.salvaged or 0) > 10
+    result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
+    assert (result.salvaged or 0) > 10
     network.close()
 
 
-def test_repair_waits_for_no_tick(tmp_path: Path) -> None:
-    """EPOCH-4, TICK-1: while a tick runs there is no new epoch."""
+def test_repair_fails_while_tick_holds_the_lock(tmp_path: Path) -> None:
+    """EPOCH-4, TICK-1."""
     network = FolderNetwork(tmp_path)
     core = network.peers["core"]
     epoch = homes.get_epoch(core)
-    with try_acquire(core.folder) as mine:
-        assert mine
+    with try_acquire(core.folder) as acquired:
+        assert acquired
         with pytest.raises(HomeError):
             repair_home(network.folder("core"), core.identity, network.clock, core.entropy)
     assert homes.get_epoch(core) == epoch
     network.close()
 
 
-def test_every_table_of_a_home_is_carried_over(tmp_path: Path) -> None:
+def test_salvage_table_list_covers_every_table_in_the_schema(tmp_path: Path) -> None:
     """EPOCH-4."""
     with closing(create_home(str(tmp_path / "home.db"), os.urandom)) as home:
         tables = homes.dump_tables(home).keys()
-    # What SQLite keeps for itself grows anew with the rows.
+    # SQLite rebuilds its own table from the rows.
     assert tables - {"sqlite_sequence"} == set(_TABLES)
 
 
-def test_encrypted_messages_and_files_survive_a_damaged_database(tmp_path: Path) -> None:
-    """EPOCH-4, ATT-3, SEAL-4: those that wait go out; those that came stay readable."""
+def test_encrypted_messages_and_attachments_survive_database_rebuild(tmp_path: Path) -> None:
+    """EPOCH-4, ATT-3, SEAL-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]
     scout = network.peers["scout"]
     files = [AttachmentSource("a", lambda: [b"a file"])]
-    came = send_items(scout, ["core"], [Note(text="came")], files=files, encrypt=True).ids[0]
+    received_id = send_items(scout, ["core"], [Note(text="came")], files=files, encrypt=True).ids[0]
     network.run_rounds()
     Path(network.share).rename(tmp_path / "away")
-    waits = send_items(core, ["scout"], [Note(text="waits")], files=files, encrypt=True).ids[0]
+    queued_id = send_items(core, ["scout"], [Note(text="waits")], files=files, encrypt=True).ids[0]
     (tmp_path / "away").rename(network.share)
     path = _damage_an_index(network)
     repair_home(str(path.parent), core.identity, network.clock, core.entropy)
     core = network.open("core")
     network.run_rounds(4)
-    for peer, id_, text in ((core, came, "came"), (core, waits, "waits"), (scout, waits, "waits")):
-        message = homes.get_message(peer, id_)
-        shown = Mailbox(peer.home, peer.identity).to_message(message)
-        assert (shown.text, shown.encrypted) == (text, True)
+    for peer, item_id, text in (
+        (core, received_id, "came"),
+        (core, queued_id, "waits"),
+        (scout, queued_id, "waits"),
+    ):
+        message = homes.get_message(peer, item_id)
+        decrypted = Mailbox(peer.home, peer.identity).to_message(message)
+        assert (decrypted.text, decrypted.encrypted) == (text, True)
         folder = tmp_path / f"{peer.name}-{text}"
         folder.mkdir()
         (saved,) = save_attachments(peer, message, str(folder))

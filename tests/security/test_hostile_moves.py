@@ -1,4 +1,4 @@
-"""Whoever owns the drive that a team leaves, or goes to: a halt gets as far as it can."""
+"""Tests that halts reach peers when an attacker controls the old or the new shared folder."""
 
 from __future__ import annotations
 
@@ -17,49 +17,50 @@ def team(tmp_path: Path) -> PeerCli:
 
 @pytest.fixture
 def kay(team: PeerCli) -> PeerCli:
-    """The steward, on a machine where nobody ticks."""
+    """Return the steward, in a separate home that has no peers."""
     (team.base / "kay").mkdir(mode=0o700)
     (team.home / "stewards").rename(team.base / "kay" / "stewards")
     return PeerCli(team.base, {"PEER_HOME": str(team.base / "kay")})
 
 
 def is_halted(team: PeerCli) -> bool:
-    said = team.run(["tick", "--as", "core"])
-    return "halted" in said.stdout + said.stderr
+    """Tick core and return whether it reports a halt."""
+    result = team.run(["tick", "--as", "core"])
+    return "halted" in result.stdout + result.stderr
 
 
-def hidden(kay: PeerCli, *words: str) -> None:
-    """What a command puts into the old folder is deleted at once."""
+def run_and_suppress(kay: PeerCli, *args: str) -> None:
+    """Run a steward command, then delete the files that it wrote to the old folder."""
     before = set(kay.share.rglob("*.json"))
-    kay(*words)
+    kay(*args)
     for file in set(kay.share.rglob("*.json")) - before:
         file.unlink()
 
 
-def test_a_halt_reaches_a_peer_from_which_the_move_was_hidden(team: PeerCli, kay: PeerCli) -> None:
-    hidden(kay, "network", "move", "new")
+def test_halt_reaches_peer_that_never_saw_the_move(team: PeerCli, kay: PeerCli) -> None:
+    run_and_suppress(kay, "network", "move", "new")
     kay("halt")
     assert is_halted(team)
     kay("resume")
     assert not is_halted(team)
 
 
-def test_a_steward_hears_where_an_order_did_not_get_and_repeats_it(
+def test_order_that_missed_old_folder_warns_and_is_copied_when_repeated(
     team: PeerCli, kay: PeerCli
 ) -> None:
-    hidden(kay, "network", "move", "new")
+    run_and_suppress(kay, "network", "move", "new")
     for order, code in (("halt", 0), ("resume", 3)):
         team.share.rename(team.base / "aside")
-        assert f"could not be put into {team.share}" in kay(order, "core").stderr
+        assert f"could not write the order to {team.share}" in kay(order, "core").stderr
         (team.base / "aside").rename(team.share)
         assert "could not" not in kay(order, "core", code=code).stderr
         assert is_halted(team) == (order == "halt")
 
 
-def test_a_lifted_halt_is_not_copied_where_its_resume_cannot_be(
+def test_lifted_halt_is_not_copied_to_folder_that_rejects_its_resume(
     team: PeerCli, kay: PeerCli
 ) -> None:
-    hidden(kay, "network", "move", "new")
+    run_and_suppress(kay, "network", "move", "new")
     aside = team.share.rename(team.base / "aside")
     orders = team.base / "new" / "orders"
     kay("halt")
@@ -68,25 +69,25 @@ def test_a_lifted_halt_is_not_copied_where_its_resume_cannot_be(
     (resume,) = set(orders.iterdir()) - halts
     (aside / "orders" / resume.name / "in the way").mkdir(parents=True)
     aside.rename(team.share)
-    assert f"could not be put into {team.share}" in kay.run(["resume"]).stderr
+    assert f"could not write the order to {team.share}" in kay.run(["resume"]).stderr
     assert not is_halted(team)
 
 
-def test_where_the_halt_is_hidden_too_the_steward_sees_from_whom(
+def test_network_show_lists_peers_that_missed_both_move_and_halt(
     team: PeerCli, kay: PeerCli
 ) -> None:
-    hidden(kay, "network", "move", "new")
-    hidden(kay, "halt")
+    run_and_suppress(kay, "network", "move", "new")
+    run_and_suppress(kay, "halt")
     assert not is_halted(team)
-    shown = kay("network", "show").stdout
-    assert "not confirmed yet by core" in shown
-    assert "since the network moved: core" in shown
+    output = kay("network", "show").stdout
+    assert "not confirmed yet by core" in output
+    assert "still using the old shared folder: core" in output
     team("join", "new", "--name", "core")
     assert is_halted(team)
 
 
 @pytest.mark.parametrize("followed", [True, False])
-def test_garbage_in_the_new_marker_stops_no_halt(
+def test_halt_is_delivered_despite_corrupt_marker_in_new_folder(
     team: PeerCli, kay: PeerCli, followed: bool
 ) -> None:
     shutil.copytree(team.base / "kay", team.base / "asleep")
@@ -97,7 +98,7 @@ def test_garbage_in_the_new_marker_stops_no_halt(
     assert list(team.base.glob("new/orders/*.json"))
 
 
-def test_a_halt_is_not_put_into_a_folder_of_somebody_else(team: PeerCli) -> None:
+def test_halt_is_not_written_to_unrelated_folder_at_the_same_path(team: PeerCli) -> None:
     team.share.rename(team.base / "aside")
     (team.share / "orders").mkdir(parents=True)
     assert "for the peers of this machine" in team("halt").stdout
@@ -107,13 +108,15 @@ def test_a_halt_is_not_put_into_a_folder_of_somebody_else(team: PeerCli) -> None
     assert is_halted(team)
 
 
-def test_a_move_that_two_must_sign_needs_both_and_then_holds(team: PeerCli, kay: PeerCli) -> None:
+def test_move_takes_effect_only_after_both_required_stewards_sign(
+    team: PeerCli, kay: PeerCli
+) -> None:
     """PLACE-2."""
     ann = PeerCli(team.base, {"PEER_HOME": str(team.base / "ann")})
     key = ann("steward", "create", "share", "--name", "ann", "--no-passphrase").stdout.split()[-1]
     kay("steward", "rotate", "--add", key, "--threshold", "2", code=6)
     ann("charter", "sign")
-    assert "one more of ann" in kay("network", "move", "new", code=6).stderr
+    assert "one more signature from ann" in kay("network", "move", "new", code=6).stderr
     team.tick_all()
     assert not list(team.base.glob("new/peers/*"))
     ann("charter", "sign")
@@ -121,4 +124,4 @@ def test_a_move_that_two_must_sign_needs_both_and_then_holds(team: PeerCli, kay:
     team.tick_all()
     shutil.rmtree(team.share)
     assert ann("network", "show", "--json").json["behind"] == []
-    assert "could not" not in kay("halt").stderr, "nobody looks there any more"
+    assert "could not" not in kay("halt").stderr, "the old folder is no longer used"

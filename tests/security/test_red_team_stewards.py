@@ -1,7 +1,7 @@
-"""What somebody does to stewards who can write the share, and has a key that is no good any more.
+"""Attacks on stewards by someone who can write to the shared folder.
 
-Keys: none at all, one that a former root named, or that of a steward of one place only. What the
-stewards' own programs then do is looked at, and what peers make of that.
+The attacker has no key, the key of a former root, or a key delegated for a narrow scope. The tests
+check what the honest stewards' commands do and what the peers accept.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 from peer.governance import authorization
 from peer.governance.authorization import get_authorization, load_effective_documents
 from peer.governance.withheld import find_unknown_heads, record_withheld
-from peer.stewards import catalog as known_module
+from peer.stewards import catalog as catalog_module
 from peer.stewards.audit import read_history
 from peer.stewards.cosigning import cosign_pending, list_pending_documents, list_pending_rows
 from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
@@ -48,72 +48,80 @@ def stewards() -> Stewards:
     return Stewards(make_network())
 
 
-def test_a_root_that_only_a_stranger_signed_waits_for_nobody(stewards: Stewards) -> None:
-    """AUTH-22: whoever can write the share can name himself in a root; no steward signs it."""
+def test_root_signed_only_by_outsider_is_not_offered_for_cosigning(stewards: Stewards) -> None:
+    """AUTH-22."""
     kay = stewards.signing("kay")
     memory = stewards.network.memory
     data = stewards.sign_to_bytes(stewards.next_root(("kay", "eve"), 1), "eve")
     steward_documents.publish_partial_document(
         memory, verify_partial_document(data, kay.load_catalog().trust)
     )
-    known = kay.load_catalog()
+    catalog = kay.load_catalog()
     now = kay.clock.wall_ms()
-    assert not list_pending_documents(known, now)
-    assert (
-        predict_next_trust(known, now) == known.trust
-    )  # else a revocation signs nothing again for now
+    assert not list_pending_documents(catalog, now)
+    # Otherwise the fake root would delay the re-signing after a revocation.
+    assert predict_next_trust(catalog, now) == catalog.trust
     assert not cosign_pending(kay)
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.get_root_version("core") == 1
 
 
-def test_a_root_that_a_steward_began_waits_for_the_next_one(stewards: Stewards) -> None:
-    """AUTH-22: what a steward of the present root has signed is for those whom it adds."""
+def test_root_started_by_current_steward_can_be_cosigned_by_new_steward(stewards: Stewards) -> None:
+    """AUTH-22."""
     data = stewards.sign_to_bytes(stewards.next_root(("kay", "lee"), 2), "kay")
     part = verify_partial_document(data, stewards.signing("kay").load_catalog().trust)
     steward_documents.publish_partial_document(stewards.network.memory, part)
-    assert [done.waits_for for done in cosign_pending(stewards.signing("lee"))][:1] == [None]
+    assert [result.waits_for for result in cosign_pending(stewards.signing("lee"))][:1] == [None]
 
 
-def test_of_two_next_roots_a_desk_takes_the_lower_hash_as_peers_do(stewards: Stewards) -> None:
-    """ROOT-12: whichever of the two files has the lower bytes."""
-    one, two = next(
+def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
+    stewards: Stewards,
+) -> None:
+    """ROOT-12."""
+    first, second = next(
         pair
-        for at in count(1)
+        for offset in count(1)
         for pair in [
-            [stewards.sign_to_bytes(stewards.next_root(("kay",), at=n), "kay") for n in (at, 0)]
+            [
+                stewards.sign_to_bytes(stewards.next_root(("kay",), at=signed_ms), "kay")
+                for signed_ms in (offset, 0)
+            ]
         ]
         if (pair[0] < pair[1]) != (get_path_and_digest(pair[0]) < get_path_and_digest(pair[1]))
     )
-    stewards.publish(one)
-    stewards.publish(two)
+    stewards.publish(first)
+    stewards.publish(second)
     stewards.tick()
-    lower = min(get_path_and_digest(one)[1], get_path_and_digest(two)[1])
+    lower = min(get_path_and_digest(first)[1], get_path_and_digest(second)[1])
     assert stewards.signing("kay").load_catalog().trust.digest == lower
     assert stewards.get_effective_digest("core", "soma/root/1") == lower
 
 
-@pytest.mark.parametrize("act", ["delegate", "revoke", "charter sign"])
-def test_a_halt_of_a_withdrawn_key_is_not_signed_again(stewards: Stewards, act: str) -> None:
-    """AUTH-23: a steward who sees it for the first time lends it no signature."""
+@pytest.mark.parametrize("action", ["delegate", "revoke", "charter sign"])
+def test_halt_first_seen_after_its_signer_was_removed_is_not_reissued(
+    stewards: Stewards, action: str
+) -> None:
+    """AUTH-23."""
     stewards.rotate(("kay", "lee"), 1, "kay")
     stewards.tick()
-    stewards.rotate(("kay",), 1, "kay")  # lee's key was stolen
+    stewards.rotate(("kay",), 1, "kay")  # Lee's key was stolen.
     stewards.tick()
     stewards.sign(stewards.order("halt"), "lee")
     kay = stewards.signing("kay")
-    for _ in range(2):  # also not once his shelf has whatever it takes in
-        if act == "delegate":
+    for _ in range(2):  # The second round runs with a filled archive.
+        if action == "delegate":
             delegate_roles(kay, "other.eu", {"max": stewards.keys["max"].key}, ["order"])
-        elif act == "revoke":
+        elif action == "revoke":
             revoke_key(kay, stewards.keys["fay"].key, "*", "")
         else:
             assert not cosign_pending(kay)
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_a_halt_that_held_is_signed_again(stewards: Stewards) -> None:
-    """AUTH-23: whoever withdraws a key signs again what halts by it alone; newcomers obey it."""
+def test_active_halt_is_reissued_for_newcomers_when_its_signer_is_revoked(
+    stewards: Stewards,
+) -> None:
+    """AUTH-23."""
     stewards.sign(stewards.delegation("*", "max"), "kay")
     stewards.sign(stewards.order("halt"), "max")
     stewards.tick()
@@ -124,122 +132,142 @@ def test_a_halt_that_held_is_signed_again(stewards: Stewards) -> None:
     assert set(stewards.tick().values()) == {"paused"}
 
 
-# -------------------------------------------------- a steward of one place, and what is elsewhere
+# Stewards with a narrow scope
 
-OF = "ab" * 32
+REQUEST_HASH = "ab" * 32
 
 
 @pytest.fixture
-def far(stewards: Stewards) -> Stewards:
-    """Eve may approve and halt, but nobody else than one peer of another cluster."""
-    given = stewards.delegation("x@far.eu", "eve", roles=("approval", "order"))
-    stewards.sign(given, "kay")
+def narrow(stewards: Stewards) -> Stewards:
+    """Return stewards among whom eve may approve and halt only one peer of another cluster."""
+    delegation = stewards.delegation("x@far.eu", "eve", roles=("approval", "order"))
+    stewards.sign(delegation, "kay")
     stewards.tick()
     return stewards
 
 
-def decision(
-    stewards: Stewards, word: str, scope: str, number: int = 0, **more: object
+def build_decision(
+    stewards: Stewards, verdict: str, scope: str, number: int = 0, **overrides: object
 ) -> Decision:
+    """Build a decision on `REQUEST_HASH`, salted with `number`."""
     salt = canonical.encode_base32(number.to_bytes(16, "big"))
-    values = {**stewards.common_fields(), "decision": word, "scope": scope, "of": OF, "salt": salt}
-    return Decision(**values | more)
+    values = {
+        **stewards.common_fields(),
+        "decision": verdict,
+        "scope": scope,
+        "of": REQUEST_HASH,
+        "salt": salt,
+    }
+    return Decision(**values | overrides)
 
 
 @pytest.mark.parametrize("good", ["approve", "deny"])
 @pytest.mark.parametrize("evil", ["approve", "deny"])
-def test_a_decision_for_somebody_else_hides_none(far: Stewards, good: str, evil: str) -> None:
-    """ASK-3, ASK-5: whatever its hash, and whichever comes first."""
-    mine = far.sign(decision(far, good, "core@lab.eu"), "kay")
+def test_decision_for_another_peer_does_not_shadow_local_decision(
+    narrow: Stewards, good: str, evil: str
+) -> None:
+    """ASK-3, ASK-5."""
+    local_digest = narrow.sign(build_decision(narrow, good, "core@lab.eu"), "kay")
     lower = next(
         digest
         for number in count(1)
-        if (digest := far.sign(decision(far, evil, "x@far.eu", number), "eve")) < mine
+        if (digest := narrow.sign(build_decision(narrow, evil, "x@far.eu", number), "eve"))
+        < local_digest
     )
-    far.tick()
-    core = far.network.peers["core"]
-    assert {mine, lower} <= homes.get_documents(core).keys()
-    said = get_authorization(core).get_decision(OF, "core@lab.eu")
-    assert said is not None
-    assert (said.decision, said.scope) == (good, "core@lab.eu")
-    assert get_authorization(core).get_decision(OF, "scout@lab.eu") is None
+    narrow.tick()
+    core = narrow.network.peers["core"]
+    assert {local_digest, lower} <= homes.get_documents(core).keys()
+    decision = get_authorization(core).get_decision(REQUEST_HASH, "core@lab.eu")
+    assert decision is not None
+    assert (decision.decision, decision.scope) == (good, "core@lab.eu")
+    assert get_authorization(core).get_decision(REQUEST_HASH, "scout@lab.eu") is None
 
 
-def test_of_two_yes_the_one_that_ends_last_counts(far: Stewards) -> None:
-    """ASK-3: a yes that is over hides none that is not."""
-    now = far.network.clock.wall_ms()
+def test_latest_expiring_of_several_approvals_applies(narrow: Stewards) -> None:
+    """ASK-3."""
+    now = narrow.network.clock.wall_ms()
     for number in range(8):
         until = now - 1 + (number == 5) * DAY_MS
-        far.sign(decision(far, "approve", "core@lab.eu", number, until=until), "kay")
-    far.tick()
-    said = get_authorization(far.network.peers["core"]).get_decision(OF, "core@lab.eu")
-    assert said is not None
-    assert said.until == now - 1 + DAY_MS
+        narrow.sign(build_decision(narrow, "approve", "core@lab.eu", number, until=until), "kay")
+    narrow.tick()
+    decision = get_authorization(narrow.network.peers["core"]).get_decision(
+        REQUEST_HASH, "core@lab.eu"
+    )
+    assert decision is not None
+    assert decision.until == now - 1 + DAY_MS
 
 
 @pytest.mark.parametrize("evil", ["approve", "deny"])
 @pytest.mark.parametrize("yes", [True, False])
-def test_a_steward_answers_whatever_was_said_for_others(
-    far: Stewards, evil: str, yes: bool
+def test_steward_can_decide_request_despite_decision_for_another_peer(
+    narrow: Stewards, evil: str, yes: bool
 ) -> None:
-    """ASK-3, ASK-5: his program takes no decision for somebody else for an answer."""
-    far.sign(decision(far, evil, "x@far.eu"), "eve")
-    what = DecisionSubject("id", OF, "core@lab.eu", (), ())
-    done = sign_decision(far.signing("kay"), far.network.peers["scout"], what, approve=yes)
-    assert not done.already_signed
-    far.tick()
-    said = get_authorization(far.network.peers["core"]).get_decision(OF, "core@lab.eu")
-    assert said is not None
-    assert said.decision == ("approve" if yes else "deny")
+    """ASK-3, ASK-5."""
+    narrow.sign(build_decision(narrow, evil, "x@far.eu"), "eve")
+    subject = DecisionSubject("id", REQUEST_HASH, "core@lab.eu", (), ())
+    result = sign_decision(
+        narrow.signing("kay"), narrow.network.peers["scout"], subject, approve=yes
+    )
+    assert not result.already_signed
+    narrow.tick()
+    decision = get_authorization(narrow.network.peers["core"]).get_decision(
+        REQUEST_HASH, "core@lab.eu"
+    )
+    assert decision is not None
+    assert decision.decision == ("approve" if yes else "deny")
 
 
-@pytest.mark.parametrize("what", ["scope", "for ever", "long"])
-def test_a_steward_adds_his_name_to_no_other_yes(stewards: Stewards, what: str) -> None:
-    """ASK-3: what another one began is signed only if it says what his own would say."""
+@pytest.mark.parametrize("difference", ["scope", "for ever", "long"])
+def test_approve_does_not_cosign_pending_approval_with_broader_terms(
+    stewards: Stewards, difference: str
+) -> None:
+    """ASK-3."""
     stewards.rotate(("kay", "lee"), 2, "kay", "lee")
     now = stewards.network.clock.wall_ms()
-    until = {"for ever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[what]
-    scope = "*" if what == "scope" else "core@lab.eu"
+    until = {"for ever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[difference]
+    scope = "*" if difference == "scope" else "core@lab.eu"
     kay = stewards.signing("kay")
-    begun = stewards.sign_to_bytes(decision(stewards, "approve", scope, until=until), "lee")
-    part = verify_partial_document(begun, kay.load_catalog().trust)
+    pending = stewards.sign_to_bytes(build_decision(stewards, "approve", scope, until=until), "lee")
+    part = verify_partial_document(pending, kay.load_catalog().trust)
     steward_documents.publish_partial_document(stewards.network.memory, part)
-    with pytest.raises(WaitingError):  # it waits for lee to say the same
+    with pytest.raises(WaitingError):  # Lee has to sign the same terms.
         sign_decision(
             kay,
             stewards.network.peers["scout"],
-            DecisionSubject("id", OF, "core@lab.eu", (), ()),
+            DecisionSubject("id", REQUEST_HASH, "core@lab.eu", (), ()),
             approve=True,
         )
     stewards.tick()
     assert not get_authorization(stewards.network.peers["core"]).decisions
 
 
-def test_a_hidden_order_for_somebody_else_pauses_nobody(far: Stewards) -> None:
-    """HALT-7: who may halt one peer cannot pause others by the head of an order that is not."""
-    for scope, by, may_act in (
+def test_steward_with_narrow_scope_cannot_pause_others_with_fake_order_head(
+    narrow: Stewards,
+) -> None:
+    """HALT-7."""
+    for scope, signer, may_act in (
         ("x@far.eu", "eve", True),
         ("x@far.eu", "kay", False),
     ):
-        core = far.network.copy().peers["core"]
+        core = narrow.network.copy().peers["core"]
         head = DocumentHead(
-            network=far.network.network,
+            network=narrow.network.network,
             of="soma/order/1",
             scope=scope,
             number=0,
-            hash=canonical.sha256_hex(by.encode()),
+            hash=canonical.sha256_hex(signer.encode()),
         )
-        value = canonical.decode(sign_envelope(HEAD, wire.dump(head), [far.keys[by]]))
-        heard = find_unknown_heads(core, [value])
-        assert record_withheld(core, heard, {})  # and a person is told
+        value = canonical.decode(sign_envelope(HEAD, wire.dump(head), [narrow.keys[signer]]))
+        heads = find_unknown_heads(core, [value])
+        assert record_withheld(core, heads, {})  # A problem is reported.
         assert get_authorization(core).may_act is may_act
 
 
-# ------------------------------------------------------------------------- floods that are valid
+# Floods of valid documents
 
 
-def counted(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> list[None]:
-    """One entry for each call of a function from now on."""
+def count_calls(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> list[None]:
+    """Patch a function, and return a list that gains one entry per call."""
     calls: list[None] = []
     real: Callable[..., Any] = getattr(module, name)
 
@@ -251,50 +279,52 @@ def counted(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> list[Non
     return calls
 
 
-@pytest.mark.parametrize("what", ["halt", "revocation"])
-def test_what_a_steward_of_one_place_signs_en_masse_costs_little(
-    far: Stewards, monkeypatch: pytest.MonkeyPatch, what: str
+@pytest.mark.parametrize("kind", ["halt", "revocation"])
+def test_flood_of_valid_documents_is_verified_in_linear_work(
+    narrow: Stewards, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    """What changes nobody's rights is learned without weighing all again, and verified once."""
-    far.sign(far.delegation("x@far.eu", "eve"), "kay")
-    far.tick()
+    """Documents that do not change trust must not trigger a full recomputation."""
+    narrow.sign(narrow.delegation("x@far.eu", "eve"), "kay")
+    narrow.tick()
     number = 80
-    for n in range(number):
-        key = canonical.encode_base64(n.to_bytes(32, "big"))
-        halt = what == "halt"
-        body = far.order("halt", "x@far.eu") if halt else far.revocation(key, "x@far.eu")
-        far.sign(body, "eve")
-    weighed = counted(monkeypatch, authorization, "ruling_of")
-    opened = counted(monkeypatch, known_module, "open_document")
-    far.network.tick("core")
-    assert len(weighed) < number / 4
-    known = far.signing("kay").load_catalog()
-    assert len(known.documents) > number
-    assert len(opened) < number * 5
+    for index in range(number):
+        key = canonical.encode_base64(index.to_bytes(32, "big"))
+        halt = kind == "halt"
+        body = narrow.order("halt", "x@far.eu") if halt else narrow.revocation(key, "x@far.eu")
+        narrow.sign(body, "eve")
+    recomputations = count_calls(monkeypatch, authorization, "compute_effective_documents")
+    verifications = count_calls(monkeypatch, catalog_module, "verify_document")
+    narrow.network.tick("core")
+    assert len(recomputations) < number / 4
+    catalog = narrow.signing("kay").load_catalog()
+    assert len(catalog.documents) > number
+    assert len(verifications) < number * 5
 
 
-def test_a_revocation_by_the_root_counts_before_those_of_whom_it_names(stewards: Stewards) -> None:
-    """AUTH-19: whoever reads all at once takes nothing from a key that the root's took away."""
-    name = min(stewards.keys, key=lambda one: stewards.keys[one].key)
-    assert name != "kay"  # its documents come before hers by their bytes
+def test_catalog_applies_root_revocation_before_those_signed_by_revoked_key(
+    stewards: Stewards,
+) -> None:
+    """AUTH-19."""
+    name = min(stewards.keys, key=lambda steward: stewards.keys[steward].key)
+    assert name != "kay"  # Its documents sort before kay's.
     stewards.sign(stewards.delegation("lab.eu", name), "kay")
-    gone = stewards.sign(stewards.revocation(stewards.keys[name].key), "kay")
+    by_root = stewards.sign(stewards.revocation(stewards.keys[name].key), "kay")
     later = {
-        stewards.sign(stewards.revocation(stewards.keys[one].key, "lab.eu"), name)
-        for one in ("eve", "fay", "ned", "ola")
+        stewards.sign(stewards.revocation(stewards.keys[steward].key, "lab.eu"), name)
+        for steward in ("eve", "fay", "ned", "ola")
     }
-    known = stewards.signing("kay").load_catalog()
-    assert gone in known.documents
-    assert not later & known.documents.keys()
+    catalog = stewards.signing("kay").load_catalog()
+    assert by_root in catalog.documents
+    assert not later & catalog.documents.keys()
 
 
-# ------------------------------------------------------------------------------- what is told
+# Re-signing, audit and display
 
 
-def test_a_no_of_whoever_left_is_signed_again(stewards: Stewards) -> None:
-    """AUTH-23: a veto stays with those who know it, so newcomers must find one that verifies."""
+def test_veto_is_reissued_for_newcomers_when_its_signer_is_revoked(stewards: Stewards) -> None:
+    """AUTH-23."""
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
-    stewards.sign(decision(stewards, "deny", "lab.eu"), "eve")
+    stewards.sign(build_decision(stewards, "deny", "lab.eu"), "eve")
     stewards.tick()
     revoke_key(stewards.signing("kay"), stewards.keys["eve"].key, "*", "she left us")
     stewards.network.add_peer("smith")
@@ -302,12 +332,12 @@ def test_a_no_of_whoever_left_is_signed_again(stewards: Stewards) -> None:
     stewards.tick()
     assert {
         name: get_vetoed_hashes(peer) for name, peer in stewards.network.peers.items()
-    } == dict.fromkeys(("core", "scout", "smith"), frozenset({OF}))
+    } == dict.fromkeys(("core", "scout", "smith"), frozenset({REQUEST_HASH}))
 
 
 @pytest.mark.parametrize("folder", ["charter", "orders"])
-def test_parts_are_not_hidden_behind_a_crowd(stewards: Stewards, folder: str) -> None:
-    """LAYOUT-11: what waits for a steward is found among files that only have such names."""
+def test_pending_document_is_found_among_junk_part_files(stewards: Stewards, folder: str) -> None:
+    """LAYOUT-11."""
     start = "1.charter.00000000" if folder == "charter" else "0" * 16
     for number in range(steward_documents.MAX_LISTED_NAMES):
         stewards.network.memory.write(f"{folder}/{start}.{number:08x}.sig", b"x")
@@ -316,13 +346,13 @@ def test_parts_are_not_hidden_behind_a_crowd(stewards: Stewards, folder: str) ->
     with pytest.raises(WaitingError):
         stewards.signing("max").sign(stewards.charter(scope="lab.eu"))
     assert len(list_pending_rows(stewards.signing("ned"))) == 1
-    assert [one.waits_for for one in cosign_pending(stewards.signing("ned"))] == [None]
+    assert [result.waits_for for result in cosign_pending(stewards.signing("ned"))] == [None]
     sign_halt(kay, "*", "")
     assert set(stewards.tick().values()) == {"paused"}
 
 
-def test_the_history_does_not_believe_a_withdrawn_key(stewards: Stewards) -> None:
-    """What peers refuse is not shown as in force because a former root would have let it."""
+def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Stewards) -> None:
+
     stewards.rotate(("kay", "lee"), 1, "kay")
     stewards.rotate(("kay",), 1, "kay")
     stewards.tick()
@@ -330,7 +360,7 @@ def test_the_history_does_not_believe_a_withdrawn_key(stewards: Stewards) -> Non
     network = stewards.network
     signed = {
         stewards.sign(stewards.revocation(core.signer.key), "lee"),
-        stewards.sign(decision(stewards, "deny", "*"), "lee"),
+        stewards.sign(build_decision(stewards, "deny", "*"), "lee"),
         stewards.sign(stewards.order("halt"), "lee"),
     }
     stewards.tick()
@@ -341,20 +371,24 @@ def test_the_history_does_not_believe_a_withdrawn_key(stewards: Stewards) -> Non
     assert {states[digest] for digest in homes.get_documents(core)} == {"in force", "superseded"}
 
 
-def test_who_votes_is_not_left_to_a_withdrawn_key(stewards: Stewards) -> None:
-    """AUTH-17: of two rosters of one number those decide whose stewards may still name them."""
-    number, mine = stewards.last["soma/roster/1", "lab.eu"]
+def test_electorate_ignores_conflicting_roster_of_revoked_steward(stewards: Stewards) -> None:
+    """AUTH-17."""
+    number, genuine = stewards.last["soma/roster/1", "lab.eu"]
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
-    first = next(d for d in stewards.network.signing.archive if (d.type, d.number) == (ROSTER, 1))
-    hers = (Member(name="core", keys=(MemberKey(key=stewards.keys["eve"].key),)),)
-    same: dict[str, Any] = {"version": number, "prev": first.digest, "members": hers}
+    first = next(
+        document
+        for document in stewards.network.signing.archive
+        if (document.type, document.number) == (ROSTER, 1)
+    )
+    forged_members = (Member(name="core", keys=(MemberKey(key=stewards.keys["eve"].key),)),)
+    fields: dict[str, Any] = {"version": number, "prev": first.digest, "members": forged_members}
     forged = next(
         data
-        for at in count()
+        for signed_ms in count()
         if get_path_and_digest(
-            data := stewards.sign_to_bytes(stewards.roster(at=at, **same), "eve")
+            data := stewards.sign_to_bytes(stewards.roster(at=signed_ms, **fields), "eve")
         )[1]
-        < mine
+        < genuine
     )
     stewards.publish(forged)
     stewards.tick()
@@ -365,24 +399,24 @@ def test_who_votes_is_not_left_to_a_withdrawn_key(stewards: Stewards) -> None:
     for peer in stewards.network.peers.values():
         electors = get_electors(peer, number)
         assert electors is not None
-        assert electors.digest == mine
+        assert electors.digest == genuine
 
 
-def test_a_steward_sees_also_what_no_version_knows() -> None:
-    """ASK-8: who asks may put more into an item than is shown of others; that goes out as well."""
+def test_request_preview_shows_unknown_fields_of_the_item() -> None:
+    """The requester could otherwise smuggle data past the steward (ASK-8)."""
     head = ItemHead(author="core@lab.eu", kind="note", salt="a" * 26, at=1)
     item = canonical.decode(build_item(head, Note(text="hello")).data)
     item["more"] = "first"
     item["body"] |= {"more": "second", "because": "fourth", "files": "fifth"}
-    item["attachments"] = [{"sha256": OF, "size": 1, "name": "x", "more": "third"}]
+    item["attachments"] = [{"sha256": REQUEST_HASH, "size": 1, "name": "x", "more": "third"}]
     body = Request(audience="all", item=item, until=5)
-    asked = parse_request(body, "0" * 64, "core@lab.eu")
-    quoted = "\n".join(_quote_item(asked.item))
+    request = parse_request(body, "0" * 64, "core@lab.eu")
+    quoted = "\n".join(_quote_item(request.item))
     assert all(word in quoted for word in ("hello", "first", "second", "third", "fourth", "fifth"))
 
 
-def voided(stewards: Stewards) -> list[frozenset[tuple[str, str]]]:
-    """Which keys count for nothing where, as each peer has it."""
+def list_revoked_by_peer(stewards: Stewards) -> list[frozenset[tuple[str, str]]]:
+    """Return the revoked keys and scopes according to each peer."""
     peers = stewards.network.peers.values()
     return [
         load_effective_documents(peer.home, stewards.network.network).trust.revoked
@@ -390,8 +424,10 @@ def voided(stewards: Stewards) -> list[frozenset[tuple[str, str]]]:
     ]
 
 
-def test_a_revoked_steward_revokes_nobody_whoever_reads_it_first(stewards: Stewards) -> None:
-    """AUTH-19: also for who read what she signed before he read that she was revoked."""
+def test_revocation_signed_by_revoked_steward_is_void_in_any_arrival_order(
+    stewards: Stewards,
+) -> None:
+    """AUTH-19."""
     network = stewards.network
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
     network.tick("core")
@@ -405,27 +441,31 @@ def test_a_revoked_steward_revokes_nobody_whoever_reads_it_first(stewards: Stewa
     stewards.publish(stewards.sign_to_bytes(evil, "eve"))
     stewards.tick()
     stewards.tick()
-    assert set(voided(stewards)) == {frozenset({(revoked.key, revoked.scope)})}
+    assert set(list_revoked_by_peer(stewards)) == {frozenset({(revoked.key, revoked.scope)})}
 
 
 @pytest.mark.parametrize("first", ["eve", "fay"])
-def test_two_stewards_who_revoke_each_other_are_both_revoked(
+def test_mutual_revocation_revokes_both_stewards_in_any_arrival_order(
     stewards: Stewards, first: str
 ) -> None:
-    """AUTH-19: in whatever order peers hear of it; who is above them makes stewards anew."""
+    """AUTH-19."""
     network = stewards.network
     other = "fay" if first == "eve" else "eve"
     stewards.sign(stewards.delegation("lab.eu", "eve", "fay"), "kay")
     stewards.tick()
-    one = stewards.sign_to_bytes(stewards.revocation(stewards.keys[other].key, "lab.eu"), first)
-    two = stewards.sign_to_bytes(stewards.revocation(stewards.keys[first].key, "lab.eu"), other)
-    path = stewards.publish(one)
+    revocation = stewards.sign_to_bytes(
+        stewards.revocation(stewards.keys[other].key, "lab.eu"), first
+    )
+    counter_revocation = stewards.sign_to_bytes(
+        stewards.revocation(stewards.keys[first].key, "lab.eu"), other
+    )
+    path = stewards.publish(revocation)
     network.tick("core")
     network.memory.remove(path)
-    stewards.publish(two)
+    stewards.publish(counter_revocation)
     network.tick("scout")
-    stewards.publish(one)
+    stewards.publish(revocation)
     stewards.tick()
     stewards.tick()
     both = frozenset((stewards.keys[name].key, "lab.eu") for name in ("eve", "fay"))
-    assert set(voided(stewards)) == {both}
+    assert set(list_revoked_by_peer(stewards)) == {both}

@@ -1,4 +1,4 @@
-"""What a steward is about to sign, in plain words: nothing left out, and every widening marked."""
+"""Tests for the preview shown before signing: it is complete and warns of added permissions."""
 
 from __future__ import annotations
 
@@ -65,19 +65,20 @@ BODIES: tuple[StewardBody, ...] = (
 )
 
 
-def changes(new: StewardBody, old: StewardBody) -> list[str]:
-    """What is said but for the first line."""
+def describe_changes(new: StewardBody, old: StewardBody) -> list[str]:
+    """Return the description of a change without its title line."""
     return describe_document(new, old)[1:]
 
 
-def warned(lines: list[str]) -> list[str]:
+def list_warnings(lines: list[str]) -> list[str]:
+    """Return the warning lines without their prefix."""
     return [line.removeprefix(WARNING) for line in lines if line.startswith(WARNING)]
 
 
-# --------------------------------------------------------------------------- nothing left out
+# Completeness
 
-UNSAID = {"type", "network", "at", "salt", "prev"}
-OTHERWISE: dict[str, Any] = {
+OMITTED_FIELDS = {"type", "network", "at", "salt", "prev"}
+ALTERNATIVE_VALUES: dict[str, Any] = {
     "key": LIBRARIAN.key,
     "encryption": LIBRARIAN.key,
     "state": "retired",
@@ -97,18 +98,18 @@ OTHERWISE: dict[str, Any] = {
 }
 
 
-def otherwise(part: Any) -> Iterator[tuple[str, Any]]:
-    """A part of a document, each of its members once with another value, whatever it is in."""
+def iter_variants(part: Any) -> Iterator[tuple[str, Any]]:
+    """Yield copies of a document that each differ in one field, including nested ones."""
     for field in fields(part):
         value = getattr(part, field.name)
-        if field.name in UNSAID:
+        if field.name in OMITTED_FIELDS:
             continue
         if isinstance(value, tuple) and value and is_dataclass(value[0]):
-            for name, other in otherwise(value[0]):
-                yield f"{field.name}.{name}", replace(part, **{field.name: (other, *value[1:])})
+            for name, variant in iter_variants(value[0]):
+                yield f"{field.name}.{name}", replace(part, **{field.name: (variant, *value[1:])})
             yield field.name, replace(part, **{field.name: value[1:]})
-        elif field.name in OTHERWISE:
-            yield field.name, replace(part, **{field.name: OTHERWISE[field.name]})
+        elif field.name in ALTERNATIVE_VALUES:
+            yield field.name, replace(part, **{field.name: ALTERNATIVE_VALUES[field.name]})
         elif isinstance(value, int):
             yield field.name, replace(part, **{field.name: value + 1})
         elif isinstance(value, str):
@@ -118,29 +119,29 @@ def otherwise(part: Any) -> Iterator[tuple[str, Any]]:
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
-def test_nothing_that_a_document_says_is_left_out(body: StewardBody) -> None:
-    """GOAL-3: but times of signing, salts and hashes of former versions."""
-    assert {type(one) for one in BODIES} == set(BODY_TYPES.values())
+def test_description_changes_when_any_document_field_changes(body: StewardBody) -> None:
+    """Signing times, salts and predecessor hashes are exempt (GOAL-3)."""
+    assert {type(entry) for entry in BODIES} == set(BODY_TYPES.values())
     lines = describe_document(body)
     assert not [line for line in lines if "\n" in line]
-    said = dict(otherwise(body))
-    assert {name.partition(".")[0] for name in said} >= {
-        one.name for one in fields(body) if one.name not in {*UNSAID, "ms", "reused"}
+    variants = dict(iter_variants(body))
+    assert {name.partition(".")[0] for name in variants} >= {
+        entry.name for entry in fields(body) if entry.name not in {*OMITTED_FIELDS, "ms", "reused"}
     }
-    for name, other in said.items():
-        if other == body or getattr(other, "fault", lambda: None)():
+    for name, variant in variants.items():
+        if variant == body or getattr(variant, "find_inconsistency", lambda: None)():
             continue
-        assert describe_document(other) != lines, name
+        assert describe_document(variant) != lines, name
         if hasattr(body, "version") and name not in ("version", "scope", "cluster"):
-            assert changes(other, body) != changes(body, body), name
+            assert describe_changes(variant, body) != describe_changes(body, body), name
 
 
-def test_texts_of_others_stay_on_their_line() -> None:
+def test_newlines_in_charter_texts_cannot_forge_description_lines() -> None:
     body = replace(CHARTER, goals=(Goal(id="a", text="A.\nvalue: B."),), values=("C.\n\nD.",))
     assert describe_document(body)[1:] == ["goal a: A. value: B.", "value: C. D."]
 
 
-def test_a_new_version_is_told_by_its_differences() -> None:
+def test_new_version_is_described_by_its_differences() -> None:
     new = replace(
         FULL,
         version=2,
@@ -155,38 +156,43 @@ def test_a_new_version_is_told_by_its_differences() -> None:
         "new: value: Kindness.",
         "new: rule 1: anything: needs approval",
     ]
-    assert "gone: value: Kindness." in changes(FULL, new)
-    (turned,) = changes(replace(new, policy=new.policy[::-1]), new)
-    assert "another order" in turned
-    assert changes(replace(FULL, version=2), FULL) == ["it says the same as version 1"]
-    assert describe_document(replace(ROSTER, members=()))[1:] == ["it says nothing yet"]
+    assert "removed: value: Kindness." in describe_changes(FULL, new)
+    (reordered,) = describe_changes(replace(new, policy=new.policy[::-1]), new)
+    assert "order of the entries" in reordered
+    assert describe_changes(replace(FULL, version=2), FULL) == ["no changes from version 1"]
+    assert describe_document(replace(ROSTER, members=()))[1:] == ["the document is empty"]
 
 
-def test_two_of_one_name_are_told_apart() -> None:
-    """Else a role could go from one to the other unseen."""
-    twins = (Steward(name="ada", key=STEWARD.key), Steward(name="ada", key=DEPUTY.key))
-    one, two = (
-        replace(ROOT, version=2, stewards=twins, roles=(Role(role="root", keys=(key,)),))
+def test_moving_role_between_stewards_with_same_name_warns() -> None:
+
+    namesakes = (Steward(name="ada", key=STEWARD.key), Steward(name="ada", key=DEPUTY.key))
+    first, second = (
+        replace(ROOT, version=2, stewards=namesakes, roles=(Role(role="root", keys=(key,)),))
         for key in BOTH
     )
-    assert len(warned(changes(two, one))) == 1
+    assert len(list_warnings(describe_changes(second, first))) == 1
 
 
-# ------------------------------------------------------------------------- what allows more
+# Warnings
 
 
-def root(*keys: str, threshold: int = 1) -> StewardBody:
+def make_root(*keys: str, threshold: int = 1) -> StewardBody:
+    """Build a root whose `root` role has these keys."""
     return replace(ROOT, version=2, roles=(Role(role="root", keys=keys, threshold=threshold),))
 
 
-def roster(*keys: MemberKey, **more: Any) -> StewardBody:
-    return replace(ROSTER, members=(Member(name="core", keys=keys, **more),))
+def make_roster(*keys: MemberKey, **fields: Any) -> StewardBody:
+    """Build a roster whose only member has these keys."""
+    return replace(ROSTER, members=(Member(name="core", keys=keys, **fields),))
 
 
-def charter(*rules: str, **more: Any) -> Charter:
-    parts = (one.split() for one in rules)
-    policy = tuple(Rule(effect=effect, kind=kind, verdict=word) for effect, kind, word in parts)
-    return replace(CHARTER, policy=policy, **more)
+def make_charter(*rules: str, **fields: Any) -> Charter:
+    """Build a charter from rules written as "EFFECT KIND VERDICT"."""
+    parts = (rule.split() for rule in rules)
+    policy = tuple(
+        Rule(effect=effect, kind=kind, verdict=verdict) for effect, kind, verdict in parts
+    )
+    return replace(CHARTER, policy=policy, **fields)
 
 
 ACTIVE = MemberKey(key=CORE.key)
@@ -195,56 +201,65 @@ STOLEN = replace(ACTIVE, state="compromised")
 
 
 @pytest.mark.parametrize(
-    ("less", "more"),
+    ("stricter", "looser"),
     [
-        (root(*BOTH, threshold=2), root(*BOTH)),
-        (root(STEWARD.key), root(*BOTH)),
-        (root(STEWARD.key), root(DEPUTY.key)),
+        (make_root(*BOTH, threshold=2), make_root(*BOTH)),
+        (make_root(STEWARD.key), make_root(*BOTH)),
+        (make_root(STEWARD.key), make_root(DEPUTY.key)),
         (replace(ROOT, stewards=ROOT.stewards[:1]), ROOT),
         (replace(ROOT, until=AT), replace(ROOT, until=None)),
         (replace(DELEGATION, roles=("roster",)), DELEGATION),
         (replace(DELEGATION, roles=()), DELEGATION),
         (replace(DELEGATION, members_max=5), DELEGATION),
         (replace(DELEGATION, until=AT), replace(DELEGATION, until=AT + 1_000_000)),
-        (roster(STOLEN), roster(RETIRED)),
-        (roster(STOLEN), roster(ACTIVE)),
-        (roster(RETIRED), roster(ACTIVE)),
-        (roster(ACTIVE), roster(ACTIVE, roles=("steward",))),
-        (charter(), charter(votable=(VOTABLE,))),
-        (charter("publish insight approve"), charter()),
-        (charter("publish insight forbidden"), charter("publish insight notice")),
-        (charter("* * forbidden"), charter("* * approve")),
-        (charter("* * approve"), charter("send note free", "* * approve")),
-        (charter("* note forbidden"), charter("send note forbidden")),
-        (charter("send * later"), charter("send * free")),  # an unknown verdict forbids
-        # of several that fit the first holds: the order alone can widen
-        (charter("send * forbidden", "* * free"), charter("* * free", "send * forbidden")),
-        (charter(budgets=(BUDGET,)), charter()),
-        (charter(budgets=(BUDGET,)), charter(budgets=(replace(BUDGET, amount=31),))),
-        (charter(budgets=(BUDGET,)), charter(budgets=(replace(BUDGET, ms=3_599_999),))),
-        (charter(budgets=(BUDGET,)), charter(budgets=(replace(BUDGET, ms=0, amount=1),))),
-        (charter(budgets=(BUDGET,)), charter(budgets=(replace(BUDGET, what="publish"),))),
+        (make_roster(STOLEN), make_roster(RETIRED)),
+        (make_roster(STOLEN), make_roster(ACTIVE)),
+        (make_roster(RETIRED), make_roster(ACTIVE)),
+        (make_roster(ACTIVE), make_roster(ACTIVE, roles=("steward",))),
+        (make_charter(), make_charter(votable=(VOTABLE,))),
+        (make_charter("publish insight approve"), make_charter()),
+        (make_charter("publish insight forbidden"), make_charter("publish insight notice")),
+        (make_charter("* * forbidden"), make_charter("* * approve")),
+        (make_charter("* * approve"), make_charter("send note free", "* * approve")),
+        (make_charter("* note forbidden"), make_charter("send note forbidden")),
+        (make_charter("send * later"), make_charter("send * free")),  # An unknown verdict forbids.
+        # The first matching rule applies, so reordering alone can allow more.
+        (
+            make_charter("send * forbidden", "* * free"),
+            make_charter("* * free", "send * forbidden"),
+        ),
+        (make_charter(budgets=(BUDGET,)), make_charter()),
+        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, amount=31),))),
+        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, ms=3_599_999),))),
+        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, ms=0, amount=1),))),
+        (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, what="publish"),))),
     ],
 )
-def test_what_allows_more_is_marked_and_what_allows_less_is_not(
-    less: StewardBody, more: StewardBody
+def test_added_permission_warns_and_removed_permission_does_not(
+    stricter: StewardBody, looser: StewardBody
 ) -> None:
-    assert warned(changes(more, less))
-    assert not warned(changes(less, more)) or more == root(DEPUTY.key) or "budgets" in repr(less)
+    assert list_warnings(describe_changes(looser, stricter))
+    assert (
+        not list_warnings(describe_changes(stricter, looser))
+        or looser == make_root(DEPUTY.key)
+        or "budgets" in repr(stricter)
+    )
 
 
-def test_another_votes_roster_is_marked_too() -> None:
-    other = charter(votable=(replace(VOTABLE, roster=5),))
-    assert warned(changes(other, charter(votable=(VOTABLE,))))
+def test_changing_roster_of_voters_warns() -> None:
+    other = make_charter(votable=(replace(VOTABLE, roster=5),))
+    assert list_warnings(describe_changes(other, make_charter(votable=(VOTABLE,))))
 
 
-def test_two_who_must_sign_together_are_no_more_than_one_of_them() -> None:
-    assert not warned(changes(root(*BOTH, threshold=2), root(STEWARD.key)))
+def test_adding_steward_while_raising_threshold_does_not_warn() -> None:
+    assert not list_warnings(
+        describe_changes(make_root(*BOTH, threshold=2), make_root(STEWARD.key))
+    )
 
 
-def test_who_gets_rights_for_the_first_time_is_marked_but_not_who_founds_a_network() -> None:
-    assert warned(describe_document(DELEGATION))
-    assert not warned(describe_document(ROOT))
+def test_first_delegation_warns_but_first_root_does_not() -> None:
+    assert list_warnings(describe_document(DELEGATION))
+    assert not list_warnings(describe_document(ROOT))
 
 
 @pytest.mark.parametrize(
@@ -252,58 +267,69 @@ def test_who_gets_rights_for_the_first_time_is_marked_but_not_who_founds_a_netwo
     [
         replace(BUDGET, amount=29),
         replace(BUDGET, ms=3_600_001),
-        Budget(what="send", amount=15, ms=1_800_000),  # twice 15 in an hour
+        Budget(what="send", amount=15, ms=1_800_000),  # At most 30 per hour.
     ],
 )
-def test_a_stricter_limit_is_not_marked(budget: Budget) -> None:
-    assert not warned(changes(charter(budgets=(budget,)), charter(budgets=(BUDGET,))))
+def test_stricter_budget_does_not_warn(budget: Budget) -> None:
+    assert not list_warnings(
+        describe_changes(make_charter(budgets=(budget,)), make_charter(budgets=(BUDGET,)))
+    )
 
 
-def test_a_warning_comes_exactly_where_the_policy_itself_is_milder() -> None:
-    """By `Policy.rule`, for every pair of two rules out of a small world."""
-    world = [
+def test_warning_appears_exactly_when_policy_becomes_less_strict() -> None:
+    """Compare with `Policy.evaluate` for many pairs of two-rule charters."""
+    all_rules = [
         f"{effect} {kind} {verdict}"
         for effect in ("*", "send")
         for kind in ("*", "note")
         for verdict in ("free", "notice", "forbidden")
     ]
-    lists = [(one, two) for one in world for two in world]
+    lists = [(first, second) for first in all_rules for second in all_rules]
     cases = [(effect, kind) for effect in ("send", "publish") for kind in ("note", "insight")]
     seen = set()
     for old in lists[::5]:
         for new in lists[::7]:
-            before, after = (Policy((charter(*rules),)) for rules in (old, new))
+            before, after = (Policy((make_charter(*rules),)) for rules in (old, new))
             milder = any(
                 STRICTNESS.index(after.evaluate(*case).verdict)
                 < STRICTNESS.index(before.evaluate(*case).verdict)
                 for case in cases
             )
-            assert bool(warned(changes(charter(*new), charter(*old)))) is milder
+            assert (
+                bool(list_warnings(describe_changes(make_charter(*new), make_charter(*old))))
+                is milder
+            )
             seen.add(milder)
     assert seen == {True, False}
 
 
-def test_what_binds_nothing_is_marked() -> None:
-    slips = charter("pubish * forbidden", "publish insigt forbidden")
-    slips = replace(slips, budgets=(replace(BUDGET, what="sned"), replace(BUDGET, what="tokens")))
-    found = warned(describe_document(slips))
-    assert [word for word in ("pubish", "insigt", "sned") if word in " ".join(found)]
-    assert len(found) == 3
-    assert not warned(describe_document(charter("carry insight forbidden"))), "links obey that"
+def test_misspelled_effect_kind_or_budget_warns() -> None:
+    misspelled = make_charter("pubish * forbidden", "publish insigt forbidden")
+    misspelled = replace(
+        misspelled, budgets=(replace(BUDGET, what="sned"), replace(BUDGET, what="tokens"))
+    )
+    warnings = list_warnings(describe_document(misspelled))
+    assert [word for word in ("pubish", "insigt", "sned") if word in " ".join(warnings)]
+    assert len(warnings) == 3
+    assert not list_warnings(describe_document(make_charter("carry insight forbidden"))), (
+        "bridges enforce the carry effect"
+    )
 
 
-# ------------------------------------------------------------------------------- by its name
+# Labels and previous versions
 
 
-def made(body: StewardBody) -> verify.StewardDocument:
+def sign_document(body: StewardBody) -> verify.StewardDocument:
+    """Sign and verify a document as the sample steward."""
     return verify.verify_document(verify.sign_document(body, NETWORK, STEWARD), TRUST)
 
 
-def test_keys_and_orders_are_called_by_what_they_are() -> None:
-    documents = [made(ROSTER), made(HALT)]
+def test_description_names_the_keys_orders_and_requests_it_refers_to() -> None:
+    documents = [sign_document(ROSTER), sign_document(HALT)]
     revoked = replace(REVOCATION, key=CORE.key, because="stolen")
     assert describe_new_version(revoked, documents)[0] == (
-        f"revokes the key {format_key_fingerprint(CORE.key)} of core@lab.eu for the whole network: stolen"
+        f"revokes the key {format_key_fingerprint(CORE.key)} of core@lab.eu"
+        " for the whole network: stolen"
     )
     resume = replace(HALT, order="resume", scope="*", because="", lifts=(documents[1].digest, HASH))
     assert describe_new_version(resume, documents) == [
@@ -314,15 +340,22 @@ def test_keys_and_orders_are_called_by_what_they_are() -> None:
     denied = replace(DECISION, decision="deny", because="too dear")
     assert describe_new_version(
         denied, documents, labels={DECISION.of: "the message 6mzn53hr"}
-    ) == ["denies for core@lab.eu: too dear", "it is the message 6mzn53hr"]
+    ) == ["denies a request for core@lab.eu: too dear", "subject: the message 6mzn53hr"]
 
 
-def test_the_last_version_of_its_type_and_scope_is_what_a_document_is_measured_by() -> None:
+def test_document_is_compared_with_previous_version_of_same_type_and_scope() -> None:
     second = replace(FULL, version=2, prev=HASH, goals=())
-    documents = [made(FULL), made(second), made(replace(FULL, scope="eu")), made(ROSTER)]
+    documents = [
+        sign_document(FULL),
+        sign_document(second),
+        sign_document(replace(FULL, scope="eu")),
+        sign_document(ROSTER),
+    ]
     third = replace(second, version=3, goals=(Goal(id="new", text="New."),))
     assert describe_new_version(third, documents)[1:] == ["new: goal new: New."]
     assert describe_new_version(replace(FULL, scope="us"), documents) == describe_document(
         replace(FULL, scope="us")
     )
-    assert describe_new_version(ROSTER, documents) == describe_document(ROSTER), "never by itself"
+    assert describe_new_version(ROSTER, documents) == describe_document(ROSTER), (
+        "not compared with itself"
+    )

@@ -23,11 +23,11 @@ def kay(tmp_path: Path) -> PeerCli:
     return steward
 
 
-def invite(steward: PeerCli, name: str) -> str:
+def invite_peer(steward: PeerCli, name: str) -> str:
     return str(steward("invite", name, "--json").json["code"])
 
 
-def join(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
+def join_with_code(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
     machine = create_machine(steward.base, home)
     machine("join", str(share or steward.share), "--code", code, "--every", "never")
     return machine
@@ -56,8 +56,8 @@ def hide_steward(tmp_path: Path) -> PeerCli:
 @pytest.mark.parametrize("destination", ["folder", "nats"])
 def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destination: str) -> None:
     """JOIN-10."""
-    codes = {name: invite(kay, name) for name in ("ann", "bob", "late")}
-    machines = {name: join(kay, codes[name], name) for name in ("ann", "bob")}
+    codes = {name: invite_peer(kay, name) for name in ("ann", "bob", "late")}
+    machines = {name: join_with_code(kay, codes[name], name) for name in ("ann", "bob")}
     machines["ann"]("tick")
     kay("tick")
     before = get_fingerprints(kay)
@@ -70,7 +70,7 @@ def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destin
     after = get_fingerprints(kay)
     assert {name for name in before if before[name] != after[name]} == {"ann", "bob"}
 
-    machines["late"] = join(kay, codes["late"], "late")
+    machines["late"] = join_with_code(kay, codes["late"], "late")
     for machine in machines.values():
         machine("tick")
     kay("goal", "add", "next", "Anything.")
@@ -86,7 +86,7 @@ def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
     kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-10: the steward who moves the folder may not be the one who invited."""
-    ann = join(kay, invite(kay, "ann"), "ann")
+    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
     invitations.rename(tmp_path / "invitations")
     kay("network", "move", "new")
@@ -101,8 +101,8 @@ def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
     kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
-    invite(kay, "absent")
-    ann = join(kay, invite(kay, "ann"), "ann")
+    invite_peer(kay, "absent")
+    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     steward = hide_steward(tmp_path)
     [invitations] = tmp_path.glob("keys/stewards/*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
@@ -111,17 +111,17 @@ def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
     ann("tick")
 
 
-def test_used_code_gives_a_second_home_nothing_after_a_move(kay: PeerCli, tmp_path: Path) -> None:
+def test_reusing_code_after_a_move_locks_out_the_second_home(kay: PeerCli, tmp_path: Path) -> None:
     """JOIN-7, JOIN-9, JOIN-10."""
-    code = invite(kay, "ann")
-    join(kay, code, "ann")
+    code = invite_peer(kay, "ann")
+    join_with_code(kay, code, "ann")
     [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
     invitations.rename(tmp_path / "invitations")
     kay("network", "move", "new")
     (tmp_path / "invitations").rename(invitations)
 
     create_machine(tmp_path, "thief")("join", str(kay.share), "--code", code, code=6)
-    thief = join(kay, code, "thief", tmp_path / "new")
+    thief = join_with_code(kay, code, "thief", tmp_path / "new")
     kay("goal", "add", "next", "Anything.")
     assert "ann" not in get_fingerprints(kay)
     thief("tick", code=6)
@@ -129,10 +129,10 @@ def test_used_code_gives_a_second_home_nothing_after_a_move(kay: PeerCli, tmp_pa
 
 def test_invitation_is_closed_although_the_former_folder_is_gone(kay: PeerCli) -> None:
     """JOIN-10."""
-    code = invite(kay, "ann")
+    code = invite_peer(kay, "ann")
     kay("network", "move", "new")
     shutil.rmtree(kay.share)
-    join(kay, code, "ann", kay.base / "new")
+    join_with_code(kay, code, "ann", kay.base / "new")
     before = get_fingerprints(kay)["ann"]
     kay("goal", "add", "next", "Anything.")
     assert get_fingerprints(kay)["ann"] not in (before, None)
@@ -152,14 +152,14 @@ def test_pending_key_request_survives_a_move(kay: PeerCli) -> None:
 
 def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: PeerCli) -> None:
     """JOIN-11: a feed page, a message, a receipt and a heartbeat are under way."""
-    ann = join(kay, invite(kay, "ann"), "ann")
+    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     ann("tick")
     kay("tick")
     kay("send", "ann", "welcome")
     ann("share", "valves stick when cold")
     ann("tick")
     ann("send", "kay", "under way")
-    bob = join(kay, invite(kay, "bob"), "bob")
+    bob = join_with_code(kay, invite_peer(kay, "bob"), "bob")
     for machine in (kay, bob, ann) * 3:
         report = machine("tick", "--json").json
         assert (report["quarantined"], report["problems"]) == (0, [])
@@ -175,7 +175,7 @@ def test_invitation_key_signs_nothing_after_the_invitation_is_closed(
     kay: PeerCli, tmp_path: Path, new_epoch: bool
 ) -> None:
     """JOIN-11, PAGE-12: the forger signs in a copy of the folder that has the old roster."""
-    ann = join(kay, invite(kay, "ann"), "ann")
+    ann = join_with_code(kay, invite_peer(kay, "ann"), "ann")
     ann("tick")
     kay("tick")
     shutil.copytree(tmp_path / "ann", tmp_path / "forger")

@@ -1,4 +1,4 @@
-"""`peer network move`: a team goes on in another folder while it works, and nothing is lost."""
+"""Tests for `peer network move`, which moves a running cluster to another shared folder."""
 
 from __future__ import annotations
 
@@ -11,174 +11,183 @@ import pytest
 from peer.simulation.faulty_share import Killed
 from peer.stewards.move_network import move_network
 from soma_registry.folder import FolderShare
-from tests.cli.test_run import Running, eventually, messages, run
+from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.network import FolderNetwork
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.polling import wait_until
 
-Run = Callable[..., Running]
-__all__ = ["run"]
+Run = Callable[..., DaemonProcess]
+__all__ = ["start_daemon"]
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def texts(typist: PeerCli, name: str) -> list[str]:
-    return [one["text"] for one in typist("inbox", "--as", name, "--json").json]
+def list_inbox(cli: PeerCli, name: str) -> list[str]:
+    """Return the texts in a peer's inbox."""
+    return [message["text"] for message in cli("inbox", "--as", name, "--json").json]
 
 
-def behind(typist: PeerCli) -> list[str]:
-    found: list[str] = typist("network", "show", "--json").json["behind"]
-    return found
+def list_unmoved(cli: PeerCli) -> list[str]:
+    """Return the members that have not followed the move."""
+    names: list[str] = cli("network", "show", "--json").json["behind"]
+    return names
 
 
-def test_a_team_moves_there_and_back_and_every_message_arrives_once(typist: PeerCli) -> None:
+def test_messages_arrive_once_across_a_move_and_a_move_back(cli: PeerCli) -> None:
     """PLACE-1, PLACE-2."""
-    new = typist.base / "new"
-    old = typist.share
-    typist("send", "scout", "sent before", "--as", "core")
-    moved = typist("network", "move", str(new), "--json").json
+    new = cli.base / "new"
+    old = cli.share
+    cli("send", "scout", "sent before", "--as", "core")
+    moved = cli("network", "move", str(new), "--json").json
     assert moved == {"from": str(old), "to": str(new), "changed": True}
-    typist("send", "scout", "sent by one who has not heard of it", "--as", "librarian")
-    typist("tick", "--as", "core")
-    assert {"librarian", "scout"} <= set(behind(typist))
-    assert "core" not in behind(typist)
-    typist("send", "scout", "sent from the new place", "--as", "core")
-    typist.tick_all(3)
-    assert behind(typist) == []
+    cli("send", "scout", "sent by one who has not heard of it", "--as", "librarian")
+    cli("tick", "--as", "core")
+    assert {"librarian", "scout"} <= set(list_unmoved(cli))
+    assert "core" not in list_unmoved(cli)
+    cli("send", "scout", "sent from the new place", "--as", "core")
+    cli.tick_all(3)
+    assert list_unmoved(cli) == []
     shutil.rmtree(old)
-    typist.tick_all()
-    assert sorted(texts(typist, "scout")) == [
+    cli.tick_all()
+    assert sorted(list_inbox(cli, "scout")) == [
         "sent before",
         "sent by one who has not heard of it",
         "sent from the new place",
     ]
 
-    typist("tick", "--as", "core", "--network", str(old))  # as schedules go on to call it
-    assert typist("network", "move", str(old), "--json").json["changed"]
-    typist("send", "core", "sent on the way back", "--as", "scout")
-    typist.tick_all(3)
+    # Installed schedules keep using the old path.
+    cli("tick", "--as", "core", "--network", str(old))
+    assert cli("network", "move", str(old), "--json").json["changed"]
+    cli("send", "core", "sent on the way back", "--as", "scout")
+    cli.tick_all(3)
     shutil.rmtree(new)
-    typist.tick_all()
-    assert texts(typist, "core") == ["sent on the way back"]
-    assert len(texts(typist, "scout")) == 3
-    assert not typist("network", "move", str(old), "--json").json["changed"]
+    cli.tick_all()
+    assert list_inbox(cli, "core") == ["sent on the way back"]
+    assert len(list_inbox(cli, "scout")) == 3
+    assert not cli("network", "move", str(old), "--json").json["changed"]
 
 
-def test_who_has_no_such_path_stays_and_is_told_what_to_do(typist: PeerCli, tmp_path: Path) -> None:
-    """PLACE-1: a drive may be mounted elsewhere on another machine."""
-    new = typist.base / "new"
-    here = typist.base / "mounted elsewhere"
-    typist("network", "move", str(new))
-    new.rename(here)
-    typist("tick", "--as", "core")
-    said = typist("attention", "--as", "core").stdout
-    assert "the shared folder was moved to" in said
-    assert "peer join DIR --name core" in said
-    assert not (here / "peers" / "core").exists()
-    typist("join", str(here), "--name", "core")
-    typist("tick", "--as", "core")
-    assert (here / "peers" / "core" / "heartbeat.json").exists()
-    assert "was moved to" not in typist("attention", "--as", "core").stdout
+def test_peer_that_cannot_reach_new_folder_stays_and_gets_notice(
+    cli: PeerCli, tmp_path: Path
+) -> None:
+    """The drive may be mounted at a different path on another machine (PLACE-1)."""
+    new = cli.base / "new"
+    mount = cli.base / "mounted elsewhere"
+    cli("network", "move", str(new))
+    new.rename(mount)
+    cli("tick", "--as", "core")
+    output = cli("attention", "--as", "core").stdout
+    assert "the shared folder was moved to" in output
+    assert "peer join DIR --name core" in output
+    assert not (mount / "peers" / "core").exists()
+    cli("join", str(mount), "--name", "core")
+    cli("tick", "--as", "core")
+    assert (mount / "peers" / "core" / "heartbeat.json").exists()
+    assert "was moved to" not in cli("attention", "--as", "core").stdout
 
 
-def test_whoever_joins_in_the_old_place_is_in_the_new_one(typist: PeerCli) -> None:
-    new = typist.base / "new"
-    code = typist("invite", "late", "--json").json["code"]
-    typist("network", "move", str(new))
-    joined = typist("join", str(typist.share), "--code", code, env={"PEER_HOME": "other"}).stdout
+def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -> None:
+    new = cli.base / "new"
+    code = cli("invite", "late", "--json").json["code"]
+    cli("network", "move", str(new))
+    joined = cli("join", str(cli.share), "--code", code, env={"PEER_HOME": "other"}).stdout
     assert "late" in joined
     assert (new / "peers" / "late" / "card.json").exists()
-    assert "late" not in behind(typist)
+    assert "late" not in list_unmoved(cli)
 
 
-def test_who_runs_all_the_time_goes_on_in_the_new_place(typist: PeerCli, run: Run) -> None:
-    """PLACE-1: what is new there wakes it, although it was started with the old path."""
-    new = typist.base / "new"
-    resident = run("--as", "core", "--network", str(typist.share)).ready()
-    typist("network", "move", str(new))
-    eventually((new / "peers" / "core" / "heartbeat.json").exists)
-    typist("tick", "--as", "scout")
-    typist("send", "core", "awake?", "--as", "scout")
-    eventually(lambda: messages(typist, "core") == ["scout: awake?"])
-    assert resident.stop() == 0
+def test_running_daemon_follows_move_and_watches_new_folder(
+    cli: PeerCli, start_daemon: Run
+) -> None:
+    """PLACE-1."""
+    new = cli.base / "new"
+    daemon = start_daemon(cli, "--as", "core", "--network", str(cli.share)).wait_until_ready()
+    cli("network", "move", str(new))
+    wait_until((new / "peers" / "core" / "heartbeat.json").exists)
+    cli("tick", "--as", "scout")
+    cli("send", "core", "awake?", "--as", "scout")
+    wait_until(lambda: read_processed_texts(cli, "core") == ["scout: awake?"])
+    assert daemon.stop() == 0
 
 
-def test_a_folder_that_holds_something_else_is_refused_and_nothing_moves(typist: PeerCli) -> None:
-    full = typist.base / "full"
+def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> None:
+    full = cli.base / "full"
     full.mkdir()
     (full / "thesis.txt").write_text("mine")
-    assert "not empty" in typist("network", "move", str(full), code=2).stderr
-    assert "there is no folder" in typist("network", "move", "no/such/folder", code=5).stderr
-    assert "plain name" in typist("network", "move", "two\nlines", code=2).stderr
-    assert "would be deleted" in typist("network", "move", "share/new", code=2).stderr
-    typist.tick_all()
+    assert "not empty" in cli("network", "move", str(full), code=2).stderr
+    assert "does not exist" in cli("network", "move", "no/such/folder", code=5).stderr
+    assert "plain name" in cli("network", "move", "two\nlines", code=2).stderr
+    assert "would be deleted" in cli("network", "move", "share/new", code=2).stderr
+    cli.tick_all()
     assert not list(full.glob("peers"))
-    assert "followed" not in typist("network", "show").stdout
+    assert "followed" not in cli("network", "show").stdout
 
 
-def test_heartbeats_of_the_last_stay_are_not_taken_for_having_followed(typist: PeerCli) -> None:
-    typist("network", "move", "new")
-    typist.tick_all()
-    typist("network", "move", "share")
-    typist("tick", "--as", "core")
-    typist("invite", "late")  # a later members' list changes nothing about who is here
-    assert behind(typist) == ["late", "librarian", "scout"]
+def test_stale_heartbeats_in_reused_folder_do_not_count_as_having_moved(cli: PeerCli) -> None:
+    cli("network", "move", "new")
+    cli.tick_all()
+    cli("network", "move", "share")
+    cli("tick", "--as", "core")
+    cli("invite", "late")  # A later roster does not change who has moved.
+    assert list_unmoved(cli) == ["late", "librarian", "scout"]
 
 
-def test_who_slept_through_two_moves_needs_only_its_own_old_folder(typist: PeerCli) -> None:
-    keys = {"PEER_HOME": str(typist.base / "keys")}  # a steward in whose home nobody ticks
-    (typist.base / "keys").mkdir(mode=0o700)
-    (typist.home / "stewards").rename(typist.base / "keys" / "stewards")
-    for to in ("second", "third"):
-        typist("network", "move", to, env=keys)
-    shutil.rmtree(typist.base / "second")
-    typist.tick_all()
-    shutil.rmtree(typist.share)
-    assert "all have followed" in typist("network", "show", env=keys).stdout
+def test_peer_that_missed_two_moves_follows_from_its_original_folder(cli: PeerCli) -> None:
+    keys = {"PEER_HOME": str(cli.base / "keys")}  # A home without peers.
+    (cli.base / "keys").mkdir(mode=0o700)
+    (cli.home / "stewards").rename(cli.base / "keys" / "stewards")
+    for destination in ("second", "third"):
+        cli("network", "move", destination, env=keys)
+    shutil.rmtree(cli.base / "second")
+    cli.tick_all()
+    shutil.rmtree(cli.share)
+    assert "all peers have followed" in cli("network", "show", env=keys).stdout
 
 
 @pytest.mark.parametrize("writes", range(6))
-def test_a_move_that_was_killed_is_finished_by_the_same_command(
+def test_interrupted_move_is_completed_by_repeating_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:
     network = FolderNetwork(tmp_path, ("core",))
     new = tmp_path / "new"
-    place = FolderShare.write
-    left = list(range(writes))
+    real_write = FolderShare.write
+    remaining = list(range(writes))
 
-    def dying(share: FolderShare, path: str, data: bytes) -> None:
-        if not left:
+    def write_or_crash(share: FolderShare, path: str, data: bytes) -> None:
+        if not remaining:
             raise Killed
-        left.pop()
-        place(share, path, data)
+        remaining.pop()
+        real_write(share, path, data)
 
     with monkeypatch.context() as patch:
-        patch.setattr(FolderShare, "place", dying)
+        patch.setattr(FolderShare, "write", write_or_crash)
         with pytest.raises(Killed):
             move_network(network.signing(), str(new))
     move_network(network.signing(), str(new))
-    shutil.rmtree(Path(network.home, "stewards"))  # others have only the old folder to tell them
+    # The peer must learn of the move from the old folder.
+    shutil.rmtree(Path(network.home, "stewards"))
     network.tick("core")
     network.close()
     assert (new / "peers" / "core" / "heartbeat.json").exists()
 
 
-def test_nonsense_in_a_heartbeat_confirms_nothing_and_stops_no_steward(
-    typist: PeerCli, monkeypatch: pytest.MonkeyPatch
+def test_malformed_heads_in_heartbeat_do_not_confirm_a_move(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    typist("network", "move", "new")
+    cli("network", "move", "new")
     monkeypatch.setattr(
         "peer.delivery.write_heartbeat.get_heartbeat_heads", lambda peer: ({}, {"signed": 1})
     )
-    typist.tick_all()
-    assert behind(typist) == ["core", "librarian", "scout"]
+    cli.tick_all()
+    assert list_unmoved(cli) == ["core", "librarian", "scout"]
 
 
-def test_the_outbox_says_that_a_reader_may_not_have_followed(typist: PeerCli) -> None:
-    typist.tick_all()
-    typist("network", "move", "new")
-    typist("tick", "--as", "core")
-    typist("send", "scout", "hello", "--as", "core")
-    assert "scout had not followed" in typist("outbox", "--as", "core").stdout
+def test_outbox_explains_that_recipient_has_not_followed_the_move(cli: PeerCli) -> None:
+    cli.tick_all()
+    cli("network", "move", "new")
+    cli("tick", "--as", "core")
+    cli("send", "scout", "hello", "--as", "core")
+    assert "scout had not moved" in cli("outbox", "--as", "core").stdout

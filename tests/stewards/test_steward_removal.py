@@ -1,4 +1,4 @@
-"""A steward loses a right: what he signed stays, unless others say that a thief did."""
+"""Tests that a removed steward's documents stay effective unless they are disowned."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ def stewards() -> Stewards:
 
 
 @pytest.mark.parametrize("how", ["root", "delegation"])
-def test_what_a_steward_signed_stays_when_he_leaves(stewards: Stewards, how: str) -> None:
-    """AUTH-24, AUTH-25: something older that others signed does not come back."""
+def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: str) -> None:
+    """AUTH-24, AUTH-25."""
     if how == "root":
         stewards.rotate(("kay", "max"), 1, "kay", "max")
     else:
         stewards.sign(stewards.delegation("*", "max"), "kay")
     digest = stewards.sign(stewards.charter("by max"), "max")
     stewards.network.add_peer("smith")
-    members = stewards.sign(stewards.roster("smith"), "max")
+    roster = stewards.sign(stewards.roster("smith"), "max")
     stewards.tick()
     kay = stewards.signing("kay")
     if how == "root":
@@ -35,11 +35,11 @@ def test_what_a_steward_signed_stays_when_he_leaves(stewards: Stewards, how: str
         delegate_roles(kay, "*", {}, ())
     assert set(stewards.tick().values()) == {"idle"}
     assert stewards.is_effective_everywhere(CHARTER, "*", digest)
-    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, members)
+    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, roster)
 
 
-def test_what_is_disowned_falls_when_he_leaves(stewards: Stewards) -> None:
-    """AUTH-24: whose key was stolen, of that nothing need stay."""
+def test_disowned_charter_is_replaced_by_previous_version(stewards: Stewards) -> None:
+    """AUTH-24."""
     stewards.rotate(("kay", "max"), 1, "kay", "max")
     good = stewards.get_effective_digest("core")
     assert good is not None
@@ -50,15 +50,15 @@ def test_what_is_disowned_falls_when_he_leaves(stewards: Stewards) -> None:
     assert stewards.is_effective_everywhere(CHARTER, "*", good)
 
 
-def test_many_that_nobody_signs_again_are_looked_at_in_turn(stewards: Stewards) -> None:
-    """AUTH-25: some in each tick, so that a heap of them costs little, and hides none for good."""
+def test_invalidated_documents_are_rechecked_a_few_per_tick(stewards: Stewards) -> None:
+    """AUTH-25."""
     stewards.rotate(("kay", "max"), 1, "kay", "max")
     bodies = []
     for number in range(12):
         bodies.append(stewards.charter(f"number {number}"))
         stewards.sign(bodies[-1], "max")
     stewards.tick()
-    stewards.rotate(("kay",), 1, "kay")  # by a program that signs nothing again
+    stewards.rotate(("kay",), 1, "kay")  # This rotation re-signs nothing.
     stewards.tick()
     data = stewards.sign_to_bytes(bodies[4], "kay")
     stewards.publish(data)
@@ -68,6 +68,6 @@ def test_many_that_nobody_signs_again_are_looked_at_in_turn(stewards: Stewards) 
         network.clock.advance(600_000)
         with network.inject_faults("core") as share:
             run_tick(network.peers["core"])
-        read = [c for c in share.calls if c.op == "read" and ".charter." in c.path]
-        assert len(read) <= MAX_REISSUE_CHECKS + 1  # and the one in force
+        read = [call for call in share.calls if call.op == "read" and ".charter." in call.path]
+        assert len(read) <= MAX_REISSUE_CHECKS + 1  # Plus the effective one.
     assert stewards.get_effective_digest("core") == digest

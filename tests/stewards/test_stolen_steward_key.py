@@ -1,4 +1,4 @@
-"""A steward's key was stolen, and is revoked or disowned: nobody signs again what fell with it."""
+"""Tests that documents signed with a stolen steward key are not re-signed after its revocation."""
 
 from __future__ import annotations
 
@@ -35,23 +35,25 @@ Revoke = Callable[[], dict[str, str]]
 
 @pytest.fixture
 def stewards() -> Stewards:
-    """Max may sign everything but roots."""
-    found = Stewards(make_network())
-    found.sign(found.delegation("*", "max"), "kay")
-    found.tick()
-    return found
+    """Return stewards among whom max may sign everything except roots."""
+    result = Stewards(make_network())
+    result.sign(result.delegation("*", "max"), "kay")
+    result.tick()
+    return result
 
 
 @pytest.fixture(params=["alone", "charter sign", "rotate", "delegate"])
 def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
-    """Kay revokes max, and then does something that signs documents again; the peers' states."""
+    """Return a function that revokes max, runs a command that re-signs, and returns peer states."""
 
-    def act() -> dict[str, str]:
+    def revoke() -> dict[str, str]:
         stewards.tick()
         kay = stewards.signing("kay")
         revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-        left = list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
-        assert {one.document.type for one in left} <= {CHARTER}, "the first of its scope stays"
+        pending = list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
+        assert {entry.document.type for entry in pending} <= {CHARTER}, (
+            "only a first charter may be pending"
+        )
         if request.param == "charter sign":
             cosign_pending(kay)
         elif request.param == "rotate":
@@ -61,16 +63,19 @@ def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
         stewards.tick()
         return stewards.tick()
 
-    return act
+    return revoke
 
 
 def may_resume(stewards: Stewards, name: str) -> bool:
+    """Return whether core accepts a steward's key for resume orders."""
     trust = get_authorization(stewards.network.peers["core"]).trust
     return trust.may_sign("resume", f"core@{CLUSTER}", stewards.keys[name].key)
 
 
-def test_whom_the_thief_made_a_steward_is_none(stewards: Stewards, revoked: Revoke) -> None:
-    """AUTH-18, AUTH-24: nor is whom that one named in turn."""
+def test_stewards_appointed_by_thief_lose_authority_on_revocation(
+    stewards: Stewards, revoked: Revoke
+) -> None:
+    """AUTH-18, AUTH-24."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
     stewards.tick()
@@ -80,8 +85,8 @@ def test_whom_the_thief_made_a_steward_is_none(stewards: Stewards, revoked: Revo
     assert not may_resume(stewards, "fay")
 
 
-def test_nor_whom_he_names_afterwards(stewards: Stewards) -> None:
-    """AUTH-19, AUTH-24: he can still write the shared folder."""
+def test_delegation_signed_by_thief_after_revocation_is_never_reissued(stewards: Stewards) -> None:
+    """AUTH-19, AUTH-24."""
     kay = stewards.signing("kay")
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
@@ -91,18 +96,20 @@ def test_nor_whom_he_names_afterwards(stewards: Stewards) -> None:
     assert not may_resume(stewards, "eve")
 
 
-@pytest.mark.parametrize("by", ["max", "eve"])
-def test_a_halt_that_he_lifted_holds_again(stewards: Stewards, revoked: Revoke, by: str) -> None:
-    """AUTH-19, AUTH-24: by his own hand, or by that of a steward whom he named."""
+@pytest.mark.parametrize("signer", ["max", "eve"])
+def test_halt_lifted_by_thief_applies_again_after_revocation(
+    stewards: Stewards, revoked: Revoke, signer: str
+) -> None:
+    """AUTH-19, AUTH-24."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
-    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), by)
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), signer)
     assert set(stewards.tick().values()) == {"idle"}
     assert set(revoked().values()) == {"paused"}
 
 
-def test_a_newcomer_obeys_that_halt_after_its_signer_has_left(stewards: Stewards) -> None:
-    """AUTH-24: it holds, so it is signed again, whatever the thief's resume says."""
+def test_halt_lifted_by_thief_is_reissued_when_its_own_signer_leaves(stewards: Stewards) -> None:
+    """AUTH-24."""
     stewards.rotate(("kay", "lee"), 1, "kay", "lee")
     halt = stewards.sign(stewards.order("halt"), "lee")
     stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
@@ -115,7 +122,9 @@ def test_a_newcomer_obeys_that_halt_after_its_signer_has_left(stewards: Stewards
     assert get_authorization(stewards.network.peers["smith"]).halted
 
 
-def test_a_member_whom_he_revoked_counts_again(stewards: Stewards, revoked: Revoke) -> None:
+def test_member_revoked_by_thief_is_active_again_after_revocation(
+    stewards: Stewards, revoked: Revoke
+) -> None:
     """AUTH-19, AUTH-24."""
     stewards.sign(stewards.revocation(stewards.network.peers["scout"].signer.key), "max")
     stewards.tick()
@@ -124,19 +133,21 @@ def test_a_member_whom_he_revoked_counts_again(stewards: Stewards, revoked: Revo
     assert "scout" in get_authorization(stewards.network.peers["core"]).active_members
 
 
-def test_his_roster_does_not_come_back_for_votes(stewards: Stewards, revoked: Revoke) -> None:
-    """AUTH-24: his charter is the first of its scope and stays; the roster that it names falls."""
+def test_thiefs_roster_is_not_reissued_even_if_a_charter_names_it_for_votes(
+    stewards: Stewards, revoked: Revoke
+) -> None:
+    """AUTH-24."""
     good = stewards.get_effective_digest("core", ROSTER, CLUSTER)
     assert good is not None
     stewards.sign(stewards.roster(without="scout"), "max")
-    names = VotableKey(key="pace", cluster=CLUSTER, roster=stewards.last[ROSTER, CLUSTER][0])
-    stewards.sign(stewards.charter(scope=CLUSTER, votable=(names,)), "max")
+    votable = VotableKey(key="pace", cluster=CLUSTER, roster=stewards.last[ROSTER, CLUSTER][0])
+    stewards.sign(stewards.charter(scope=CLUSTER, votable=(votable,)), "max")
     revoked()
     assert stewards.is_effective_everywhere(ROSTER, CLUSTER, good)
 
 
-def test_what_he_signed_stays_where_his_rights_are_only_taken_back(stewards: Stewards) -> None:
-    """AUTH-24: nobody said that it was a thief."""
+def test_withdrawing_delegation_without_revocation_keeps_its_documents(stewards: Stewards) -> None:
+    """AUTH-24."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     halt = stewards.sign(stewards.order("halt"), "kay")
     stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
@@ -145,8 +156,8 @@ def test_what_he_signed_stays_where_his_rights_are_only_taken_back(stewards: Ste
     assert may_resume(stewards, "eve")
 
 
-def test_a_thief_who_revokes_himself_is_revoked_all_the_same(stewards: Stewards) -> None:
-    """AUTH-19: by his own revocation he could go on revoking others."""
+def test_root_revocation_still_applies_after_thief_revokes_own_key(stewards: Stewards) -> None:
+    """With only its own revocation, the key could go on revoking others (AUTH-19)."""
     stewards.sign(stewards.revocation(stewards.keys["max"].key), "max")
     revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
     stewards.tick()
@@ -156,8 +167,10 @@ def test_a_thief_who_revokes_himself_is_revoked_all_the_same(stewards: Stewards)
 
 
 @pytest.mark.parametrize("namesake", ["steward", "member"])
-def test_he_does_not_decide_whom_his_name_means(stewards: Stewards, namesake: str) -> None:
-    """He calls a member's key by his name, or admits a member of that name."""
+def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
+    stewards: Stewards, namesake: str
+) -> None:
+    """The thief gives that name to a member's key, or admits a member with it."""
     if namesake == "steward":
         scout = Steward(name="max", key=stewards.network.peers["scout"].signer.key)
         stewards.sign(stewards.delegation(CLUSTER, stewards=(scout,)), "max")
@@ -166,13 +179,20 @@ def test_he_does_not_decide_whom_his_name_means(stewards: Stewards, namesake: st
         stewards.sign(stewards.roster("max"), "max")
     kay = stewards.signing("kay")
     key = stewards.keys["max"].key
-    with pytest.raises(UsageError, match=f"you mean: `peer revoke -- {key}` the steward of the"):
+    with pytest.raises(
+        UsageError, match=f"run one of: `peer revoke -- {key}` for the steward of the"
+    ):
         resolve_keys(kay, kay.load_catalog(), "max")
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
 
 
-def test_another_command_signs_nothing_that_he_left_without_signer(stewards: Stewards) -> None:
-    """AUTH-24: he takes eve's rights back, so that whom she named would get kay's signature."""
+def test_unrelated_command_does_not_reissue_delegation_orphaned_by_thief(
+    stewards: Stewards,
+) -> None:
+    """The thief withdraws eve's delegation so that kay would re-sign the one that eve made.
+
+    See AUTH-24.
+    """
     kay = stewards.signing("kay")
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
@@ -185,36 +205,38 @@ def test_another_command_signs_nothing_that_he_left_without_signer(stewards: Ste
     assert not may_resume(stewards, "fay")
 
 
-@pytest.mark.parametrize("by", ["max", "eve"])
-def test_his_charter_is_not_signed_where_he_hid_an_honest_one(stewards: Stewards, by: str) -> None:
-    """AUTH-17, AUTH-24: peers that hold the earlier one fall back on it, and kay is warned."""
+@pytest.mark.parametrize("signer", ["max", "eve"])
+def test_thiefs_charter_is_not_reissued_when_honest_version_was_deleted(
+    stewards: Stewards, signer: str
+) -> None:
+    """AUTH-17, AUTH-24."""
     stewards.rotate(("kay", "lee"), 1, "kay")
     honest = stewards.charter("honest", scope=CLUSTER)
     good = stewards.sign(honest, "lee")
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.tick()
-    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), by)
+    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), signer)
     stewards.tick()
     stewards.network.memory.remove(get_path_and_digest(stewards.sign_to_bytes(honest, "lee"))[0])
     kay = stewards.signing("kay")
-    told = list[str]()
+    preview = list[str]()
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    kay.show = told.extend
+    kay.show = preview.extend
     cosign_pending(kay, confirm=lambda document: False)
-    assert "a thief may have signed it" in told[-1]
+    assert "may have been signed by a thief" in preview[-1]
     stewards.tick()
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good)
 
 
-def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) -> None:
-    """AUTH-17: nobody builds on it before, for then it would be an honest steward's."""
+def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: Stewards) -> None:
+    """AUTH-17."""
     leap = {"version": limits.int_abs_max - 1, "prev": "0" * 64}
     stewards.sign(stewards.charter("by a thief", scope=CLUSTER, **leap), "max")
     stewards.sign(stewards.delegation(CLUSTER, "eve", **leap), "max")
     stewards.tick()
     kay = stewards.signing("kay")
     lee = {"lee": stewards.keys["lee"].key}
-    with pytest.raises(UsageError, match="has used up all numbers"):
+    with pytest.raises(UsageError, match="no version can follow"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     assert not cosign_pending(kay)
@@ -225,8 +247,8 @@ def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) 
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.digest)
 
 
-def test_an_honest_roster_stays_where_taking_back_needs_two(stewards: Stewards) -> None:
-    """AUTH-24: else a member who was removed would be one again."""
+def test_delegates_roster_survives_withdrawal_that_needs_two_signatures(stewards: Stewards) -> None:
+    """Otherwise a removed member would be admitted again (AUTH-24)."""
     kay = stewards.signing("kay")
     lee = stewards.signing("lee")
     with pytest.raises(WaitingError):
@@ -243,12 +265,15 @@ def test_an_honest_roster_stays_where_taking_back_needs_two(stewards: Stewards) 
     assert stewards.get_effective_digest("core", ROSTER, CLUSTER) == good
 
 
-# ------------------------------------------------------------------------------ a key of the root
+# Stolen root keys
 
 
 @pytest.mark.parametrize("attack", ["rival root", "signs on"])
-def test_he_gains_nothing_while_the_root_waits_that_disowns_him(attack: str) -> None:
-    """AUTH-24: two sign a root, one anything else; so one signature would make eve a steward."""
+def test_thief_cannot_get_documents_cosigned_while_disowning_root_is_pending(attack: str) -> None:
+    """A root needs two signatures and anything else one, so one more would make eve a steward.
+
+    See AUTH-24.
+    """
     stewards = Stewards(make_network())
     kay = stewards.signing("kay")
     lee = stewards.signing("lee")
@@ -259,25 +284,27 @@ def test_he_gains_nothing_while_the_root_waits_that_disowns_him(attack: str) -> 
     bad = stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     trust = kay.load_catalog().trust
     if attack == "rival root":
-        gone = RootChange(remove=("max",))
+        removal = RootChange(remove=("max",))
         roots = (
-            build_next_root(trust.root, trust.digest, trust.network, gone, at) for at in range(200)
+            build_next_root(trust.root, trust.digest, trust.network, removal, signed_ms)
+            for signed_ms in range(200)
         )
         parts = (
             verify_partial_document(stewards.sign_to_bytes(root, "max"), trust) for root in roots
         )
         steward_documents.publish_partial_document(
-            kay.share, min(parts, key=lambda one: one.digest)
+            kay.share, min(parts, key=lambda entry: entry.digest)
         )
     with pytest.raises(WaitingError):
         sign_next_root(kay, RootChange(remove=("max",), disown=[bad]))
     if attack == "signs on":
         stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     (honest,) = (
-        one for one in kay.load_catalog().incomplete if getattr(one.body, "disowned", None)
+        entry for entry in kay.load_catalog().incomplete if getattr(entry.body, "disowned", None)
     )
     assert {
-        one.document.type for one in list_pending_documents(lee.load_catalog(), lee.clock.wall_ms())
+        entry.document.type
+        for entry in list_pending_documents(lee.load_catalog(), lee.clock.wall_ms())
     } == {ROOT}
     cosign_pending(lee, prefixes=[honest.digest])
     delegate_roles(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
@@ -288,12 +315,12 @@ def test_he_gains_nothing_while_the_root_waits_that_disowns_him(attack: str) -> 
 
 
 @pytest.mark.parametrize("threshold", [1, 2])
-def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
-    """AUTH-24: also for one who saw it in force, and for what a steward of the thief signed."""
+def test_disowned_documents_are_not_reissued_by_any_steward(threshold: int) -> None:
+    """AUTH-24."""
     stewards = Stewards(make_network())
     stewards.rotate(("kay", "lee", "max"), 1, "kay")
     good = stewards.sign(stewards.charter("by max himself"), "max")
-    halts = [stewards.sign(stewards.order("halt", f"{n}@{CLUSTER}"), "kay") for n in NAMES]
+    halts = [stewards.sign(stewards.order("halt", f"{name}@{CLUSTER}"), "kay") for name in NAMES]
     bad = [
         stewards.sign(stewards.charter("by a thief"), "max"),
         stewards.sign(stewards.delegation(CLUSTER, "eve"), "max"),
@@ -306,7 +333,7 @@ def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
     lee.archive_effective(lee.load_catalog())
     with suppress(WaitingError):
         sign_next_root(kay, RootChange(remove=("max",), thresholds={"*": threshold}, disown=bad))
-    for _ in range(2):  # the second root names nothing anew
+    for _ in range(2):  # The second root disowns nothing new.
         for steward in (lee, kay):
             cosign_pending(steward)
         assert not list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
@@ -318,77 +345,79 @@ def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
             sign_next_root(lee, RootChange(until=0))
 
 
-def test_what_would_hold_all_the_same_cannot_be_disowned(stewards: Stewards) -> None:
+def test_disowning_is_refused_if_signer_remains_authorized(stewards: Stewards) -> None:
     kay = stewards.signing("kay")
     change = {"lee": stewards.keys["lee"].key}
-    own = stewards.sign(stewards.charter(), "kay")
-    his = stewards.sign(stewards.charter(), "max")
+    by_kay = stewards.sign(stewards.charter(), "kay")
+    by_max = stewards.sign(stewards.charter(), "max")
     root = kay.load_catalog().trust.digest
-    for digest, why in ((own, "--remove that steward"), (his, "`peer revoke`"), (root, "a root")):
-        with pytest.raises(UsageError, match=why):
+    for digest, message in ((by_kay, "with --remove"), (by_max, "`peer revoke`"), (root, "a root")):
+        with pytest.raises(UsageError, match=message):
             sign_next_root(kay, RootChange(add=change, disown=[digest]))
     assert kay.load_catalog().trust.root.version == 1
 
 
-def test_nor_can_that_of_a_removed_key_that_has_a_delegation_too(stewards: Stewards) -> None:
+def test_disowning_is_refused_if_removed_root_key_still_has_a_delegation(
+    stewards: Stewards,
+) -> None:
     stewards.rotate(("kay", "max"), 1, "kay")
     bad = stewards.sign(stewards.charter("by a thief"), "max")
-    with pytest.raises(UsageError, match="take the rights back"):
+    with pytest.raises(UsageError, match="withdraw the delegation"):
         sign_next_root(stewards.signing("kay"), RootChange(remove=("max",), disown=[bad]))
 
 
-# ------------------------------------------------------- caution costs honest stewards nothing
+# Honest stewards are not hindered
 
 
-def newcomer(stewards: Stewards) -> EffectiveDocuments:
-    """What is in force for somebody who has only the shared folder."""
+def get_newcomer_view(stewards: Stewards) -> EffectiveDocuments:
+    """Return the documents that are effective for a peer that has only the shared folder."""
     network = stewards.network
     return build_catalog([], network.memory, network.root, network.clock.wall_ms()).effective
 
 
-def sign_in_turn(*stewards: SigningSession) -> None:
-    """All that waits, but for a delegation that nobody wants."""
+def cosign_in_turn(*stewards: SigningSession) -> None:
+    """Let the stewards co-sign everything pending, except the delegation for other.eu."""
     for steward in stewards * 3:
         cosign_pending(steward, confirm=lambda document: document.scope != "other.eu")
 
 
-def several(thresholds: dict[str, int]) -> tuple[Stewards, list[SigningSession]]:
-    """Kay, lee and max are the root."""
+def make_three_stewards(thresholds: dict[str, int]) -> tuple[Stewards, list[SigningSession]]:
+    """Make kay, lee and max the root's stewards, and return their sessions."""
     stewards = Stewards(make_network())
-    all_ = [stewards.signing(name) for name in ("kay", "lee", "max")]
+    sessions = [stewards.signing(name) for name in ("kay", "lee", "max")]
     added = {name: stewards.keys[name].key for name in ("lee", "max")}
     with suppress(WaitingError):
-        sign_next_root(all_[0], RootChange(add=added, thresholds=thresholds))
-    sign_in_turn(*all_)
-    return stewards, all_
+        sign_next_root(sessions[0], RootChange(add=added, thresholds=thresholds))
+    cosign_in_turn(*sessions)
+    return stewards, sessions
 
 
-def test_the_only_charter_can_be_signed_again_where_revoking_needs_two() -> None:
-    """AUTH-17: old peers keep it, so newcomers must get it."""
-    stewards, (kay, lee, _) = several({"*": 2})
+def test_revoked_stewards_only_charter_can_be_reissued_under_threshold_two() -> None:
+    """Existing peers keep it, so newcomers must be able to verify it too (AUTH-17)."""
+    stewards, (kay, lee, _) = make_three_stewards({"*": 2})
     stewards.sign(stewards.delegation(CLUSTER, "ned"), "kay", "lee")
     only = [stewards.sign(stewards.charter(text, scope=CLUSTER), "ned") for text in "ab"][-1]
     with pytest.raises(WaitingError):
         revoke_key(kay, stewards.keys["ned"].key, "*", "gone")
-    sign_in_turn(lee, kay)
-    assert newcomer(stewards).newest[CHARTER, CLUSTER] == only
+    cosign_in_turn(lee, kay)
+    assert get_newcomer_view(stewards).newest[CHARTER, CLUSTER] == only
 
 
-def test_a_delegation_that_waits_for_ever_holds_up_nothing() -> None:
-    """AUTH-24: parts that are enough are put together all the same."""
-    stewards, (kay, lee, max_) = several({"*": 2, "root": 3})
-    roster = newcomer(stewards).newest[ROSTER, CLUSTER]
+def test_abandoned_pending_delegation_does_not_block_reissuing_the_roster() -> None:
+    """AUTH-24."""
+    stewards, (kay, lee, max_) = make_three_stewards({"*": 2, "root": 3})
+    roster = get_newcomer_view(stewards).newest[ROSTER, CLUSTER]
     with pytest.raises(WaitingError):
         delegate_roles(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
     with pytest.raises(WaitingError):
         sign_next_root(max_, RootChange(remove=("kay",), thresholds={"root": 2}))
-    sign_in_turn(lee, kay, max_)
-    assert newcomer(stewards).newest[ROSTER, CLUSTER] == roster
+    cosign_in_turn(lee, kay, max_)
+    assert get_newcomer_view(stewards).newest[ROSTER, CLUSTER] == roster
 
 
-def test_an_old_theft_makes_nobody_else_suspect() -> None:
-    """AUTH-24: the resume of a steward whose term has ended can be signed again."""
-    stewards, (kay, _, _) = several({})
+def test_earlier_theft_does_not_block_reissuing_resume_of_expired_delegate() -> None:
+    """AUTH-24."""
+    stewards, (kay, _, _) = make_three_stewards({})
     bad = stewards.sign(stewards.order("halt", "far.eu"), "max")
     sign_next_root(kay, RootChange(remove=("max",), disown=[bad]))
     stewards.sign(stewards.delegation(CLUSTER, "ned", until=kay.clock.wall_ms() + DAY_MS), "kay")
@@ -396,5 +425,5 @@ def test_an_old_theft_makes_nobody_else_suspect() -> None:
     stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), "ned")
     kay.archive_effective(kay.load_catalog())
     stewards.network.clock.advance(4 * DAY_MS)
-    sign_in_turn(kay)
-    assert halt not in newcomer(stewards).halts
+    cosign_in_turn(kay)
+    assert halt not in get_newcomer_view(stewards).halts

@@ -1,8 +1,4 @@
-"""Several stewards over a network of peers in memory: they sign as told, right or wrong.
-
-`Stewards` follows the roots that it made, and places whatever it is asked to, also what no honest
-steward's program would sign. It asserts nothing.
-"""
+"""Sign arbitrary steward documents for an in-memory network, including invalid ones."""
 
 from __future__ import annotations
 
@@ -38,13 +34,16 @@ NAMES = ("kay", "lee", "max", "ned", "ola", "eve", "fay")
 
 
 def get_path_and_digest(data: bytes) -> tuple[str, str]:
-    """Where the bytes of a document belong, and its hash, as its head has it."""
+    """Return an encoded document's shared-folder path and digest, as claimed by its head."""
     head = canonical.decode(data)["head"]["signed"]
     return layout.document_path(head["of"], head["number"], head["hash"]), head["hash"]
 
 
 class Stewards:
-    """`network.steward` is kay, who signed root 1 alone; the others come with later roots."""
+    """A set of steward keys that sign and publish any document, without checking it.
+
+    Kay signed root 1 alone. The other keys gain authority through later roots and delegations.
+    """
 
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -58,26 +57,24 @@ class Stewards:
         for document in network.signing.archive:
             self.last[(document.type, document.scope)] = (document.number, document.digest)
 
-    # ------------------------------------------------------------------------------ making
-
     def common_fields(self) -> dict[str, Any]:
-        """What every document says."""
+        """Return the network id and current time, which every document contains."""
         return {"network": self.network.network, "at": self.network.clock.wall_ms()}
 
-    def sign_to_bytes(self, body: StewardBody, *by: str) -> bytes:
-        """The document under these stewards' signatures, whoever they are."""
-        signers = [self.keys[name] for name in by]
+    def sign_to_bytes(self, body: StewardBody, *signer_names: str) -> bytes:
+        """Sign a document with the named stewards' keys and return it without publishing it."""
+        signers = [self.keys[name] for name in signer_names]
         return verify.sign_document(body, self.network.network, *signers)
 
     def publish(self, data: bytes) -> str:
-        """Put a document where everybody looks for it; its path."""
+        """Write an encoded document to the shared folder and return its path."""
         path, _ = get_path_and_digest(data)
         self.network.memory.write(path, data)
         return path
 
-    def sign(self, body: StewardBody, *by: str) -> str:
-        """Encrypt and place; its hash. The next version of the same is built on it."""
-        data = self.sign_to_bytes(body, *by)
+    def sign(self, body: StewardBody, *signer_names: str) -> str:
+        """Sign and publish a document as the base of later versions, and return its digest."""
+        data = self.sign_to_bytes(body, *signer_names)
         self.publish(data)
         _, digest = get_path_and_digest(data)
         number = getattr(body, "version", 0)
@@ -85,35 +82,37 @@ class Stewards:
         return digest
 
     def next_version_fields(self, type_: str, scope: str) -> dict[str, Any]:
-        """`version` and `prev` of the next document of a type and scope."""
+        """Return `version` and `prev` for the next document of a type and scope."""
         number, digest = self.last.get((type_, scope), (0, None))
         return {"version": number + 1, "prev": digest}
 
     def next_root(self, names: Iterable[str], threshold: int = 1, **overrides: Any) -> Root:
-        """The root after the present one, whose stewards have every role."""
-        named = tuple(Steward(name=name, key=self.keys[name].key) for name in names)
-        keys = tuple(sorted(steward.key for steward in named))
+        """Build the next root, in which the named stewards hold every role."""
+        stewards = tuple(Steward(name=name, key=self.keys[name].key) for name in names)
+        keys = tuple(sorted(steward.key for steward in stewards))
         roles = tuple(Role(role=role, keys=keys, threshold=threshold) for role in ROLES)
         values: dict[str, Any] = {
             **self.common_fields(),
             "version": self.root.version + 1,
             "prev": self.digest,
-            "stewards": named,
+            "stewards": stewards,
             "roles": roles,
             **overrides,
         }
         return Root(**values)
 
-    def rotate(self, names: Iterable[str], threshold: int, *by: str, **overrides: Any) -> str:
-        """Sign the next root, and go on from it; its path."""
+    def rotate(
+        self, names: Iterable[str], threshold: int, *signer_names: str, **overrides: Any
+    ) -> str:
+        """Sign and publish the next root, make it the current one, and return its path."""
         body = self.next_root(names, threshold, **overrides)
-        data = self.sign_to_bytes(body, *by)
+        data = self.sign_to_bytes(body, *signer_names)
         self.root = body
         _, self.digest = get_path_and_digest(data)
         return self.publish(data)
 
     def charter(self, text: str = "a goal", scope: str = "*", **overrides: Any) -> Charter:
-        """The next charter, with one goal."""
+        """Build the next charter of a scope, with a single goal."""
         values = {
             **self.common_fields(),
             **self.next_version_fields("soma/charter/1", scope),
@@ -122,7 +121,7 @@ class Stewards:
         return Charter(scope=scope, goals=(Goal(id="goal", text=text),), **values)
 
     def roster(self, *extra_names: str, without: str = "", **overrides: Any) -> Roster:
-        """The next roster: every peer of the network that was admitted, and these."""
+        """Build the next roster from the admitted peers, adding `extra_names`."""
         listed: dict[str, dict[str, KeyState]] = self.network.members()
         for name in extra_names:
             listed[name] = {self.network.peers[name].signer.key: "active"}
@@ -147,7 +146,7 @@ class Stewards:
         return Roster(cluster=CLUSTER, **values)
 
     def order(self, order_type: str, scope: str = "*", **overrides: Any) -> Order:
-        """A halt, a pause, or a resume."""
+        """Build a halt, pause or resume order."""
         salt = canonical.encode_base32(self.network.entropy.random_bytes(16))
         values: dict[str, Any] = {
             **self.common_fields(),
@@ -157,24 +156,22 @@ class Stewards:
         }
         return Order(salt=salt, **values)
 
-    def delegation(self, scope: str, *to: str, **overrides: Any) -> Delegation:
-        """The next delegation of a scope, of every role unless told otherwise."""
-        named = tuple(Steward(name=name, key=self.keys[name].key) for name in to)
+    def delegation(self, scope: str, *delegates: str, **overrides: Any) -> Delegation:
+        """Build the next delegation of a scope, by default with every role except `root`."""
+        stewards = tuple(Steward(name=name, key=self.keys[name].key) for name in delegates)
         values = {
             "roles": ROLES[1:],
             **self.common_fields(),
             **self.next_version_fields("soma/delegation/1", scope),
         }
-        return Delegation(**values | {"scope": scope, "stewards": named} | overrides)
+        return Delegation(**values | {"scope": scope, "stewards": stewards} | overrides)
 
     def revocation(self, key: str, scope: str = "*") -> Revocation:
-        """A key counts for nothing."""
+        """Build a revocation of a key within a scope."""
         return Revocation(**self.common_fields(), scope=scope, key=key)
 
-    # ------------------------------------------------------------------------------ desks
-
     def signing(self, name: str) -> SigningSession:
-        """A steward at his own desk, with a shelf of his own."""
+        """Return a signing session with an empty archive for the named steward."""
         signer = self.keys[name]
         network = self.network
         identity = Identity(
@@ -190,32 +187,30 @@ class Stewards:
             entropy=SeededEntropy("desk", name),
         )
 
-    # ------------------------------------------------------------------------------ looking
-
     def get_effective_digest(
         self, name: str, type_: str = "soma/charter/1", scope: str = "*"
     ) -> str | None:
-        """The hash of what a peer holds in force."""
+        """Return the digest of the document that is effective on the named peer."""
         peer = self.network.peers[name]
         return load_effective_documents(peer.home, self.network.network).newest.get((type_, scope))
 
     def is_effective_everywhere(self, type_: str, scope: str, digest: str) -> bool:
-        """Whether every peer holds this one in force."""
+        """Return whether this document is the effective one on every peer."""
         return all(
             self.get_effective_digest(name, type_, scope) == digest for name in self.network.peers
         )
 
     def get_root_version(self, name: str) -> int:
-        """The version of the root that a peer follows."""
+        """Return the version of the root that the named peer trusts."""
         peer = self.network.peers[name]
         return load_effective_documents(peer.home, self.network.network).trust.root.version
 
     def tick(self, minutes: int = 10) -> dict[str, str]:
-        """Everybody ticks once; what state each is in then."""
+        """Advance the clock, tick every peer once, and return their states by name."""
         self.network.clock.advance(minutes * 60_000)
         return {name: self.network.tick(name).state for name in sorted(self.network.peers)}
 
 
 def replace_fields(body: Any, **fields: Any) -> Any:
-    """The same document, but for some members."""
+    """Return a copy of a document body with some fields replaced."""
     return replace(body, **fields)

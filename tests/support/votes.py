@@ -1,7 +1,4 @@
-"""Networks that vote: a charter that lets the members decide on a key, and who says what.
-
-Nothing here asserts.
-"""
+"""Helpers for proposing, voting and vetoing in an in-memory network."""
 
 from __future__ import annotations
 
@@ -25,7 +22,7 @@ SALT = "c" * 26
 
 
 def make_voting_network(names: Iterable[str] = FIVE_PEERS, key: str = KEY) -> Network:
-    """Peers whose charter lets those of the newest roster agree on a key."""
+    """Return a network whose charter lets the current members vote on `key`."""
     network = make_network(*names)
     allow_voting(network, key)
     network.run_rounds()
@@ -33,15 +30,19 @@ def make_voting_network(names: Iterable[str] = FIVE_PEERS, key: str = KEY) -> Ne
 
 
 def allow_voting(network: Network, *keys: str, roster: int | None = None) -> StewardDocument:
-    """The next charter: these keys may be voted on, by the newest roster or another one."""
+    """Sign a charter that makes these keys votable by a roster version, by default the newest."""
     if roster is None:
-        roster = max(d.number for d in network.signing.list_documents("soma/roster/1"))
-    before = max(network.signing.list_documents("soma/charter/1"), key=lambda d: d.number)
+        roster = max(
+            document.number for document in network.signing.list_documents("soma/roster/1")
+        )
+    current = max(
+        network.signing.list_documents("soma/charter/1"), key=lambda document: document.number
+    )
     return network.signing.sign(
         Charter(
             network=network.network,
-            version=before.number + 1,
-            prev=before.digest,
+            version=current.number + 1,
+            prev=current.digest,
             at=network.clock.wall_ms(),
             votable=tuple(VotableKey(key=key, cluster=CLUSTER, roster=roster) for key in keys),
         )
@@ -49,20 +50,20 @@ def allow_voting(network: Network, *keys: str, roster: int | None = None) -> Ste
 
 
 def propose_value(network: Network, name: str, value: str, key: str = KEY) -> str:
-    """The id of a proposal."""
+    """Publish a proposal from the named peer and return its id."""
     return proposals.publish_proposal(network.peers[name], key, value).ids[0]
 
 
 def cast_votes(
     network: Network, names: Iterable[str], proposal: str, yes: bool = True
 ) -> list[Sent]:
-    """These vote, by the program."""
+    """Cast the same vote from each of the named peers."""
     return [proposals.cast_vote(network.peers[name], proposal, yes) for name in names]
 
 
 def veto_proposal(network: Network, proposal: str, scope: str = CLUSTER) -> StewardDocument:
-    """A steward's no to a proposal."""
-    no = Decision(
+    """Sign a steward's denial of a proposal."""
+    veto = Decision(
         network=network.network,
         decision="deny",
         scope=scope,
@@ -70,23 +71,23 @@ def veto_proposal(network: Network, proposal: str, scope: str = CLUSTER) -> Stew
         salt=SALT,
         at=network.clock.wall_ms(),
     )
-    return network.signing.sign(no)
+    return network.signing.sign(veto)
 
 
 def get_proposal_hash(network: Network, proposal: str) -> str:
-    """The hash of a proposal that some peer holds."""
+    """Return the hash of a proposal that any peer has stored."""
     for peer in network.peers.values():
-        for one in homes.list_written(peer, "proposal") + homes.list_received(peer, "proposal"):
-            if one.id == proposal:
-                return item_hash(one.data)
+        for item in homes.list_written(peer, "proposal") + homes.list_received(peer, "proposal"):
+            if item.id == proposal:
+                return item_hash(item.data)
     raise LookupError(proposal)
 
 
 def get_slot(network: Network, version: int = 1, key: str = KEY) -> Slot:
-    """The slot of a version, by the newest charter."""
-    poll = get_votable_keys(next(iter(network.peers.values())))[key]
-    assert poll.electors is not None
-    return poll.electors.make_slot(key, version)
+    """Return the slot of a voting round under the effective charter."""
+    votable = get_votable_keys(next(iter(network.peers.values())))[key]
+    assert votable.electors is not None
+    return votable.electors.make_slot(key, version)
 
 
 def forge_vote(
@@ -100,7 +101,7 @@ def forge_vote(
     signer: Signer | None = None,
     other_network: str | None = None,
 ) -> Vote:
-    """A ballot as somebody makes it who does not ask our program."""
+    """Sign a ballot directly, bypassing the checks against double and invalid votes."""
     choice = Choice(get_proposal_hash(network, proposal), value)
     signer = signer or network.peers[name].signer
     slot = get_slot(network, version)
@@ -108,25 +109,25 @@ def forge_vote(
 
 
 def get_agreed_by_peer(network: Network) -> dict[str, dict[str, str]]:
-    """What each peer holds agreed on."""
+    """Return the agreed values according to each peer."""
     return {
-        name: {key: one.value for key, one in tally.get_agreed_values(peer).items()}
+        name: {key: agreed.value for key, agreed in tally.get_agreed_values(peer).items()}
         for name, peer in network.peers.items()
     }
 
 
 def get_proposal_states(network: Network, name: str) -> dict[str, str]:
-    """The state of every proposal at a peer, by its value."""
+    """Return the state of each proposal on the named peer, keyed by proposed value."""
     rows = proposals.list_proposals(network.peers[name], include_closed=True)
     return {row.value: row.state for row in rows}
 
 
 def get_proposal_row(network: Network, name: str, proposal: str) -> Row:
-    """A proposal as a peer shows it."""
+    """Return a proposal's JSON row according to the named peer."""
     rows = proposals.list_proposals(network.peers[name], include_closed=True)
-    return next(one.to_json() for one in rows if one.id == proposal)
+    return next(status.to_json() for status in rows if status.id == proposal)
 
 
 def count_certificates(network: Network) -> int:
-    """How many certificates were published by anybody."""
+    """Return the number of vote certificates that all peers have published."""
     return sum(len(homes.list_written(peer, "certificate")) for peer in network.peers.values())

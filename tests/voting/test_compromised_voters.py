@@ -1,4 +1,4 @@
-"""Votes under keys that a roster or a revocation calls compromised while the charter lets them."""
+"""Tests for ballots whose key is compromised or revoked while it is still on the voting roster."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.support.votes import (
 )
 
 
-def lose(network: Network, name: str, how: str) -> None:
-    """A steward learns that others have the key of a peer; the charter is not changed."""
+def compromise_key(network: Network, name: str, how: str) -> None:
+    """Invalidate a peer's key with a roster or a revocation, leaving the charter as it is."""
     if how == "roster":
         network.rekey(name, old_key_state="compromised")
         return
@@ -30,44 +30,45 @@ def lose(network: Network, name: str, how: str) -> None:
     revoke_key(network.signing, key, CLUSTER, "stolen")
 
 
-def shown(network: Network, who: str, proposal: str) -> str:
-    found = list_proposals(network.peers[who], include_closed=True)
-    return "\n".join(_format_proposal(next(one for one in found if one.id == proposal)))
+def format_proposal(network: Network, name: str, proposal: str) -> str:
+    """Return a proposal as printed by `peer vote list`."""
+    statuses = list_proposals(network.peers[name], include_closed=True)
+    return "\n".join(_format_proposal(next(status for status in statuses if status.id == proposal)))
 
 
 @pytest.mark.parametrize("how", ["roster", "revocation"])
-def test_a_compromised_key_votes_no_more(how: str) -> None:
-    """VOTE-19: its YES is lost, also one that was cast before, and makes no certificate."""
+def test_ballot_of_compromised_key_stops_counting(how: str) -> None:
+    """VOTE-19."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     cast_votes(network, ["core", "librarian", "smith"], slow)
     network.run_rounds(2)
     assert get_proposal_row(network, "core", slow)["yes"] == ["core", "librarian", "smith"]
-    lose(network, "smith", how)
+    compromise_key(network, "smith", how)
     others = [name for name in FIVE_PEERS if name != "smith"]
     network.run_rounds(1, only=others)
     cast_votes(network, ["scout"], slow)
     network.run_rounds(2, only=others)
     for name in others:
-        found = get_proposal_row(network, name, slow)
-        assert found["state"] == "open"
-        assert found["yes"] == ["core", "librarian", "scout"]
-        assert (found["compromised"], found["missing"]) == (["smith"], ["warden"])
+        row = get_proposal_row(network, name, slow)
+        assert row["state"] == "open"
+        assert row["yes"] == ["core", "librarian", "scout"]
+        assert (row["compromised"], row["missing"]) == (["smith"], ["warden"])
     assert count_certificates(network) == 0
-    said = shown(network, "core", slow)
-    assert "1 vote does not count" in said
-    assert "by naming a newer members' list" in said
+    output = format_proposal(network, "core", slow)
+    assert "1 vote does not count" in output
+    assert "name a newer roster" in output
     cast_votes(network, ["warden"], slow)
     network.run_rounds(2, only=others)
     assert [get_agreed_by_peer(network)[name] for name in others] == [{"pace": "slow"}] * 4
 
 
 @pytest.mark.parametrize("how", ["roster", "revocation"])
-def test_what_was_agreed_on_before_holds_until_a_steward_denies_it(how: str) -> None:
-    """VOTE-10, VOTE-19: nothing flips when a key is lost; all are shown it, and a no ends it.
+def test_agreed_value_survives_key_compromise_until_vetoed(how: str) -> None:
+    """A peer that learns of the compromise before the certificate reaches the same result.
 
-    Who learns of the loss first and of the certificate afterwards holds the same as all others.
+    See VOTE-10, VOTE-19.
     """
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
@@ -76,22 +77,24 @@ def test_what_was_agreed_on_before_holds_until_a_steward_denies_it(how: str) -> 
     quick = [name for name in FIVE_PEERS if name not in ("smith", "warden")]
     network.run_rounds(2, only=quick)
     assert count_certificates(network) == 1
-    lose(network, "smith", how)
+    compromise_key(network, "smith", how)
     others = [*quick, "warden"]
     network.run_rounds(2, only=others)
     for name in others:
         assert get_agreed_by_peer(network)[name] == {"pace": "slow"}
-        found = get_proposal_row(network, name, slow)
-        assert (found["state"], found["compromised"]) == ("agreed", ["smith"])
-        assert f"a steward can undo it with `peer deny {slow[:8]}`" in shown(network, name, slow)
+        row = get_proposal_row(network, name, slow)
+        assert (row["state"], row["compromised"]) == ("agreed", ["smith"])
+        assert f"a steward can undo it with `peer deny {slow[:8]}`" in format_proposal(
+            network, name, slow
+        )
     veto_proposal(network, slow)
     network.run_rounds(1, only=others)
     assert [get_agreed_by_peer(network)[name] for name in others] == [{}] * 4
     assert get_proposal_states(network, "warden") == {"slow": "vetoed"}
 
 
-def test_a_mailbox_is_shown_that_a_vote_is_open() -> None:
-    """Its steward may deny what is proposed, and has no vote."""
+def test_mailbox_status_counts_open_proposals() -> None:
+    """The steward cannot vote but may veto."""
     network = make_voting_network()
     network.add_mailboxes("kay")
     network.run_rounds()

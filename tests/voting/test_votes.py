@@ -1,4 +1,4 @@
-"""Votes of five peers over a share: proposals, ballots, certificates, vetoes, and who cheats."""
+"""Tests for proposals, ballots, certificates, vetoes and double votes among five peers."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Decision, Member, MemberKey, Roster
 from soma_protocol.messages import Body, Certificate, Proposal, Question, load_stored_item
 from soma_protocol.signing import Signer
-from soma_protocol.voting import prove_double_vote
 from soma_registry import layout
 from tests.support import homes
 from tests.support.network import CLUSTER, FIVE_PEERS, Killed, Network
+from tests.support.protocol_checks import prove_double_vote
 from tests.support.strategies import sample_cases
 from tests.support.votes import (
     KEY,
@@ -40,32 +40,33 @@ from tests.support.votes import (
 FOUR = FIVE_PEERS[:4]
 
 
-def everywhere(network: Network, **values: str) -> None:
+def assert_all_agree(network: Network, **values: str) -> None:
+    """Assert that every peer has exactly these agreed values."""
     assert get_agreed_by_peer(network) == dict.fromkeys(network.peers, values)
 
 
-def test_two_thirds_agree_and_all_learn_it() -> None:
-    """VOTE-9, VOTE-10: four of five decide, and one certificate tells everybody."""
+def test_four_of_five_votes_produce_one_certificate_that_all_peers_accept() -> None:
+    """VOTE-9, VOTE-10."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     cast_votes(network, FIVE_PEERS[:3], slow)
     network.run_rounds(2)
-    everywhere(network)
+    assert_all_agree(network)
     assert get_proposal_states(network, "warden") == {"slow": "open"}
-    found = get_proposal_row(network, "warden", slow)
-    assert (found["yes"], found["no"], found["void"]) == (sorted(FIVE_PEERS[:3]), [], [])
-    assert (found["missing"], found["needed"]) == (sorted(FIVE_PEERS[3:]), 4)
+    row = get_proposal_row(network, "warden", slow)
+    assert (row["yes"], row["no"], row["void"]) == (sorted(FIVE_PEERS[:3]), [], [])
+    assert (row["missing"], row["needed"]) == (sorted(FIVE_PEERS[3:]), 4)
     cast_votes(network, ["warden"], slow)
     network.run_rounds(2)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     assert get_proposal_states(network, "smith") == {"slow": "agreed"}
     assert count_certificates(network) == 1
     assert network.run_until_idle()
 
 
-def test_the_next_version_takes_the_place_of_the_one_before() -> None:
-    """VOTE-11: a newer version holds; the proposals before it are outdated."""
+def test_later_voting_round_replaces_earlier_agreed_value() -> None:
+    """VOTE-11."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     other = propose_value(network, "scout", "idle")
@@ -80,7 +81,7 @@ def test_the_next_version_takes_the_place_of_the_one_before() -> None:
     assert get_proposal_row(network, "core", fast)["version"] == 2
     cast_votes(network, FIVE_PEERS[1:], fast)
     network.run_rounds(2)
-    everywhere(network, pace="fast")
+    assert_all_agree(network, pace="fast")
     assert get_proposal_states(network, "core") == {
         "slow": "outdated",
         "idle": "outdated",
@@ -88,8 +89,8 @@ def test_the_next_version_takes_the_place_of_the_one_before() -> None:
     }
 
 
-def test_noes_count_against_and_the_same_vote_again_is_harmless() -> None:
-    """VOTE-12: a ballot stands; what differs is refused by our own program, exit 1."""
+def test_repeated_vote_is_idempotent_and_conflicting_vote_is_refused() -> None:
+    """VOTE-12."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     fast = propose_value(network, "scout", "fast")
@@ -98,58 +99,60 @@ def test_noes_count_against_and_the_same_vote_again_is_harmless() -> None:
     assert cast_votes(network, ["core"], slow) == [first]
     cast_votes(network, ["scout"], slow, yes=False)
     cast_votes(network, ["scout"], fast)
-    for who, what, yes in (
+    for name, proposal, yes in (
         ("core", slow, False),
         ("core", fast, True),
         ("scout", slow, True),
         ("scout", fast, False),
     ):
-        with pytest.raises(SomaError, match="which is final") as refused:
-            cast_votes(network, [who], what, yes)
+        with pytest.raises(SomaError, match="votes are final") as refused:
+            cast_votes(network, [name], proposal, yes)
         assert refused.value.exit_code == 1
     network.run_rounds(2)
     assert get_proposal_row(network, "smith", slow)["no"] == ["scout"]
     assert get_proposal_row(network, "smith", slow)["void"] == []
 
 
-def test_who_may_not_is_told() -> None:
-    """VOTE-13: not votable 2, unknown 3, no proposal 2, halted or not among the voters 6."""
+def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
+    """VOTE-13."""
     network = make_voting_network()
     core = network.peers["core"]
     with pytest.raises(UsageError, match="the charter allows votes on: pace"):
         proposals.publish_proposal(core, "colour", "red")
     slow = propose_value(network, "core", "slow")
-    with pytest.raises(SomaError, match="proposes the same already"):
+    with pytest.raises(SomaError, match="already proposes this value"):
         propose_value(network, "core", "slow")
     with pytest.raises(NotFoundError):
         proposals.cast_vote(core, "zzzzzzzz", True)
     note = network.send("core", "all", "hello").ids[0]
-    with pytest.raises(UsageError, match="no proposal"):
+    with pytest.raises(UsageError, match="not a proposal"):
         proposals.cast_vote(core, note, True)
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(2)
-    with pytest.raises(HumanNeededError, match="newer than the list of voters"):
+    with pytest.raises(HumanNeededError, match="newer than the roster of voters"):
         cast_votes(network, ["late"], slow)
     assert proposals.find_proposal(core, slow[:8]).scope == CLUSTER
     assert proposals.find_proposal(core, slow).quoted == ("pace = slow",)
 
 
-def test_a_proposal_that_nobody_may_vote_on_is_told_and_counts_for_nothing() -> None:
-    """VOTE-13: the charter alone says what is voted on, also to those who never ask it."""
+def test_proposal_for_non_votable_key_opens_notice_and_is_ignored() -> None:
+    """VOTE-13."""
     network = make_voting_network()
     body = Proposal(key="colour", roster=2, version=1, value="red")
     network.send("core", "all", body)
     network.run_rounds()
-    (concern,) = (c for c in homes.list_notices(network.peers["scout"]) if "colour" in c.text)
-    assert (concern.level, "nobody may vote" in concern.text) == ("info", True)
+    (notice,) = (
+        notice for notice in homes.list_notices(network.peers["scout"]) if "colour" in notice.text
+    )
+    assert (notice.level, "not open to voting" in notice.text) == ("info", True)
     assert get_proposal_states(network, "scout") == {"red": "outdated"}
     assert proposals.list_proposals(network.peers["scout"]) == []
 
 
-def test_a_steward_vetoes_before() -> None:
-    """VOTE-14: a no closes an undecided vote for all; the next version is free."""
+def test_veto_closes_open_round_and_allows_a_new_one() -> None:
+    """VOTE-14."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     fast = propose_value(network, "scout", "fast")
@@ -162,19 +165,19 @@ def test_a_steward_vetoes_before() -> None:
         cast_votes(network, ["warden"], slow)
     network.send("warden", "all", forge_vote(network, "warden", slow, "slow"))
     network.run_rounds(2)
-    everywhere(network)
+    assert_all_agree(network)
     assert count_certificates(network) == 0
-    again = propose_value(network, "scout", "fast")
+    second_attempt = propose_value(network, "scout", "fast")
     network.run_rounds()
-    assert get_proposal_row(network, "core", again)["version"] == 2
-    cast_votes(network, FOUR, again)
+    assert get_proposal_row(network, "core", second_attempt)["version"] == 2
+    cast_votes(network, FOUR, second_attempt)
     network.run_rounds(2)
-    everywhere(network, pace="fast")
-    assert fast != again
+    assert_all_agree(network, pace="fast")
+    assert fast != second_attempt
 
 
-def test_a_steward_undoes_and_what_was_before_holds() -> None:
-    """VOTE-14: a certificate ends by a steward's no alone."""
+def test_veto_of_agreed_value_restores_previous_value() -> None:
+    """VOTE-14."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
@@ -184,21 +187,21 @@ def test_a_steward_undoes_and_what_was_before_holds() -> None:
     network.run_rounds()
     cast_votes(network, FIVE_PEERS, fast)
     network.run_rounds(2)
-    everywhere(network, pace="fast")
+    assert_all_agree(network, pace="fast")
     veto_proposal(network, fast, scope="lab.us")
     network.run_rounds()
-    everywhere(network, pace="fast")
+    assert_all_agree(network, pace="fast")
     veto_proposal(network, fast)
     network.run_rounds()
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     assert get_proposal_states(network, "core") == {"slow": "agreed", "fast": "vetoed"}
     veto_proposal(network, slow, scope="*")
     network.run_rounds()
-    everywhere(network)
+    assert_all_agree(network)
 
 
-def test_the_no_to_one_proposal_does_not_undo_another() -> None:
-    """VOTE-14: junk that is denied takes nothing along that was agreed on."""
+def test_veto_of_losing_proposal_keeps_agreed_value() -> None:
+    """VOTE-14."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     junk = propose_value(network, "scout", "junk")
@@ -207,18 +210,18 @@ def test_the_no_to_one_proposal_does_not_undo_another() -> None:
     network.run_rounds(2)
     veto_proposal(network, junk)
     network.run_rounds()
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
 
 
-def test_an_agents_no_is_no_veto() -> None:
-    """VOTE-14: a decision that a peer's own key signs is none."""
+def test_veto_signed_with_peer_key_is_quarantined() -> None:
+    """VOTE-14."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     cast_votes(network, FOUR, slow)
     network.run_rounds(2)
     proposed = proposals.find_proposal(network.peers["core"], slow)
-    no = Decision(
+    veto = Decision(
         network=network.network,
         decision="deny",
         scope=CLUSTER,
@@ -226,16 +229,16 @@ def test_an_agents_no_is_no_veto() -> None:
         salt="c" * 26,
         at=network.clock.wall_ms(),
     )
-    data = verify.sign_document(no, network.network, network.peers["scout"].signer)
+    data = verify.sign_document(veto, network.network, network.peers["scout"].signer)
     digest = canonical.sha256_hex(data)
-    network.memory.write(layout.document_path(no.type, 0, digest), data)
+    network.memory.write(layout.document_path(veto.type, 0, digest), data)
     network.run_rounds()
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     assert "AUTH-4" in network.quarantine_rules("core")
 
 
-def test_a_double_voter_is_void_told_and_proved() -> None:
-    """VOTE-4, VOTE-15: two ballots that cannot both stand prove themselves; neither counts."""
+def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
+    """VOTE-4, VOTE-15."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     fast = propose_value(network, "scout", "fast")
@@ -244,29 +247,29 @@ def test_a_double_voter_is_void_told_and_proved() -> None:
     network.send("smith", "all", forge_vote(network, "smith", fast, "fast"))
     network.run_rounds(2)
     for name in set(FIVE_PEERS) - {"smith"}:
-        found = get_proposal_row(network, name, slow)
-        assert found["yes"] == ["core", "librarian"]
-        assert [one["name"] for one in found["void"]] == ["smith"]
-        assert sum(c.startswith("double-vote:") for c in network.notice_keys(name)) == 1
+        row = get_proposal_row(network, name, slow)
+        assert row["yes"] == ["core", "librarian"]
+        assert [entry["name"] for entry in row["void"]] == ["smith"]
+        assert sum(key.startswith("double-vote:") for key in network.notice_keys(name)) == 1
         [proof] = homes.list_proofs(network.peers[name], "double-vote")
         assert proof.about == "smith@lab.eu"
         first, second = proof.data.split(b"\n")
-        one, other = prove_double_vote(first, second, network.network)
-        assert {one.choice.value, other.choice.value} == {"slow", "fast"}
-        assert one.voter == other.voter == network.peers["smith"].signer.key
+        entry, other = prove_double_vote(first, second, network.network)
+        assert {entry.choice.value, other.choice.value} == {"slow", "fast"}
+        assert entry.voter == other.voter == network.peers["smith"].signer.key
     cast_votes(network, ["scout"], slow)
     network.run_rounds(2)
-    everywhere(network)  # three of the others are too few: smith's ballot is void
+    assert_all_agree(network)  # Smith's ballot is void, and three are too few.
     cast_votes(network, ["warden"], slow)
     network.run_rounds(2)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     network.rekey("smith", old_key_state="compromised")
     network.run_rounds(2)
-    assert not any(c.startswith("double-vote:") for c in network.notice_keys("core"))
+    assert not any(key.startswith("double-vote:") for key in network.notice_keys("core"))
 
 
-def test_who_turns_out_void_afterwards_undoes_nothing() -> None:
-    """VOTE-10: a certificate stays, in whatever order things arrive."""
+def test_later_double_vote_does_not_invalidate_certificate() -> None:
+    """VOTE-10."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     fast = propose_value(network, "scout", "fast")
@@ -275,12 +278,12 @@ def test_who_turns_out_void_afterwards_undoes_nothing() -> None:
     network.run_rounds(2)
     network.send("smith", "all", forge_vote(network, "smith", fast, "fast"))
     network.run_rounds(2)
-    everywhere(network, pace="slow")
-    assert any(c.startswith("double-vote:") for c in network.notice_keys("core"))
+    assert_all_agree(network, pace="slow")
+    assert any(key.startswith("double-vote:") for key in network.notice_keys("core"))
 
 
-def test_two_certificates_name_who_signed_both() -> None:
-    """VOTE-16: where a third cheats neither holds, a person hears who, and what was before does."""
+def test_conflicting_certificates_are_void_and_name_double_signers() -> None:
+    """VOTE-16."""
     network = make_voting_network()
     base = propose_value(network, "core", "slow")
     network.run_rounds()
@@ -289,30 +292,34 @@ def test_two_certificates_name_who_signed_both() -> None:
     up = propose_value(network, "core", "up")
     down = propose_value(network, "scout", "down")
     network.run_rounds()
-    # Three of five sign both; what each half of the others holds is made by hand.
+    # Three of five sign both proposals, and both certificates are built by hand.
     for value, proposal, names in (("up", up, FIVE_PEERS[:4]), ("down", down, FIVE_PEERS[1:])):
-        poll = get_votable_keys(network.peers["core"])[KEY]
-        assert poll.electors is not None
-        made = [forge_vote(network, n, proposal, value, version=2) for n in names]
+        votable = get_votable_keys(network.peers["core"])[KEY]
+        assert votable.electors is not None
+        votes = [forge_vote(network, name, proposal, value, version=2) for name in names]
 
-        casts = [voting.verify_vote(one, network.network) for one in made]
-        certificate = voting.build_certificate(poll.electors, get_slot(network, 2), casts)
+        ballots = [voting.verify_vote(vote, network.network) for vote in votes]
+        certificate = voting.build_certificate(votable.electors, get_slot(network, 2), ballots)
         assert certificate is not None
         network.send("core" if value == "up" else "warden", "all", certificate)
     network.run_rounds(3)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     assert get_proposal_states(network, "smith") == {"slow": "agreed", "up": "void", "down": "void"}
-    (told,) = (c for c in homes.list_notices(network.peers["scout"]) if "both; neither" in c.text)
-    assert told.level == "human"
-    assert all(name in told.text for name in FIVE_PEERS[1:4])
-    assert "core" not in told.text.split(": ")[1]
+    (notice,) = (
+        entry
+        for entry in homes.list_notices(network.peers["scout"])
+        if "both are void" in entry.text
+    )
+    assert notice.level == "human"
+    assert all(name in notice.text for name in FIVE_PEERS[1:4])
+    assert "core" not in notice.text
     again = propose_value(network, "core", "up")
     network.run_rounds()
     assert get_proposal_row(network, "core", again)["version"] == 3
 
 
-def test_forged_ballots_and_certificates_count_for_nothing() -> None:
-    """VOTE-2, VOTE-3, VOTE-5, VOTE-7, VOTE-8: another key, network, slot, roster; too few."""
+def test_forged_ballots_and_certificates_are_not_counted() -> None:
+    """VOTE-2, VOTE-3, VOTE-5, VOTE-7, VOTE-8."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
@@ -331,40 +338,40 @@ def test_forged_ballots_and_certificates_count_for_nothing() -> None:
         replace(good, voter=network.peers["smith"].signer.key),
         replace(good, members="0" * 64),
     ]
-    said = {**voting.get_slot(good)._asdict(), **voting.get_choice(good)._asdict()}
-    certificate = Certificate(**said, voters="-A", sigs=(good.sig + "A" * 300)[:342])
-    few = replace(certificate, voters="AA", sigs="A" * 2)
-    bodies: list[Body] = [*forged, certificate, few]
+    fields = {**voting.get_slot(good)._asdict(), **voting.get_choice(good)._asdict()}
+    certificate = Certificate(**fields, voters="-A", sigs=(good.sig + "A" * 300)[:342])
+    undersigned = replace(certificate, voters="AA", sigs="A" * 2)
+    bodies: list[Body] = [*forged, certificate, undersigned]
     for body in bodies:
         network.send("warden", "all", body)
     cast_votes(network, FIVE_PEERS[:3], slow)
     reports = network.run_rounds(2)
-    everywhere(network)
+    assert_all_agree(network)
     assert get_proposal_row(network, "core", slow)["yes"] == sorted(FIVE_PEERS[:3])
     assert get_proposal_row(network, "core", slow)["void"] == []
     problems = [line for report in reports for line in report.problems]
     assert any("VOTE-3" in line for line in problems)
-    assert any("proves nothing" in line for line in problems)
+    assert any("vote certificate" in line and "is invalid" in line for line in problems)
     assert network.run_until_idle()
 
 
-def test_messages_never_carry_a_vote_encrypted_or_open() -> None:
-    """VOTE-17: what others cannot see says nothing; encrypted or not."""
+def test_ballot_sent_as_direct_message_is_not_counted() -> None:
+    """VOTE-17."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds(2)
     for name in FIVE_PEERS:
-        others = [one for one in FIVE_PEERS if one != name]
+        others = [other for other in FIVE_PEERS if other != name]
         ballot = forge_vote(network, name, slow, "slow")
         network.send(name, others, ballot)
         network.send(name, others, ballot, encrypt=True)
     network.run_rounds(3)
-    everywhere(network)
+    assert_all_agree(network)
     assert get_proposal_row(network, "core", slow)["yes"] == []
 
 
-def test_a_handler_neither_proposes_nor_votes() -> None:
-    """VOTE-17: who answers by itself has no vote of its own."""
+def test_proposal_published_by_handler_is_refused() -> None:
+    """VOTE-17."""
     network = make_voting_network()
     core = network.peers["core"]
     core.handlers = {
@@ -378,13 +385,13 @@ def test_a_handler_neither_proposes_nor_votes() -> None:
 
     network.send("scout", "core", Question(text="what now?"))
     report = network.tick("core")
-    assert any("no handler proposes or votes" in line for line in report.problems)
+    assert any("handlers cannot propose or vote" in line for line in report.problems)
     network.run_rounds()
     assert get_proposal_states(network, "scout") == {}
 
 
-def test_handlers_see_what_was_agreed_on() -> None:
-    """VOTE-11: what is agreed reaches agents."""
+def test_handler_view_contains_agreed_values() -> None:
+    """VOTE-11."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
@@ -392,27 +399,29 @@ def test_handlers_see_what_was_agreed_on() -> None:
     network.run_rounds(2)
     seen: list[dict[str, str]] = []
 
-    def look(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
+    def record_values(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
         seen.append(dict(view.agreed_values))
         return []
 
-    network.peers["scout"].handlers = {**routing.HANDLERS, "note": look}
+    network.peers["scout"].handlers = {**routing.HANDLERS, "note": record_values}
     network.send("core", "scout", "hello")
     network.tick("scout")
     assert seen == [{KEY: "slow"}]
 
 
-def test_an_automatic_ballot_is_one_and_a_mailbox_has_none() -> None:
-    """VOTE-9: the signature alone counts; those with the role `steward` do not vote."""
+def test_automatic_ballot_counts_but_mailbox_ballot_does_not() -> None:
+    """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
-    current = max(network.signing.list_documents("soma/roster/1"), key=lambda d: d.number)
+    current = max(
+        network.signing.list_documents("soma/roster/1"), key=lambda document: document.number
+    )
     body = current.body
     assert isinstance(body, Roster)
     kay = Member(
         name="kay", keys=(MemberKey(key=network.add_peer("kay").signer.key),), roles=("steward",)
     )
 
-    members = tuple(sorted((*body.members, kay), key=lambda m: m.name))
+    members = tuple(sorted((*body.members, kay), key=lambda member: member.name))
     network.signing.sign(
         replace(body, version=body.version + 1, prev=current.digest, members=members)
     )
@@ -425,25 +434,25 @@ def test_an_automatic_ballot_is_one_and_a_mailbox_has_none() -> None:
     network.send("kay", "all", forge_vote(network, "kay", slow, "slow"))
     cast_votes(network, ["core"], slow)
     network.run_rounds(2)
-    found = get_proposal_row(network, "core", slow)
-    assert (found["voters"], found["needed"], found["yes"]) == (3, 2, ["core"])
-    everywhere(network)
+    row = get_proposal_row(network, "core", slow)
+    assert (row["voters"], row["needed"], row["yes"]) == (3, 2, ["core"])
+    assert_all_agree(network)
     peer = network.peers["scout"]
     item = network.forge_item("scout", forge_vote(network, "scout", slow, "slow"), auto=True)
 
     homes.queue_items(peer, [load_stored_item(item, understood=True)], "all", 0)
     network.run_rounds(3)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
 
 
-def test_a_newer_roster_decides_once_the_charter_names_it() -> None:
-    """VOTE-9, VOTE-11: members come and go; who decides is the snapshot that the charter names."""
+def test_new_roster_votes_only_once_charter_names_it() -> None:
+    """VOTE-9, VOTE-11."""
     network = make_voting_network(FOUR)
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     cast_votes(network, FOUR[:3], slow)
     network.run_rounds(2)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     late = network.add_peer("late")
     members = network.members() | {"late": {late.signer.key: "active"}}
     members["smith"] = dict.fromkeys(members["smith"], "retired")
@@ -451,23 +460,23 @@ def test_a_newer_roster_decides_once_the_charter_names_it() -> None:
     del network.peers["smith"]
     allow_voting(network, KEY)
     network.run_rounds(3)
-    everywhere(network, pace="slow")  # also at the one who came when the roster was another
+    assert_all_agree(network, pace="slow")  # This includes the peer that joined later.
     fast = propose_value(network, "late", "fast")
     network.run_rounds()
     assert get_proposal_row(network, "core", fast)["roster"] == 3
     cast_votes(network, ["core", "late"], fast)
     network.run_rounds(2)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     cast_votes(network, ["scout"], fast)
     network.run_rounds(2)
-    everywhere(network, pace="fast")
+    assert_all_agree(network, pace="fast")
     allow_voting(network)
     network.run_rounds()
-    everywhere(network)  # nobody may vote on it any more
+    assert_all_agree(network)  # The key is no longer votable.
 
 
-def test_a_roster_that_is_not_here_is_waited_for() -> None:
-    """VOTE-9: a charter may come before the roster that it names."""
+def test_voting_is_refused_until_roster_named_by_charter_arrives() -> None:
+    """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
     later = network.sign_roster(network.members(), publish=False)
     allow_voting(network, KEY)
@@ -475,18 +484,18 @@ def test_a_roster_that_is_not_here_is_waited_for() -> None:
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     assert get_proposal_row(network, "scout", slow)["needed"] is None
-    with pytest.raises(HumanNeededError, match="not known here yet"):
+    with pytest.raises(HumanNeededError, match="not been received yet"):
         cast_votes(network, ["scout"], slow)
     network.signing.place(later)
     network.run_rounds()
     cast_votes(network, ["core", "scout"], slow)
     network.run_rounds(2)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
 
 
 @pytest.mark.slow
-def test_what_holds_is_published_again_for_those_who_come_later() -> None:
-    """VOTE-18: a newcomer learns after a year what was agreed on long before."""
+def test_certificate_is_republished_so_newcomer_learns_it_a_year_later() -> None:
+    """VOTE-18."""
     network = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
@@ -500,12 +509,12 @@ def test_what_holds_is_published_again_for_those_who_come_later() -> None:
     members["late"] = {network.add_peer("late").signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(3)
-    everywhere(network, pace="slow")
+    assert_all_agree(network, pace="slow")
     assert 4 <= count_certificates(network) <= 3 * 9
 
 
-def test_killed_anywhere_a_certificate_is_published_once() -> None:
-    """TICK-3: it is taken and put into the feed in one transaction."""
+def test_certificate_is_published_once_despite_crash_at_any_step() -> None:
+    """TICK-3."""
     before = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(before, "core", "slow")
     before.run_rounds()
@@ -515,20 +524,20 @@ def test_killed_anywhere_a_certificate_is_published_once() -> None:
     counted.tick("core")
     assert count_certificates(counted) == 1
     assert database.steps > 5
-    for die_at in sample_cases(range(1, database.steps + 1)):
+    for crash_step in sample_cases(range(1, database.steps + 1)):
         network = before.copy(homes.CrashingDatabase)
-        dying = homes.schedule_crash(network.peers["core"], die_at)
+        crashing = homes.schedule_crash(network.peers["core"], crash_step)
         with pytest.raises(Killed):
             network.tick("core")
-        dying.crash_at = 0
+        crashing.crash_at = 0
         network.restart("core")
         network.run_rounds(2)
-        everywhere(network, pace="slow")
+        assert_all_agree(network, pace="slow")
         assert count_certificates(network) == 1
 
 
-def test_a_lost_home_does_not_vote_twice() -> None:
-    """VOTE-12: what another life of the peer said stands in its feed."""
+def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
+    """It recovers its earlier ballot from its own feed (VOTE-12)."""
     network = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(network, "core", "slow")
     fast = propose_value(network, "scout", "fast")
@@ -542,20 +551,20 @@ def test_a_lost_home_does_not_vote_twice() -> None:
     network.restart("warden", fresh)
     network.repair("warden")
     network.run_rounds(2)
-    with pytest.raises(SomaError, match="which is final"):
+    with pytest.raises(SomaError, match="votes are final"):
         cast_votes(network, ["warden"], fast)
     cast_votes(network, ["warden"], slow)
     network.run_rounds(2)
     assert get_proposal_row(network, "core", slow)["void"] == []
 
 
-def test_what_is_erased_is_no_proposal_any_more_and_ballots_stand() -> None:
-    """ERASE-1, VOTE-12: nobody votes on what is gone; a vote cannot be taken back."""
+def test_proposal_can_be_erased_but_ballot_cannot() -> None:
+    """ERASE-1, VOTE-12."""
     network = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     (ballot,) = cast_votes(network, ["core"], slow)
-    with pytest.raises(UsageError, match="votes stand"):
+    with pytest.raises(UsageError, match="is a vote and cannot be erased"):
         erase_item(network.peers["core"], ballot.ids[0])
     erase_item(network.peers["core"], slow)
     network.run_rounds(2)

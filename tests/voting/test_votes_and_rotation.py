@@ -1,11 +1,9 @@
-"""What votes rest on outlives its signers' keys and its files: rosters and charters that name them.
+"""Tests that the charters and rosters behind a vote survive key rotation and file deletion.
 
-Everybody who has the same certificates holds the same agreed on, also who comes later.
+All peers with the same certificates, including newcomers, must have the same agreed values.
 """
 
 from __future__ import annotations
-
-from collections.abc import Callable
 
 import pytest
 
@@ -22,28 +20,28 @@ from tests.support.votes import cast_votes, propose_value
 
 ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"
-Withdraw = Callable[[Stewards], None]
 
 
 @pytest.fixture
 def stewards() -> Stewards:
-    """Kay and max may sign everything; a charter by max lets a roster by max agree on `pace`."""
-    found = Stewards(make_network(*FIVE_PEERS))
-    found.rotate(("kay", "max"), 1, "kay", "max")
-    found.sign(found.roster(), "max")
-    found.sign(votable(found, "max"), "max")
-    found.tick()
-    return found
+    """Return root stewards kay and max, with a charter and a voting roster signed by max."""
+    result = Stewards(make_network(*FIVE_PEERS))
+    result.rotate(("kay", "max"), 1, "kay", "max")
+    result.sign(result.roster(), "max")
+    result.sign(build_voting_charter(result, "max"), "max")
+    result.tick()
+    return result
 
 
-def votable(stewards: Stewards, text: str) -> Charter:
+def build_voting_charter(stewards: Stewards, text: str) -> Charter:
+    """Build a charter that lets the latest roster vote on `pace`."""
     number, _ = stewards.last[ROSTER, CLUSTER]
-    names = VotableKey(key="pace", cluster=CLUSTER, roster=number)
-    return stewards.charter(text, votable=(names,))
+    votable = VotableKey(key="pace", cluster=CLUSTER, roster=number)
+    return stewards.charter(text, votable=(votable,))
 
 
-def agree(stewards: Stewards, value: str) -> None:
-    """All but one say yes, and all learn it."""
+def agree_on(stewards: Stewards, value: str) -> None:
+    """Let four of five peers vote for a value, and deliver the result."""
     network = stewards.network
     proposal = propose_value(network, "core", value)
     network.run_rounds()
@@ -51,54 +49,60 @@ def agree(stewards: Stewards, value: str) -> None:
     network.run_rounds(2)
 
 
-def values(stewards: Stewards) -> dict[str, dict[str, str]]:
+def get_agreed_by_peer(stewards: Stewards) -> dict[str, dict[str, str]]:
+    """Return the agreed values according to each peer."""
     return {
-        name: {key: one.value for key, one in tally.get_agreed_values(peer).items()}
+        name: {key: agreed.value for key, agreed in tally.get_agreed_values(peer).items()}
         for name, peer in stewards.network.peers.items()
     }
 
 
-def by_root(stewards: Stewards) -> None:
+def remove_max(stewards: Stewards) -> None:
+    """Remove max from the root, re-signing his documents."""
     sign_next_root(stewards.signing("kay"), RootChange(remove=("max",)))
 
 
-def newcomer(stewards: Stewards) -> None:
-    """Smith joins, and is in the newest roster only."""
+def admit_newcomer(stewards: Stewards) -> None:
+    """Admit zoe, who is only in the newest roster."""
     signing = stewards.signing("kay")
-    before = max(signing.list_documents(ROSTER), key=lambda d: d.number)
-    stewards.last[ROSTER, CLUSTER] = (before.number, before.digest)
+    current = max(signing.list_documents(ROSTER), key=lambda document: document.number)
+    stewards.last[ROSTER, CLUSTER] = (current.number, current.digest)
     stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay")
     stewards.network.run_rounds(3)
 
 
-def test_what_was_agreed_on_holds_for_newcomers_after_a_rotation(stewards: Stewards) -> None:
-    """AUTH-24, VOTE-20: the roster that the charter names is signed again, newest or not."""
-    agree(stewards, "slow")
-    stewards.sign(stewards.roster(), "kay")  # another roster is in force than the one that votes
+def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
+    stewards: Stewards,
+) -> None:
+    """AUTH-24, VOTE-20."""
+    agree_on(stewards, "slow")
+    stewards.sign(stewards.roster(), "kay")  # The effective roster now differs from the voting one.
     stewards.tick()
-    by_root(stewards)
-    newcomer(stewards)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
+    remove_max(stewards)
+    admit_newcomer(stewards)
+    assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_so_do_former_charters_that_named_who_agreed(stewards: Stewards) -> None:
-    """VOTE-20: by the roster of a former charter something holds until others have agreed."""
-    agree(stewards, "slow")
+def test_newcomer_learns_value_agreed_under_earlier_charter_after_rotation(
+    stewards: Stewards,
+) -> None:
+    """VOTE-20."""
+    agree_on(stewards, "slow")
     stewards.sign(stewards.roster(), "kay")
-    stewards.sign(votable(stewards, "kay"), "kay")
+    stewards.sign(build_voting_charter(stewards, "kay"), "kay")
     stewards.tick()
-    by_root(stewards)
-    newcomer(stewards)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
+    remove_max(stewards)
+    admit_newcomer(stewards)
+    assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_who_knew_it_before_takes_the_signatures_that_count_now(stewards: Stewards) -> None:
-    """AUTH-25, VOTE-20: else old peers and newcomers could judge by different ones."""
+def test_existing_peers_adopt_reissued_signature_of_voting_roster(stewards: Stewards) -> None:
+    """Otherwise existing peers and newcomers could use different rosters (AUTH-25, VOTE-20)."""
     number, digest = stewards.last[ROSTER, CLUSTER]
     stewards.sign(stewards.roster(), "kay")
     stewards.tick()
-    by_root(stewards)
+    remove_max(stewards)
     stewards.tick()
     for name in FIVE_PEERS:
         stored = homes.get_documents(stewards.network.peers[name]).get(digest)
@@ -106,13 +110,13 @@ def test_who_knew_it_before_takes_the_signatures_that_count_now(stewards: Stewar
         assert (stored.number, stored.keys) == (number, stewards.keys["kay"].key)
 
 
-def test_more_stewards_than_one_sign_it_again(stewards: Stewards) -> None:
-    """AUTH-24: it waits with the root, for each to sign once."""
+def test_voting_documents_are_reissued_with_root_under_threshold_two(stewards: Stewards) -> None:
+    """AUTH-24."""
     stewards.rotate(("kay", "max", "lee"), 2, "kay", "max")
     stewards.sign(stewards.roster(), "kay", "max")
-    stewards.sign(votable(stewards, "two"), "kay", "max")
+    stewards.sign(build_voting_charter(stewards, "two"), "kay", "max")
     stewards.tick()
-    agree(stewards, "slow")
+    agree_on(stewards, "slow")
     stewards.sign(stewards.roster(), "kay", "lee")
     stewards.tick()
     kay = stewards.signing("kay")
@@ -123,16 +127,16 @@ def test_more_stewards_than_one_sign_it_again(stewards: Stewards) -> None:
         sign_next_root(kay, RootChange(remove=("max",)))
     assert all(signed.waits_for is None for signed in cosign_pending(lee))
     signing = stewards.signing("kay")
-    before = max(signing.list_documents(ROSTER), key=lambda d: d.number)
+    before = max(signing.list_documents(ROSTER), key=lambda document: document.number)
     stewards.last[ROSTER, CLUSTER] = (before.number, before.digest)
     stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay", "lee")
     stewards.network.run_rounds(3)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
+    assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_what_votes_rest_on_is_put_back_where_its_file_is_gone(stewards: Stewards) -> None:
-    """AUTH-9, VOTE-20: newcomers could not judge what was agreed on without it."""
+def test_deleted_voting_roster_is_restored(stewards: Stewards) -> None:
+    """AUTH-9, VOTE-20."""
     number, digest = stewards.last[ROSTER, CLUSTER]
     stewards.sign(stewards.roster(), "kay")
     stewards.tick()
@@ -142,17 +146,17 @@ def test_what_votes_rest_on_is_put_back_where_its_file_is_gone(stewards: Steward
     assert path in stewards.network.list_files()
 
 
-def test_a_roster_of_a_stolen_key_is_not_signed_again(stewards: Stewards) -> None:
-    """AUTH-23: what only a key that is withdrawn bears out, and nobody saw before, stays out."""
+def test_roster_signed_after_revocation_is_not_reissued(stewards: Stewards) -> None:
+    """AUTH-23."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
     stewards.tick()
     revoke_key(stewards.signing("kay"), stewards.keys["eve"].key, "*", "stolen")
     number, digest = stewards.last[ROSTER, CLUSTER]
-    hers = stewards.roster(without="core")
-    data = stewards.sign_to_bytes(hers, "eve")
+    forged = stewards.roster(without="core")
+    data = stewards.sign_to_bytes(forged, "eve")
     path = stewards.publish(data)
-    by_root(stewards)
+    remove_max(stewards)
     stewards.tick()
     assert stewards.network.read_file(path) == data
-    assert hers.version == number + 1
+    assert forged.version == number + 1
     assert digest

@@ -1,0 +1,81 @@
+"""Helpers for running steward commands from several homes and in a terminal."""
+
+from __future__ import annotations
+
+import os
+import pty
+import select
+import subprocess
+import time
+
+from tests.support.peer_cli import CliResult, PeerCli
+
+ANN = "ann"
+BOB = "bob"
+
+
+def run_as(peer: PeerCli, name: str, *args: str, code: int = 0) -> CliResult:
+    """Run a command in the separate home `name`, as if on another machine."""
+    return peer(*args, code=code, env={"PEER_HOME": str(peer.base / name)})
+
+
+def create_steward(peer: PeerCli, name: str) -> str:
+    """Create a steward key in a separate home and return it as `NAME:KEY`."""
+    result = run_as(
+        peer, name, "steward", "create", str(peer.share), "--name", name, "--no-passphrase"
+    )
+    first_line = result.stdout.splitlines()[0]
+    assert first_line.startswith(f"{name}:")
+    return first_line
+
+
+def require_two_of_three(peer: PeerCli) -> None:
+    """Make kay, ann and bob the root's stewards, with a threshold of two signatures."""
+    added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
+    assert (
+        "one more signature from ann, bob"
+        in peer("steward", "rotate", *added, "--threshold", "2", code=6).stderr
+    )
+    rows = run_as(peer, ANN, "charter", "sign", "--json").json
+    assert [row["document"] for row in rows] == [
+        "stewards of the whole network, version 2",
+        "charter of the whole network, version 1",
+        "members of lab, version 4",
+    ]
+    assert [row["waits"] for row in rows] == [None] * 3
+
+
+def run_in_terminal(
+    peer: PeerCli, args: tuple[str, ...], answers: list[tuple[str, str]]
+) -> tuple[int, str]:
+    """Run a command in a pseudo-terminal, answer each prompt, and return exit code and output."""
+    leader, follower = pty.openpty()
+    process = subprocess.Popen(
+        peer.build_argv(*args),
+        stdin=follower,
+        stdout=follower,
+        stderr=follower,
+        close_fds=True,
+        env=peer.environment | {"TERM": "xterm"},
+        cwd=peer.base,
+        start_new_session=True,
+    )
+    os.close(follower)
+    output = ""
+    pending = list(answers)
+    deadline = time.monotonic() + 60
+    try:
+        # Time out if the command waits at a prompt that the test did not expect.
+        while select.select([leader], [], [], max(deadline - time.monotonic(), 0))[0]:
+            try:
+                data = os.read(leader, 4096)
+            except OSError:  # Linux raises EIO once the other end is closed.
+                break
+            if not data:
+                break
+            output += data.decode()
+            if pending and pending[0][0] in output:
+                os.write(leader, pending.pop(0)[1].encode() + b"\n")
+    finally:
+        os.close(leader)
+    return process.wait(10), output
