@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.api.peer import Peer as Peer
+    from peer.core.notice import Notice as Notice
     from peer.core.tick_report import TickReport as TickReport
     from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
     from peer.views.models import Neighbour as Neighbour
-    from peer.views.models import Notice as Notice
     from peer.views.models import Status as Status
     from peer.views.models import Task as Task
     from peer.voting.proposals import ProposalStatus as ProposalStatus
@@ -69,12 +69,13 @@ _MODULES = {
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
     "peer.views.briefing": ("Briefing",),
-    "peer.views.models": ("Approval", "Goal", "Neighbour", "Notice", "Status", "Task"),
+    "peer.views.models": ("Approval", "Goal", "Neighbour", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
     "peer.storage.task_options": ("TaskOptions",),
     "peer.voting.proposals": ("ProposalStatus",),
+    "peer.core.notice": ("Notice",),
     "peer.core.tick_report": ("TickReport",),
     "soma_protocol.effect": (
         "Effect",

@@ -10,11 +10,12 @@ from peer.api.identity import PeerBase
 from soma_protocol.errors import ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
+    from peer.core.notice import Notice
     from peer.core.tick_report import TickReport
     from peer.stewards.verify import SignatureProof
     from peer.views.activity import ActivityEntry
     from peer.views.briefing import Briefing
-    from peer.views.models import Approval, Goal, Neighbour, Notice, Status
+    from peer.views.models import Approval, Goal, Neighbour, Status
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
@@ -245,7 +246,6 @@ class RuntimeApi(PeerBase):
 
     def notices(self) -> list[Notice]:
         """Return the open notices, starting with those that require a human to act."""
-        from peer.views.models import Notice
         from peer.views.status import list_attention_items
 
-        return [Notice.from_row(row) for row in list_attention_items(self.context)]
+        return list_attention_items(self.context)

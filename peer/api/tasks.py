@@ -227,10 +227,9 @@ class TasksApi(RuntimeApi):
         return self._as_task(task)
 
     def _as_task(self, task: stored.Task, **details: object) -> Task:
-        from peer.views.models import Task
         from peer.views.tasks import summarize_task
 
-        return Task.from_row(summarize_task(self.context, task) | {"more": details})
+        return summarize_task(self.context, task, details)
 
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:

@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.core.clock import SystemClock
+from peer.core.notice import Notice
 from peer.core.shared_folder import open_share
 from peer.core.text import format_count
-from peer.views.models import Notice
 from peer.views.status import SIGNATURES_NOTICE_KEY, list_signature_notices
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
@@ -47,11 +47,7 @@ def _collect_signature_notices(invocation: Invocation) -> list[Notice]:
         share = open_share(steward.share, steward.name)
     except SomaError:
         return []  # This home has no usable steward.
-    return list(
-        map(
-            Notice.from_row, list_signature_notices(folder, steward, share, SystemClock().wall_ms())
-        )
-    )
+    return list_signature_notices(folder, steward, share, SystemClock().wall_ms())
 
 
 def _collect_mailbox_notices(invocation: Invocation) -> list[Notice]:

@@ -13,7 +13,8 @@ from peer.tasks.budgets import format_dollars
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.views.models import Neighbour, Notice, Status
+    from peer.core.notice import Notice
+    from peer.views.models import Neighbour, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.

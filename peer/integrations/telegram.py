@@ -134,9 +134,9 @@ def _send_notifications(peer: Context) -> None:
 def _list_notifications(peer: Context) -> Iterator[tuple[str, str]]:
     """Yield a deduplication key and a text for everything that the user should be notified of."""
     for action in list_pending_actions(peer):
-        if action["level"] == "human":
-            text = one_line(action["text"], 500)
-            yield f"{action['key']} {text}", f"! {text}\n→ {one_line(action['mend'], 500)}"
+        if action.level == "human":
+            text = one_line(action.text, 500)
+            yield f"{action.key} {text}", f"! {text}\n→ {one_line(action.mend, 500)}"
     for task in reversed(peer.home.tasks.list_recent(peer.clock.wall_ms() - 7 * DAY_MS)):
         if task.state == "done" and not task.options.keeper:
             if task.method == "report":

@@ -324,13 +324,16 @@ class _EntryCollector:
 
     def _list_notices(self) -> Iterator[BriefingEntry]:
         """Yield the local and remote notices, starting with those that need a human."""
-        for row in (
+        for notice in (
             *decisions.list_incoming_request_notices(self._peer),
             *status.list_notices(self._peer),
         ):
-            level = "needs a human" if row["level"] == "human" else row["level"]
+            level = "needs a human" if notice.level == "human" else notice.level
             yield BriefingEntry(
-                f"{level}, since {row['since'][:16]}", "", row["from"], _to_single_line(row["text"])
+                f"{level}, since {notice.since[:16]}",
+                "",
+                notice.sender,
+                _to_single_line(notice.text),
             )
 
     def _list_unread(self) -> Iterator[BriefingEntry]:

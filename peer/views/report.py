@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 
 from peer.core.context import Context, open_peer
+from peer.core.notice import Notice
 from peer.core.sections import Entry, Section, format_entries
 from peer.core.text import JsonModel, Row, format_count, format_minute, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
@@ -23,7 +24,7 @@ from peer.views.status import list_attention_items
 from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 MAX_SECTION_ENTRIES = 8
 _MAX_QUOTE_CHARS = 220
@@ -46,7 +47,7 @@ class WorkReport(JsonModel):
 
     peer: str
     since: str
-    needs: tuple[Row, ...]
+    needs: tuple[Notice, ...]
     done: tuple[Row, ...]
     open: tuple[Row, ...]
     happened: tuple[ActivityEntry, ...]
@@ -57,7 +58,7 @@ class WorkReport(JsonModel):
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
         yield self._format_summary()
-        urgent = [notice for notice in self.needs if notice["level"] == "human"]
+        urgent = [notice for notice in self.needs if notice.level == "human"]
         title = "Nothing needs your attention."
         if urgent:
             title = f"{format_count(len(urgent), 'item needs', 'items need')} your attention."
@@ -68,7 +69,7 @@ class WorkReport(JsonModel):
                 yield ""
                 yield from self._make_task_section(title, tasks).format_lines(*_INDENTS)
 
-        warnings = [notice for notice in self.needs if notice["level"] != "human"]
+        warnings = [notice for notice in self.needs if notice.level != "human"]
         events = [event.to_entry() for event in self.happened]
         if self.unread:
             events.append(Entry(f"{format_count(self.unread, 'unread message')}: `peer inbox`"))
@@ -108,11 +109,11 @@ class WorkReport(JsonModel):
         return Section(title, entries, len(earlier), command)
 
 
-def _make_notice_section(title: str, notices: Sequence[Row], bullet: str) -> Section:
+def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> Section:
     entries = [
         Entry(
-            one_line(notice["text"], _MAX_QUOTE_CHARS),
-            f"→ {one_line(notice['mend'], _MAX_REMEDY_CHARS)}",
+            one_line(notice.text, _MAX_QUOTE_CHARS),
+            f"→ {one_line(notice.mend, _MAX_REMEDY_CHARS)}",
             bullet,
         )
         for notice in notices[:MAX_SECTION_ENTRIES]
@@ -120,7 +121,7 @@ def _make_notice_section(title: str, notices: Sequence[Row], bullet: str) -> Sec
     return Section(title, entries, len(notices) - len(entries), "peer attention")
 
 
-def list_pending_actions(peer: Context) -> list[Row]:
+def list_pending_actions(peer: Context) -> list[Notice]:
     """Return the notices that need the user, including this peer's open approval requests."""
     return [*list_outgoing_request_notices(peer), *list_attention_items(peer)]
 
@@ -136,9 +137,9 @@ def build_report(peer: Context, hours: float) -> WorkReport:
         # A received task and its cost are already listed under its coordinator.
         tasks += _list_task_rows(other, since_ms, include_received=False)
         usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
-        for row in list_task_notices(other):
-            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", row["mend"])
-            notices.append(row | {"mend": remedy})
+        for notice in list_task_notices(other):
+            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", notice.mend)
+            notices.append(replace(notice, mend=remedy))
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.core.context import Context
+from peer.core.notice import Notice
 from peer.core.shared_folder import call_with_timeout
 from peer.core.text import Row, format_timestamp
 from peer.delivery import key_state
@@ -39,7 +40,7 @@ from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed
 from peer.storage import outages, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
 from peer.views import tasks
-from peer.views.models import Goal, Neighbour, Notice, Status
+from peer.views.models import Goal, Neighbour, Status
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
@@ -116,7 +117,7 @@ def build_status(peer: Context) -> Status:
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
         tasks_lately=tasks.summarize_last_day(peer),
-        concerns=tuple(map(Notice.from_row, list_attention_items(peer))),
+        concerns=tuple(list_attention_items(peer)),
     )
 
 
@@ -196,14 +197,14 @@ def _check_outage(peer: Context) -> Row:
     return {"away_since": format_timestamp(since_ms) if since_ms else None, "away_fault": message}
 
 
-def list_attention_items(peer: Context) -> list[Row]:
+def list_attention_items(peer: Context) -> list[Notice]:
     """Return everything that needs the user: admissions, signatures, approvals, tasks, notices."""
     read_local_documents(peer)
     now_ms = peer.clock.wall_ms()
     to_sign = [
-        row
+        notice
         for steward in _find_local_stewards(peer)
-        for row in list_signature_notices(*steward, peer.share, now_ms)
+        for notice in list_signature_notices(*steward, peer.share, now_ms)
     ]
     return [
         *_list_admission_notices(peer),
@@ -214,7 +215,9 @@ def list_attention_items(peer: Context) -> list[Row]:
     ]
 
 
-def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms: int) -> list[Row]:
+def list_signature_notices(
+    folder: str, steward: Identity, share: Share, now_ms: int
+) -> list[Notice]:
     """Return a notice if any steward documents are waiting for co-signatures.
 
     Args:
@@ -223,12 +226,6 @@ def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms:
         share: The shared folder.
         now_ms: The current Unix time.
     """
-    row = {
-        "key": SIGNATURES_NOTICE_KEY,
-        "level": "warn",
-        "since": format_timestamp(now_ms),
-        "from": steward.name,
-    }
     try:
         if not call_with_timeout(
             lambda: any(steward_documents.iter_partial_document_paths(share)), POLL_TIMEOUT_S
@@ -245,7 +242,9 @@ def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms:
         )
     except (ShareError, HomeError):
         text = "could not check whether documents are waiting for signatures"
-        return [row | {"text": text, "mend": "run `peer charter waiting` for details"}]
+        remedy = "run `peer charter waiting` for details"
+        since = format_timestamp(now_ms)
+        return [Notice(SIGNATURES_NOTICE_KEY, "warn", text, remedy, since, steward.name)]
     # Match by name too, because the home adopts a new key only at the steward's next command.
     own_pending = [
         document
@@ -261,17 +260,14 @@ def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms:
         return []
     count = len(own_pending or pending)
     subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
-    row |= {
-        "level": "human" if own_pending else "warn",
-        "text": f"{subject} for the signature of {', '.join(names)}",
-        "mend": "`peer charter sign`"
-        if own_pending
-        else "ask them to sign; `peer charter waiting` lists the documents",
-        "since": format_timestamp(
-            min(document.document.body.at for document in own_pending or pending)
-        ),
-    }
-    return [row]
+    text = f"{subject} for the signature of {', '.join(names)}"
+    level = "warn"
+    remedy = "ask them to sign; `peer charter waiting` lists the documents"
+    if own_pending:
+        level = "human"
+        remedy = "`peer charter sign`"
+    since = format_timestamp(min(entry.document.body.at for entry in own_pending or pending))
+    return [Notice(SIGNATURES_NOTICE_KEY, level, text, remedy, since, steward.name)]
 
 
 def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
@@ -287,7 +283,7 @@ def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
     ]
 
 
-def _list_admission_notices(peer: Context) -> list[Row]:
+def _list_admission_notices(peer: Context) -> list[Notice]:
     """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own notice."""
     auth = get_authorization(peer)
     has_other_notice = peer.home.state.get_many(
@@ -305,7 +301,7 @@ def _list_admission_notices(peer: Context) -> list[Row]:
         applicants, invited = call_with_timeout(scan, POLL_TIMEOUT_S)
     except ShareError:
         return []  # The outage is reported separately.
-    rows = [
+    notices = [
         _make_admission_notice(
             peer, reminder.name, reminder.text, reminder.remedy, reminder.since_ms, reminder.level
         )
@@ -313,20 +309,20 @@ def _list_admission_notices(peer: Context) -> list[Row]:
     ]
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
     rekey_remedies = [
-        row["mend"] for row in _list_escalation_notices(peer) if row["key"].endswith(":rekey")
+        notice.mend for notice in _list_escalation_notices(peer) if notice.key.endswith(":rekey")
     ]
     invited_names = {reminder.name for reminder in invited}
-    applicant_rows = []
+    applicant_notices = []
     for applicant in applicants:
         is_reported = applicant.name in invited_names or any(
             applicant.command in text for text in rekey_remedies
         )
         if not (applicant.member and is_reported):
-            applicant_rows.append(_make_applicant_notice(peer, applicant))
-    return applicant_rows + rows
+            applicant_notices.append(_make_applicant_notice(peer, applicant))
+    return applicant_notices + notices
 
 
-def _make_applicant_notice(peer: Context, applicant: Applicant) -> Row:
+def _make_applicant_notice(peer: Context, applicant: Applicant) -> Notice:
     text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
     remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
     if not applicant.member:
@@ -349,37 +345,38 @@ def _find_pending_admissions(
 
 def _make_admission_notice(
     peer: Context, name: str, text: str, remedy: str, since_ms: int, level: str = "human"
-) -> Row:
+) -> Notice:
     since = format_timestamp(since_ms or peer.clock.wall_ms())
-    return {
-        "key": f"admit:{name}",
-        "level": level,
-        "text": text,
-        "mend": remedy,
-        "since": since,
-        "from": peer.name,
-    }
+    return Notice(
+        key=f"admit:{name}",
+        level=level,
+        text=text,
+        mend=remedy,
+        since=since,
+        sender=peer.name,
+    )
 
 
-def list_notices(peer: Context) -> list[Row]:
+def list_notices(peer: Context) -> list[Notice]:
     """Return the open notices, including unresolved escalations to a steward's mailbox.
 
     They are sorted with level "human" first, then local before remote, then oldest first.
     """
-    local_rows = [
-        {
-            "key": notice.key,
-            "level": notice.level,
-            "text": notice.text,
-            "mend": notice.fix,
-            "since": format_timestamp(notice.since_ms),
-            "from": _get_reporter_name(peer, notice.author),
-        }
-        for notice in peer.home.notices.list_open()
+    local_notices = [
+        Notice(
+            key=stored.key,
+            level=stored.level,
+            text=stored.text,
+            mend=stored.fix,
+            since=format_timestamp(stored.since_ms),
+            sender=_get_reporter_name(peer, stored.author),
+        )
+        for stored in peer.home.notices.list_open()
     ]
-    rows = [*local_rows, *_list_escalation_notices(peer)]
+    notices = [*local_notices, *_list_escalation_notices(peer)]
     return sorted(
-        rows, key=lambda row: (row["level"] != "human", row["from"] != peer.name, row["since"])
+        notices,
+        key=lambda notice: (notice.level != "human", notice.sender != peer.name, notice.since),
     )
 
 
@@ -387,9 +384,9 @@ def _get_reporter_name(peer: Context, author: str | None) -> str:
     return peer.name if author is None else to_short_name(author, peer.identity.cluster)
 
 
-def _list_escalation_notices(peer: Context) -> list[Row]:
+def _list_escalation_notices(peer: Context) -> list[Notice]:
     """Return the unresolved escalations to a steward's mailbox, attributed to their authors."""
-    rows = []
+    notices = []
     for topic in peer.home.escalations.list_topics(Escalation.kind):
         message = peer.home.messages.get(topic.item)
         item = load_stored_item(message.data, understood=bool(message.understood))
@@ -397,18 +394,18 @@ def _list_escalation_notices(peer: Context) -> list[Row]:
             continue
         author = peer.short_name(item.head.author)
         body = item.body
-        row = {
-            "key": f"{author}:{body.key}",
-            "level": "human" if body.level == "human" else "warn",
-            "text": f"{author}: {' '.join(body.text.split())}",
-            "mend": f"{author} suggests: {' '.join(body.mend.split())}",
-            "since": format_timestamp(message.stored_at),
-            "from": author,
-            "times": body.times,
-            "id": item.id,
-        }
-        rows.append(row)
-    return rows
+        notice = Notice(
+            key=f"{author}:{body.key}",
+            level="human" if body.level == "human" else "warn",
+            text=f"{author}: {' '.join(body.text.split())}",
+            mend=f"{author} suggests: {' '.join(body.mend.split())}",
+            since=format_timestamp(message.stored_at),
+            sender=author,
+            times=body.times,
+            id=item.id,
+        )
+        notices.append(notice)
+    return notices
 
 
 def describe_network_for_peer(peer: Context) -> Row:

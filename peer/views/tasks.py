@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from peer.core.context import Context
 from peer.core.lock import is_held
+from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.storage import statistics
 from peer.storage.tasks import Session, Task
@@ -14,6 +15,7 @@ from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import list_branches_containing
+from peer.views import models
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
 from soma_protocol.tasks import FINISHED_STATES, Lifecycle
@@ -21,38 +23,37 @@ from soma_protocol.tasks import FINISHED_STATES, Lifecycle
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 
 
-def summarize_task(peer: Context, task: Task) -> Row:
-    """Return the fields of `peer.views.models.Task` for a task, except the details in `more`."""
+def summarize_task(peer: Context, task: Task, details: Row | None = None) -> models.Task:
+    """Convert a stored task to its API model, with optional `details` as the field `more`."""
     sessions = peer.home.tasks.list_sessions(task)
     is_waiting = task.state == "waiting"
     dependencies = (
         peer.home.tasks.list_dependencies(task) if task.open_dependencies and is_waiting else []
     )
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
-    return {
-        "id": task.id,
-        "text": task.text,
-        "method": task.method,
-        "state": task.state,
-        "why": task.reason,
-        "result": task.result,
-        "agent": f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
-        "who": _describe_assignee(peer, task, sessions),
-        "keeper": task.options.keeper or None,
-        "heard": _get_last_renewal(peer, task),
-        "lifecycle": _get_agent_lifecycle(peer, task, sessions),
-        "priority": task.priority,
-        "labels": task.options.labels,
-        "added": format_timestamp(task.added_at),
-        "since": format_timestamp(task.since_ms),
-        "begins": format_timestamp(task.not_before_ms) if has_start_time else None,
-        "waits_for": tuple(
-            other.id for other in dependencies if other.state not in FINISHED_STATES
-        ),
-        "held": bool(task.awaiting_approval),
-        "tokens": sum(session.tokens for session in sessions),
-        "cost": sum(session.micro_usd for session in sessions) / 1_000_000,
-    }
+    return models.Task(
+        id=task.id,
+        text=task.text,
+        method=task.method,
+        state=task.state,
+        why=task.reason,
+        result=task.result,
+        agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
+        who=_describe_assignee(peer, task, sessions),
+        keeper=task.options.keeper or None,
+        heard=_get_last_renewal(peer, task),
+        lifecycle=_get_agent_lifecycle(peer, task, sessions),
+        priority=task.priority,
+        labels=task.options.labels,
+        added=format_timestamp(task.added_at),
+        since=format_timestamp(task.since_ms),
+        begins=format_timestamp(task.not_before_ms) if has_start_time else None,
+        waits_for=tuple(other.id for other in dependencies if other.state not in FINISHED_STATES),
+        held=bool(task.awaiting_approval),
+        tokens=sum(session.tokens for session in sessions),
+        cost=sum(session.micro_usd for session in sessions) / 1_000_000,
+        more=details or {},
+    )
 
 
 def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
@@ -61,6 +62,7 @@ def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> 
     if not sessions or task.is_finished or "@" in sessions[-1].engine:
         return None
     session = sessions[-1]
+    assert session.state != "lease-expired"  # Only the session of another peer has a lease.
     if session.ended_ms or session.reason:
         return session.state
     is_current = task.slot is not None and session.attempt == task.attempt
@@ -158,12 +160,12 @@ def summarize_last_day(peer: Context) -> Row:
     }
 
 
-def list_attention_items(peer: Context) -> list[Row]:
+def list_attention_items(peer: Context) -> list[Notice]:
     """Return attention items for results awaiting review, failed tasks and expired leases.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
     """
-    items = list[Row]()
+    items = list[Notice]()
     since_ms = 0
     for task in peer.home.tasks.list_by_state(("review", "failed")):
         short_id = task.id[:8]
@@ -198,7 +200,7 @@ def list_attention_items(peer: Context) -> list[Row]:
     return [*items, *_list_expired_leases(peer)]
 
 
-def _list_expired_leases(peer: Context) -> Iterator[Row]:
+def _list_expired_leases(peer: Context) -> Iterator[Notice]:
     """Yield a warning for each lease that expired in the last day, with its task's state."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     progress = {"done": "has finished it", "running": "is running it"}
@@ -223,12 +225,12 @@ def _list_expired_leases(peer: Context) -> Iterator[Row]:
 
 def _build_attention_item(
     peer: Context, key: str, text: str, remedy: str, since_ms: int, level: str = "human"
-) -> Row:
-    return {
-        "key": f"task:{key}",
-        "level": level,
-        "text": text,
-        "mend": remedy,
-        "since": format_timestamp(since_ms),
-        "from": peer.name,
-    }
+) -> Notice:
+    return Notice(
+        key=f"task:{key}",
+        level=level,
+        text=text,
+        mend=remedy,
+        since=format_timestamp(since_ms),
+        sender=peer.name,
+    )

@@ -15,12 +15,13 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemEntropy
+from peer.core.notice import Notice
 from peer.core.text import Row, format_count
 from peer.governance.authorization import get_authorization
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
-from peer.views.models import Neighbour, Notice, Status
+from peer.views.models import Neighbour, Status
 from peer.web import charts, filters, stewards, tasks
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from peer.web.topology import build_topology

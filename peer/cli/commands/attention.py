@@ -11,9 +11,9 @@ from peer.cli.notices import (
     add_steward_notices,
 )
 from peer.cli.options import common_options
+from peer.core.notice import Notice
 from peer.core.text import format_minute
 from peer.formatting import output
-from peer.views.models import Notice
 
 
 @click.command(epilog=output.format_examples("peer attention", "peer attention --as core --json"))

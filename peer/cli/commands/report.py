@@ -39,12 +39,8 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     peer = invocation.open_peer()
     if not every:
         report = build_report(peer.context, hours)
-        steward_notices = collect_steward_notices(
-            invocation, [need["key"] for need in report.needs]
-        )
-        report = replace(
-            report, needs=(*(notice.to_json() for notice in steward_notices), *report.needs)
-        )
+        steward_notices = collect_steward_notices(invocation, [need.key for need in report.needs])
+        report = replace(report, needs=(*steward_notices, *report.needs))
         output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
         return
     text = f"the last {hours} hours"
