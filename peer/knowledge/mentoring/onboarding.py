@@ -145,4 +145,5 @@ def _format_goals(goals: Sequence[Goal]) -> list[str]:
         f"- {goal.id}: {one_line(goal.text, models.MAX_SUMMARY_CHARS)}"
         for goal in goals[:MAX_TOPICS]
     ]
-    return ["Current goals:", *lines] if lines else []
+    # A signed receipt in `sample_network/` covers this heading.
+    return ["Goals in force:", *lines] if lines else []
