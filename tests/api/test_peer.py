@@ -1,4 +1,4 @@
-"""`from peer import Peer`: what programs call. Commands call it, too; their tests are elsewhere."""
+"""Tests of the `Peer` class. The commands built on it are tested in `tests/cli`."""
 
 from __future__ import annotations
 
@@ -47,157 +47,160 @@ from soma_protocol import limits
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
-Three = dict[str, Peer]
+PeersByName = dict[str, Peer]
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
 @pytest.fixture
-def three(typist: PeerCli) -> Iterator[Three]:
+def peers(cli: PeerCli) -> Iterator[PeersByName]:
     with ExitStack() as stack:
-        yield {n: stack.enter_context(Peer.open(home=str(typist.home), name=n)) for n in NAMES}
+        yield {
+            name: stack.enter_context(Peer.open(home=str(cli.home), name=name)) for name in NAMES
+        }
 
 
-def round(three: Three, times: int = 1) -> None:
+def run_rounds(peers: PeersByName, times: int = 1) -> None:
     for _ in range(times):
-        for one in three.values():
-            one.tick()
+        for peer in peers.values():
+            peer.tick()
 
 
-# ------------------------------------------------------------------------------ opening
-
-
-def test_what_only_one_fits_need_not_be_named(
-    typist: PeerCli, monkeypatch: pytest.MonkeyPatch
+def test_open_uses_environment_defaults_and_rejects_ambiguous_peer(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(UsageError, match="which peer"):
-        Peer.open(home=str(typist.home))
-    monkeypatch.setenv("PEER_HOME", str(typist.home))
+    with pytest.raises(UsageError, match="--as"):
+        Peer.open(home=str(cli.home))
+    monkeypatch.setenv("PEER_HOME", str(cli.home))
     monkeypatch.setenv("PEER_NAME", "scout")
     with Peer.open() as scout, Peer.open(name="core") as core:
         assert (scout.name, core.name) == ("scout", "core")
         assert core.address == "core@lab"
         assert len(core.fingerprint) > 26
-    monkeypatch.setenv("PEER_NETWORK", str(typist.share))
-    with Peer.open(network=str(typist.share)) as scout:
+    monkeypatch.setenv("PEER_NETWORK", str(cli.share))
+    with Peer.open(network=str(cli.share)) as scout:
         assert scout.name == "scout"
 
 
-def test_what_cannot_be_opened_is_said_at_once(typist: PeerCli) -> None:
+def test_open_fails_for_unknown_peer_wrong_share_or_exposed_key(cli: PeerCli) -> None:
     with pytest.raises(NotFoundError):
-        Peer.open(home=str(typist.home), name="nobody")
+        Peer.open(home=str(cli.home), name="nobody")
     with pytest.raises(WrongShareError):
-        Peer.open(home=str(typist.home), name="core", network=str(typist.base))
+        Peer.open(home=str(cli.home), name="core", network=str(cli.base))
     if os.name == "posix":
-        (typist.get_peer_dir("core") / "key").chmod(0o644)
+        (cli.get_peer_dir("core") / "key").chmod(0o644)
         with pytest.raises(HomeError, match="chmod 600"):
-            Peer.open(home=str(typist.home), name="core")
+            Peer.open(home=str(cli.home), name="core")
 
 
-def test_a_peer_can_be_closed_again_and_again(typist: PeerCli) -> None:
-    core = Peer.open(home=str(typist.home), name="core")
+def test_close_is_idempotent(cli: PeerCli) -> None:
+    core = Peer.open(home=str(cli.home), name="core")
     core.close()
     core.close()
-    assert core.inbox() == [], "and it opens its home again when it is asked for something"
+    assert core.inbox() == [], "the home is reopened on demand"
     core.close()
 
 
-def test_a_peer_belongs_to_its_thread(three: Three) -> None:
-    caught: list[BaseException] = []
+def test_peer_used_from_another_thread_raises_usage_error(peers: PeersByName) -> None:
+    errors: list[BaseException] = []
 
     def ask() -> None:
         try:
-            three["core"].inbox()
+            peers["core"].inbox()
         except SomaError as error:
-            caught.append(error)
+            errors.append(error)
 
     thread = threading.Thread(target=ask)
     thread.start()
     thread.join()
-    assert [type(error) for error in caught] == [UsageError]
-    assert "open another one" in str(caught[0])
+    assert [type(error) for error in errors] == [UsageError]
+    assert "open another one" in str(errors[0])
 
 
-def test_a_encrypted_message_with_files(three: Three, tmp_path: Path) -> None:
-    """Sent, listed and saved by calls; what cannot be sent says so, and nothing is written."""
+def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_path: Path) -> None:
+    """An invalid send also raises and stores nothing."""
     file = tmp_path / "figures.csv"
     file.write_bytes(b"1,2,3")
-    sent = three["core"].send("scout", "see file", attach=[str(file)], encrypt=True)
-    round(three, 2)
-    (message,) = three["scout"].inbox()
+    sent = peers["core"].send("scout", "see file", attach=[str(file)], encrypt=True)
+    run_rounds(peers, 2)
+    (message,) = peers["scout"].inbox()
     assert (message.text, message.encrypted, message.id) == ("see file", True, sent.ids[0])
-    assert [(one["name"], one["size"]) for one in message.attachments] == [("figures.csv", 5)]
-    (saved,) = three["scout"].save(message.id[:6], str(tmp_path))
+    assert [(attachment["name"], attachment["size"]) for attachment in message.attachments] == [
+        ("figures.csv", 5)
+    ]
+    (saved,) = peers["scout"].save(message.id[:6], str(tmp_path))
     assert saved == Saved("figures.csv", str(tmp_path / "figures-2.csv"), 5)
     assert saved.to_json()["size"] == 5
     assert Path(saved.path).read_bytes() == b"1,2,3"
     with pytest.raises(NotFoundError):
-        three["scout"].save(message.id, str(tmp_path), name="other")
+        peers["scout"].save(message.id, str(tmp_path), name="other")
     with pytest.raises(UsageError, match="--encrypt"):
-        three["core"].send("all", "x", encrypt=True)
-    with pytest.raises(UsageError, match="cannot be read"):
-        three["core"].send("scout", "x", attach=[str(tmp_path / "none")])
-    assert three["core"].outbox() == []
+        peers["core"].send("all", "x", encrypt=True)
+    with pytest.raises(UsageError, match=re.escape(str(tmp_path / "none"))):
+        peers["core"].send("scout", "x", attach=[str(tmp_path / "none")])
+    assert peers["core"].outbox() == []
 
 
-def test_many_messages_go_in_one_call(three: Three) -> None:
-    """Each is a message of its own, in the order of the list; and one page carries them."""
+def test_list_of_texts_is_sent_as_separate_messages_in_order(peers: PeersByName) -> None:
+
     texts = [f"file {number} is checked" for number in range(200)]
-    sent = three["core"].send("scout", [*texts, Question(text="go on?")])
+    sent = peers["core"].send("scout", [*texts, Question(text="go on?")])
     assert (len(set(sent.ids)), sent.state) == (201, "delivered")
-    round(three, 1)
-    came = {message.id: message.text for message in three["scout"].inbox()}
-    assert [came[id_] for id_ in sent.ids] == [*texts, "go on?"]
+    run_rounds(peers, 1)
+    received = {message.id: message.text for message in peers["scout"].inbox()}
+    assert [received[message_id] for message_id in sent.ids] == [*texts, "go on?"]
     with pytest.raises(UsageError, match="no message"):
-        three["core"].send("scout", [])
+        peers["core"].send("scout", [])
 
 
 @pytest.mark.parametrize("encrypt", [False, True])
-def test_two_files_of_equal_content_arrive_under_both_names(
-    three: Three, tmp_path: Path, encrypt: bool
+def test_two_attachments_with_equal_content_keep_both_names(
+    peers: PeersByName, tmp_path: Path, encrypt: bool
 ) -> None:
     names = ["errors.txt", "warnings.txt"]
     for name in names:
         (tmp_path / name).write_text("0")
     attach = [str(tmp_path / name) for name in names]
-    three["core"].send("scout", "the counts", attach=attach, encrypt=encrypt)
-    round(three, 2)
-    (message,) = three["scout"].inbox()
+    peers["core"].send("scout", "the counts", attach=attach, encrypt=encrypt)
+    run_rounds(peers, 2)
+    (message,) = peers["scout"].inbox()
     (tmp_path / "out").mkdir()
-    saved = three["scout"].save(message.id, str(tmp_path / "out"))
-    assert [one.name for one in saved] == [Path(one.path).name for one in saved] == names
-    assert [Path(one.path).read_text() for one in saved] == ["0", "0"]
+    saved = peers["scout"].save(message.id, str(tmp_path / "out"))
+    assert [file.name for file in saved] == [Path(file.path).name for file in saved] == names
+    assert [Path(file.path).read_text() for file in saved] == ["0", "0"]
 
 
-def test_threads_may_attach_at_once(typist: PeerCli, tmp_path: Path) -> None:
-    """ATT-1: each file is kept as what it is."""
-    contents = [bytes([n]) * 3_000_000 for n in range(4)]
-    for n, data in enumerate(contents):
-        (tmp_path / str(n)).write_bytes(data)
+def test_concurrent_threads_store_attachments_intact(cli: PeerCli, tmp_path: Path) -> None:
+    """ATT-1."""
+    contents = [bytes([index]) * 3_000_000 for index in range(4)]
+    for index, data in enumerate(contents):
+        (tmp_path / str(index)).write_bytes(data)
 
-    def write(n: int) -> None:
-        with Peer.open(home=str(typist.home), name="core") as core:
-            core.send("scout", str(n), attach=[str(tmp_path / str(n))])
+    def write(index: int) -> None:
+        with Peer.open(home=str(cli.home), name="core") as core:
+            core.send("scout", str(index), attach=[str(tmp_path / str(index))])
 
-    threads = [threading.Thread(target=write, args=(n,)) for n in range(4)]
+    threads = [threading.Thread(target=write, args=(index,)) for index in range(4)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    folder = typist.get_peer_dir("core") / "blobs"
-    kept = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in folder.iterdir()}
-    assert set(kept) == {hashlib.sha256(data).hexdigest() for data in contents}
-    assert all(name == digest for name, digest in kept.items())
+    folder = cli.get_peer_dir("core") / "blobs"
+    digests = {
+        path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in folder.iterdir()
+    }
+    assert set(digests) == {hashlib.sha256(data).hexdigest() for data in contents}
+    assert all(name == digest for name, digest in digests.items())
 
 
-def test_threads_with_peers_of_their_own_give_out_each_number_once(typist: PeerCli) -> None:
-    """SEND-10: ten threads, one identity."""
+def test_concurrent_senders_of_one_identity_get_unique_sequence_numbers(cli: PeerCli) -> None:
+    """SEND-10."""
 
     def write() -> None:
-        with Peer.open(home=str(typist.home), name="core") as core:
+        with Peer.open(home=str(cli.home), name="core") as core:
             core.send("scout", "one of ten")
 
     threads = [threading.Thread(target=write) for _ in range(10)]
@@ -205,17 +208,14 @@ def test_threads_with_peers_of_their_own_give_out_each_number_once(typist: PeerC
         thread.start()
     for thread in threads:
         thread.join()
-    with Peer.open(home=str(typist.home), name="scout") as scout:
+    with Peer.open(home=str(cli.home), name="scout") as scout:
         assert scout.tick().received == 10
         assert scout.tick().quarantined == 0
 
 
-# ------------------------------------------------------------------------------ messages
-
-
-def test_a_message_and_its_answer(three: Three) -> None:
-    core = three["core"]
-    scout = three["scout"]
+def test_question_and_reply_appear_in_inbox_thread_and_trace(peers: PeersByName) -> None:
+    core = peers["core"]
+    scout = peers["scout"]
     sent = core.send("scout", "why?", kind="question", topics=["metal"], priority=1)
     assert (sent.to, sent.state) == (("scout",), "delivered")
     scout.tick()
@@ -235,63 +235,65 @@ def test_a_message_and_its_answer(three: Three) -> None:
     (answer,) = core.inbox()
     assert (answer.kind, answer.re, answer.thread) == ("answer", message.id, message.id)
     assert core.message(answer.id[:8]) == answer
-    assert core.read(answer.id).read is False, "as it was when it was shown"
+    assert core.read(answer.id).read is False, "the result shows the state before the call"
     assert core.inbox() == []
-    assert [one.read for one in core.inbox(unread=False)] == [True]
-    assert [one.text for one in core.thread(answer.id)] == ["why?", "because"]
+    assert [item.read for item in core.inbox(unread=False)] == [True]
+    assert [item.text for item in core.thread(answer.id)] == ["why?", "because"]
     trace = core.trace(sent.ids[0])
     assert (trace.sender, trace.to) == ("core", "scout")
     assert {"queued", "delivered", "acknowledged", "processed", "answered"} == {
-        e.what for e in trace.events
+        event.what for event in trace.events
     }
-    assert [one.id for one in scout.outbox()] == list(answered.ids)
+    assert [item.id for item in scout.outbox()] == list(answered.ids)
     assert scout.outbox()[0].state == "delivered"
-    core.mark_read(core.thread(answer.id))  # also of one's own: nothing happens
+    core.mark_read(core.thread(answer.id))  # The peer's own messages are ignored.
 
 
-def test_to_several_to_all_and_in_reply(three: Three) -> None:
-    core = three["core"]
+def test_send_supports_multiple_recipients_broadcast_and_reply_to(peers: PeersByName) -> None:
+    core = peers["core"]
     first = core.send(["scout", "librarian"], Note(text="to both"))
     assert first.to == ("scout", "librarian")
     core.send("all", "to all", kind="alert")
-    three["scout"].tick()
-    messages = {one.text: one for one in three["scout"].inbox()}
+    peers["scout"].tick()
+    messages = {message.text: message for message in peers["scout"].inbox()}
     assert messages["to all"].kind == "alert"
-    back = three["scout"].send("core", "more", reply_to=messages["to both"].id[:8])
+    reply = peers["scout"].send("core", "more", reply_to=messages["to both"].id[:8])
     core.tick()
     assert core.inbox()[0].re == messages["to both"].id
-    assert back.ids[0] == core.inbox()[0].id
+    assert reply.ids[0] == core.inbox()[0].id
 
 
-def test_knowledge(three: Three) -> None:
-    core = three["core"]
-    scout = three["scout"]
-    said = core.share("copper conducts", topics="metal", confidence=0.9)
+def test_published_items_reach_feed_and_question_is_answered_automatically(
+    peers: PeersByName,
+) -> None:
+    core = peers["core"]
+    scout = peers["scout"]
+    insight = core.share("copper conducts", topics="metal", confidence=0.9)
     core.announce("I sort alloys", topics=["metal"])
     core.alert("my disk is full", severity="critical")
     scout.tick()
-    found = {one.kind: one for one in scout.feed("core")}
-    assert found["insight"].to_json()["confidence"] == 0.9
-    assert found["insight"].to_json()["topics"] == ["metal"]
-    assert [c.level for c in scout.notices()] == ["human"]
+    feed = {item.kind: item for item in scout.feed("core")}
+    assert feed["insight"].to_json()["confidence"] == 0.9
+    assert feed["insight"].to_json()["topics"] == ["metal"]
+    assert [notice.level for notice in scout.notices()] == ["human"]
     assert scout.status().concerns == tuple(scout.notices())
-    scout.endorse(said.ids[0])
-    scout.dispute(said.ids[0], "it is aluminium")
+    scout.endorse(insight.ids[0])
+    scout.dispute(insight.ids[0], "it is aluminium")
     asked = scout.ask("what conducts?", topics=["metal"])
-    round(three, 2)
-    assert [one.kind for one in scout.feed("scout", limit=9)] == [
+    run_rounds(peers, 2)
+    assert [item.kind for item in scout.feed("scout", limit=9)] == [
         "question",
         "dispute",
         "endorsement",
     ]
-    answers = [one for one in scout.inbox() if one.kind == "answer"]
-    assert [(one.sender, one.re) for one in answers] == [("core", asked.ids[0])]
+    answers = [item for item in scout.inbox() if item.kind == "answer"]
+    assert [(item.sender, item.re) for item in answers] == [("core", asked.ids[0])]
 
 
-def test_a_message_that_nobody_receives_in_time(three: Three) -> None:
+def test_send_with_wait_times_out_but_message_stays_in_outbox(peers: PeersByName) -> None:
     with pytest.raises(TimedOutError):
-        three["core"].send("scout", "x", wait="received", timeout=0)
-    (message,) = three["core"].outbox()
+        peers["core"].send("scout", "x", wait="received", timeout=0)
+    (message,) = peers["core"].outbox()
     assert message.state == "delivered"
 
 
@@ -319,109 +321,110 @@ def test_a_message_that_nobody_receives_in_time(three: Three) -> None:
         lambda core: core.message("abc"),
     ],
 )
-def test_what_cannot_be_meant(three: Three, call: Any) -> None:
+def test_invalid_argument_raises_usage_error_and_sends_nothing(
+    peers: PeersByName, call: Any
+) -> None:
     with pytest.raises(UsageError):
-        call(three["core"])
-    assert three["core"].outbox() == []
+        call(peers["core"])
+    assert peers["core"].outbox() == []
 
 
-def test_errors_say_whose_fault_it_is(three: Three, typist: PeerCli) -> None:
-    core = three["core"]
+def test_error_type_distinguishes_unknown_name_halt_and_outage(
+    peers: PeersByName, cli: PeerCli
+) -> None:
+    core = peers["core"]
     with pytest.raises(NotFoundError):
         core.send("nobody", "x")
     with pytest.raises(NotFoundError):
         core.trace("aaaaaaaa")
-    typist("halt", "core")
+    cli("halt", "core")
     core.tick()
     with pytest.raises(HumanNeededError):
         core.send("scout", "x")
     assert core.status().halts
-    typist.share.rename(typist.base / "away")
+    cli.share.rename(cli.base / "away")
     with pytest.raises(ShareError):
         core.tick()
     assert core.inbox() == []
     assert core.warning is not None
-    assert "cannot be reached" in core.warning
+    assert str(cli.share) in core.warning
 
 
-# ------------------------------------------------------------------------------ handlers
-
-
-def test_a_handler_of_a_program_runs_inside_the_tick_beside_those_of_the_peer(three: Three) -> None:
-    core = three["core"]
-    scout = three["scout"]
+def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:
+    core = peers["core"]
+    scout = peers["scout"]
     seen: list[Item] = []
 
     @scout.on("question")
     def answer(received: Received, view: HandlerView) -> list[Effect]:
         seen.append(received.item)
         assert view.address == received.audience == "scout@lab"
-        return [Send(to=received.item.head.author, body=Answer(text="mine"))]
+        return [Send(to=received.item.head.author, body=Answer(text="custom answer"))]
 
     @scout.on("question")
-    def also(received: Received, view: HandlerView) -> list[Effect]:
-        return [Escalate(text="somebody asked", remedy="see who")]
+    def escalate(received: Received, view: HandlerView) -> list[Effect]:
+        return [Escalate(text="question received", remedy="answer it")]
 
     scout.share("tin melts", topics=["tin"], confidence=1)
     (asked,) = core.send("scout", Question(text="what melts?", topics=("tin",))).ids
-    round(three, 2)
+    run_rounds(peers, 2)
     assert [item.id for item in seen] == [asked]
     answers = {message.text for message in core.inbox()}
-    assert "mine" in answers
-    assert any("tin melts" in text for text in answers), "the peer's own handler, too"
-    assert [concern.text for concern in scout.notices()] == ["somebody asked"]
+    assert "custom answer" in answers
+    assert any("tin melts" in text for text in answers), "the built-in handler also ran"
+    assert [notice.text for notice in scout.notices()] == ["question received"]
     assert all(message.auto for message in core.inbox())
 
 
-def test_a_handler_that_raises_is_tried_three_times_and_keeps_nothing_waiting(
-    three: Three,
+def test_failing_handler_is_tried_three_times_without_blocking_other_items(
+    peers: PeersByName,
 ) -> None:
-    """ACT-3, AUTO-3: and what policy refuses is told."""
-    core = three["core"]
-    scout = three["scout"]
-    tried = []
+    """An effect that policy forbids is also reported (ACT-3, AUTO-3)."""
+    core = peers["core"]
+    scout = peers["scout"]
+    attempts = []
 
     @scout.on("alert")
-    def fails(received: Received, view: HandlerView) -> list[Effect]:
-        tried.append(received.item.id)
+    def fail(received: Received, view: HandlerView) -> list[Effect]:
+        attempts.append(received.item.id)
         raise KeyError("no such thing")
 
     @scout.on("note")
-    def answers_notes(received: Received, view: HandlerView) -> list[Effect]:
+    def answer_note(received: Received, view: HandlerView) -> list[Effect]:
         return [Publish(body=Note(text="thanks"))]
 
     core.send("scout", Alert(text="smoke"))
     core.send("scout", "a note")
     reports = [scout.tick() for _ in range(4)]
-    assert len(tried) == 3
+    assert len(attempts) == 3
     assert [report.quarantined for report in reports] == [0, 0, 1, 0]
     assert reports[0].processed == 1
-    assert any("a note never causes a message" in text for text in reports[0].problems)
+    assert any("a note cannot trigger" in text for text in reports[0].problems)
     assert any("no such thing" in text for text in reports[0].problems)
 
 
-def test_a_note_that_the_inbox_showed_still_comes_to_a_handler(three: Three) -> None:
-    """TICK-8: whoever lists an inbox does not act in place of the program that ticks."""
-    core = three["core"]
-    scout = three["scout"]
+def test_note_already_listed_by_inbox_still_reaches_handler(peers: PeersByName) -> None:
+    """TICK-8."""
+    core = peers["core"]
+    scout = peers["scout"]
     core.send("scout", "a note")
     assert [message.text for message in scout.inbox()] == ["a note"]
-    heard = []
+    handled = []
 
     @scout.on("note")
-    def hears(received: Received, view: HandlerView) -> list[Effect]:
-        heard.append(received.item.id)
+    def record(received: Received, view: HandlerView) -> list[Effect]:
+        handled.append(received.item.id)
         return []
 
-    assert scout.tick().processed == len(heard) == 1
+    assert scout.tick().processed == len(handled) == 1
 
 
-def test_goals_and_what_serves_none(typist: PeerCli, three: Three) -> None:
-    """GOAL-1: the author hears at once what everybody else will see."""
-    core = three["core"]
+def test_announce_flags_missing_and_unknown_goals(cli: PeerCli, peers: PeersByName) -> None:
+    """GOAL-1."""
+    core = peers["core"]
     assert core.goals() == []
     assert core.announce("I sort alloys").flag is None
-    typist("goal", "add", "clean", "Clean up.")
+    cli("goal", "add", "clean", "Clean up.")
     core.tick()
     (goal,) = core.goals()
     assert (goal.id, goal.text, goal.scope) == ("clean", "Clean up.", "*")
@@ -431,28 +434,25 @@ def test_goals_and_what_serves_none(typist: PeerCli, three: Three) -> None:
     assert core.announce("I clean", goals="clean").flag is None
     assert core.announce("I draw").flag == "no-goal"
     assert core.announce("I do", goals=["clean", "other"]).flag == "unknown-goal"
-    with pytest.raises(UsageError, match="no id of a goal"):
+    with pytest.raises(UsageError, match="Clean"):
         core.announce("I do", goals=["Clean"])
 
 
-def test_what_a_tick_tells(three: Three) -> None:
-    told: list[tuple[int, int, str]] = []
-    three["core"].send("scout", "x")
-    report = three["scout"].tick(lambda done, of, what: told.append((done, of, what)))
+def test_tick_reports_progress_and_updates_peers_and_status(peers: PeersByName) -> None:
+    progress: list[tuple[int, int, str]] = []
+    peers["core"].send("scout", "x")
+    report = peers["scout"].tick(lambda done, total, label: progress.append((done, total, label)))
     assert (report.state, report.received, report.processed) == ("idle", 1, 1)
-    assert told[-1] == (1, 1, "items processed")
-    (one, other) = three["scout"].peers()
-    assert (one.name, one.state, one.left) == ("core", "alive", False)
-    assert other.to_json()["name"] == other.name == "librarian"
-    status = three["scout"].status()
+    assert progress[-1] == (1, 1, "items processed")
+    (core, librarian) = peers["scout"].peers()
+    assert (core.name, core.state, core.left) == ("core", "alive", False)
+    assert librarian.to_json()["name"] == librarian.name == "librarian"
+    status = peers["scout"].status()
     assert (status.peer, status.admitted, status.paused, status.unread) == ("scout", True, None, 1)
     assert status.last_tick is not None
 
 
-# ------------------------------------------------------------------------------ the promise
-
-
-def test_every_public_name_is_there_and_is_what_the_module_says() -> None:
+def test_exported_names_resolve_and_match_type_checking_imports() -> None:
     for name in public.__all__:
         assert getattr(public, name) is not None
     assert set(public.__all__) <= set(dir(public))
@@ -463,17 +463,17 @@ def test_every_public_name_is_there_and_is_what_the_module_says() -> None:
     assert typed == set(public.__all__), "type checkers see the same names"
 
 
-def test_importing_it_imports_next_to_nothing() -> None:
+def test_importing_peer_package_loads_no_heavy_modules() -> None:
     program = (
         "import sys, peer\n"
         "def loaded(*names): print(*(name for name in names if name in sys.modules), '.')\n"
-        "loaded('dataclasses', 'orjson', 'sqlite3', 'peer.api', 'protocol')\n"
+        "loaded('dataclasses', 'orjson', 'sqlite3', 'peer.api', 'soma_protocol')\n"
         "from peer import Peer\n"
-        "loaded('click', 'cryptography', 'pydantic', 'peer.tick', 'registry')\n"
+        "loaded('click', 'cryptography', 'pydantic', 'peer.tick', 'soma_registry')\n"
     )
     # Measuring coverage imports a lot by itself.
     environment = {name: value for name, value in os.environ.items() if "COV" not in name}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program],
         capture_output=True,
         text=True,
@@ -481,51 +481,58 @@ def test_importing_it_imports_next_to_nothing() -> None:
         check=True,
         env=environment,
     )
-    assert done.stdout.split() == [".", "."]
+    assert result.stdout.split() == [".", "."]
 
 
-def test_messages_are_frozen_and_say_what_the_command_says(three: Three, typist: PeerCli) -> None:
-    three["core"].send("scout", "x")
-    three["scout"].tick()
-    (message,) = three["scout"].inbox()
+def test_message_is_immutable_and_matches_cli_json(peers: PeersByName, cli: PeerCli) -> None:
+    peers["core"].send("scout", "x")
+    peers["scout"].tick()
+    (message,) = peers["scout"].inbox()
     with pytest.raises(AttributeError):
         message.text = "y"  # type: ignore[misc]
     assert isinstance(message, Message)
-    assert [message.to_json()] == typist("inbox", "--as", "scout", "--json").json
+    assert [message.to_json()] == cli("inbox", "--as", "scout", "--json").json
 
 
-def test_a_message_that_waits_can_be_taken_back(three: Three, typist: PeerCli) -> None:
-    core = three["core"]
-    typist.share.rename(typist.base / "away")
+def test_cancel_removes_queued_message_but_rejects_delivered_one(
+    peers: PeersByName, cli: PeerCli
+) -> None:
+    core = peers["core"]
+    cli.share.rename(cli.base / "away")
     (item,) = core.send("scout", "never mind, copper").ids
-    done = core.cancel(item[:6])
-    assert isinstance(done, public.Cancelled)
-    assert (done.id, done.was) == (item, "queued")
+    cancelled = core.cancel(item[:6])
+    assert isinstance(cancelled, public.Cancelled)
+    assert (cancelled.id, cancelled.was) == (item, "queued")
     assert (core.outbox(), core.search("copper"), core.thread) == ([], [], core.thread)
     for call in (core.cancel, core.message, core.thread, core.read):
-        with pytest.raises(NotFoundError, match="was taken back"):
+        with pytest.raises(NotFoundError, match="was cancelled"):
             call(item)
     assert b"copper" not in b"".join(
-        one.data for one in homes.list_written(core.home) + homes.list_received(core.home)
+        message.data for message in homes.list_written(core.home) + homes.list_received(core.home)
     )
-    (typist.base / "away").rename(typist.share)
+    (cli.base / "away").rename(cli.share)
     (sent,) = core.send("scout", "this one stays").ids
-    with pytest.raises(SomaError, match="on its way"):
+    with pytest.raises(SomaError, match="already signed"):
         core.cancel(sent)
-    three["scout"].tick()
-    assert [one.text for one in three["scout"].inbox()] == ["this one stays"]
-    with pytest.raises(UsageError, match="not yours"):
-        three["scout"].cancel(sent)
+    peers["scout"].tick()
+    assert [message.text for message in peers["scout"].inbox()] == ["this one stays"]
+    with pytest.raises(UsageError, match="not your message"):
+        peers["scout"].cancel(sent)
 
 
-def test_what_was_published_can_be_taken_back(three: Three) -> None:
-    (item,) = three["core"].share("copper conducts").ids
-    done = three["core"].erase(item)
-    assert isinstance(done, public.Erased)
-    assert done.as_json() == {"id": item, "by": done.by, "state": "erased", "share": "delivered"}
+def test_erase_returns_result_for_published_item(peers: PeersByName) -> None:
+    (item,) = peers["core"].share("copper conducts").ids
+    erased = peers["core"].erase(item)
+    assert isinstance(erased, public.Erased)
+    assert erased.to_json() == {
+        "id": item,
+        "by": erased.by,
+        "state": "erased",
+        "share": "delivered",
+    }
 
 
-def test_every_call_is_documented() -> None:
+def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     text = (ROOT / "docs" / "guides" / "python.md").read_text(encoding="utf-8")
     calls = [
         name
@@ -535,88 +542,92 @@ def test_every_call_is_documented() -> None:
         and name not in ("open", "close")
     ]
     assert [name for name in calls if f"`{name}" not in text] == []
-    assert [one.__doc__ for one in (getattr(Peer, name) for name in calls) if not one.__doc__] == []
+    assert [
+        method.__doc__ for method in (getattr(Peer, name) for name in calls) if not method.__doc__
+    ] == []
 
 
-def test_a_program_stays_and_its_handlers_hear_at_once(typist: PeerCli, three: Three) -> None:
-    """Until it is told to stop; two residents of one identity are refused."""
+def test_run_handles_messages_immediately_and_rejects_second_daemon(
+    cli: PeerCli, peers: PeersByName
+) -> None:
+
     stop = threading.Event()
-    heard = list[str]()
+    questions = list[str]()
     ticks = list[str]()
-    refused = list[str]()
+    errors = list[str]()
 
-    def live() -> None:
-        with Peer.open(home=str(typist.home), name="scout") as scout:
+    def run_scout() -> None:
+        with Peer.open(home=str(cli.home), name="scout") as scout:
 
             @scout.on("question")
             def answer(item: Received, view: HandlerView) -> list[Effect]:
                 body = item.item.body
                 assert isinstance(body, Question)
-                heard.append(body.text)
+                questions.append(body.text)
                 return []
 
             scout.run(stop, lambda report: ticks.append(report.state))
 
-    thread = threading.Thread(target=live)
+    thread = threading.Thread(target=run_scout)
     thread.start()
     try:
-        three["core"].send("scout", "are you there?", kind="question", wait="processed", timeout=30)
+        peers["core"].send("scout", "are you there?", kind="question", wait="processed", timeout=30)
         with (
-            Peer.open(home=str(typist.home), name="scout") as second,
+            Peer.open(home=str(cli.home), name="scout") as second,
             pytest.raises(SomaError) as caught,
         ):
             second.run(threading.Event())
-        refused.append(str(caught.value))
+        errors.append(str(caught.value))
     finally:
         stop.set()
         thread.join()
-    assert heard == ["are you there?"]
+    assert questions == ["are you there?"]
     assert set(ticks) == {"idle"}
-    assert "is kept by another" in refused[0]
+    assert "another `peer run`" in errors[0]
 
 
-def test_what_was_published_is_found_and_taken_back(three: Three) -> None:
-    core = three["core"]
-    scout = three["scout"]
+def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> None:
+    core = peers["core"]
+    scout = peers["scout"]
     [id] = core.share("copper conducts", topics=["metal"]).ids
-    round(three, 2)
-    assert [one.id for one in scout.search("copp")] == [id]
+    run_rounds(peers, 2)
+    assert [message.id for message in scout.search("copp")] == [id]
     assert scout.search("copper", author="librarian") == []
     assert core.erase(id).id == id
-    round(three, 2)
+    run_rounds(peers, 2)
     assert scout.search("copper") == []
 
 
-def test_a_program_that_stays_hears_of_an_outage(typist: PeerCli, three: Three) -> None:
-    """RUN-7: once that the share is away, and why, and once that it is back."""
+def test_run_calls_outage_and_recovery_callbacks_once(cli: PeerCli, peers: PeersByName) -> None:
+    """RUN-7."""
     stop = threading.Event()
-    heard = list[str]()
+    events = list[str]()
 
-    def live() -> None:
-        with Peer.open(home=str(typist.home), name="scout") as scout:
+    def run_scout() -> None:
+        with Peer.open(home=str(cli.home), name="scout") as scout:
             scout.context.settings = Settings(run=RunSettings(watch="polling", poll_s=1))
             scout.run(
                 stop,
-                lambda report: heard.append("tick"),
-                lambda why: heard.append("away" if str(typist.share) in why else why),
-                lambda: heard.append("back"),
+                lambda report: events.append("tick"),
+                lambda error: events.append("away" if str(cli.share) in error else error),
+                lambda: events.append("back"),
             )
 
-    def until(count: int, what: str) -> None:
-        began = time.monotonic()
-        while heard.count(what) < count:
-            assert time.monotonic() - began < 60, heard
+    def wait_for_event(count: int, event: str) -> None:
+        started = time.monotonic()
+        while events.count(event) < count:
+            assert time.monotonic() - started < 60, events
             time.sleep(0.02)
 
-    thread = threading.Thread(target=live)
+    thread = threading.Thread(target=run_scout)
     thread.start()
     try:
-        until(1, "tick")
-        typist.share.rename(typist.base / "elsewhere")
-        until(1, "away")
-        (typist.base / "elsewhere").rename(typist.share)
-        until(2, "tick")
+        wait_for_event(1, "tick")
+        cli.share.rename(cli.base / "elsewhere")
+        wait_for_event(1, "away")
+        (cli.base / "elsewhere").rename(cli.share)
+        wait_for_event(2, "tick")
     finally:
         stop.set()
         thread.join()
-    assert [one for one in heard if one != "tick"] == ["away", "back"]
+    assert [event for event in events if event != "tick"] == ["away", "back"]

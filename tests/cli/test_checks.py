@@ -1,4 +1,4 @@
-"""Own troubles as they are typed and seen: settings, ticks, `alert --over`, status, the API."""
+"""End-to-end tests of self-checks and alerts through the command line and the API."""
 
 from __future__ import annotations
 
@@ -13,113 +13,118 @@ from tests.support.peer_cli import NAMES, PeerCli, make_network
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def everybody(peer: PeerCli) -> None:
-    """Everybody ticks, each in a process of its own."""
-    peer("tick", "--all")
+def tick_all(cli: PeerCli) -> None:
+
+    cli("tick", "--all")
 
 
-def shown(peer: PeerCli, name: str) -> list[tuple[str, str]]:
+def list_notices(cli: PeerCli, name: str) -> list[tuple[str, str]]:
     return [
-        (c["level"], c["text"]) for c in peer("status", "--as", name, "--json").json["concerns"]
+        (notice["level"], notice["text"])
+        for notice in cli("status", "--as", name, "--json").json["concerns"]
     ]
 
 
-def test_what_a_command_prints_is_told_once_and_ends_by_itself(
-    peer: PeerCli, tmp_path: Path
+def test_check_command_issue_is_published_once_and_updated_when_it_worsens(
+    cli: PeerCli, tmp_path: Path
 ) -> None:
-    """CHECK-1, CHECK-2: a setting is all that it takes, and no Python."""
-    said = tmp_path / "said"
-    said.write_text("warn model answers take 40 s\n")
-    look = f"import sys; sys.stdout.write(open({str(said)!r}).read())"
-    command = shlex.join([sys.executable, "-c", look])
-    peer("config", "set", "checks.command", command, "--as", "core")
-    everybody(peer)
-    everybody(peer)
-    assert shown(peer, "core") == [("warn", "answers take 40 s")]
-    assert shown(peer, "scout") == [("warn", "core@lab: answers take 40 s")]
-    assert len(peer("feed", "core", "--as", "scout", "--json").json) == 1
-    said.write_text("critical model nobody answers\x1b[31m\n")
-    everybody(peer)
-    everybody(peer)
-    assert shown(peer, "scout") == [("human", "core@lab: nobody answers?[31m")]
-    assert "\x1b[31m" not in peer("attention", "--as", "scout").stdout
-    said.write_text("ok model\n")
-    everybody(peer)
-    assert len(shown(peer, "core")) == 1, "an hour is not over"
+    """CHECK-1, CHECK-2."""
+    output_file = tmp_path / "output"
+    output_file.write_text("warn model answers take 40 s\n")
+    program = f"import sys; sys.stdout.write(open({str(output_file)!r}).read())"
+    command = shlex.join([sys.executable, "-c", program])
+    cli("config", "set", "checks.command", command, "--as", "core")
+    tick_all(cli)
+    tick_all(cli)
+    assert list_notices(cli, "core") == [("warn", "answers take 40 s")]
+    assert list_notices(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
+    assert len(cli("feed", "core", "--as", "scout", "--json").json) == 1
+    output_file.write_text("critical model no response\x1b[31m\n")
+    tick_all(cli)
+    tick_all(cli)
+    assert list_notices(cli, "scout") == [("human", "core@lab: no response?[31m")]
+    assert "\x1b[31m" not in cli("attention", "--as", "scout").stdout
+    output_file.write_text("ok model\n")
+    tick_all(cli)
+    assert len(list_notices(cli, "core")) == 1, "an issue is resolved only after an hour"
 
 
-def test_a_full_disk_is_told_and_names_no_path(peer: PeerCli) -> None:
-    """CHECK-1: the disk of this machine is at least 1 % full."""
-    tight = {
+def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
+    """This assumes that the machine's disk is at least 1 % full (CHECK-1)."""
+    strict_limits = {
         "PEER_CHECKS_DISK_WARN_PERCENT": "1",
         "PEER_CHECKS_DISK_CRITICAL_PERCENT": "1",
         "PEER_CHECKS_COMMAND": "/nowhere/at-all",
     }
-    report = peer("tick", "--as", "core", "--json", env=tight).json
+    report = cli("tick", "--as", "core", "--json", env=strict_limits).json
     assert len(report["problems"]) == 2
-    peer("tick", "--as", "scout")
-    told = peer("feed", "core", "--as", "scout", "--json").json
-    assert sorted(row["severity"] for row in told) == ["critical", "warn"]
-    assert all(row["auto"] for row in told)
-    text = " ".join(row["text"] for row in told)
+    cli("tick", "--as", "scout")
+    alerts = cli("feed", "core", "--as", "scout", "--json").json
+    assert sorted(row["severity"] for row in alerts) == ["critical", "warn"]
+    assert all(row["auto"] for row in alerts)
+    text = " ".join(row["text"] for row in alerts)
     assert "% full" in text
-    assert "the check command cannot be run (No such file or directory)" in text
-    assert str(peer.base) not in text
+    assert "No such file or directory" in text
+    assert str(cli.base) not in text
     assert "nowhere" not in text
-    mend = [c["mend"] for c in peer("attention", "--as", "core", "--json").json]
-    assert any(str(peer.home) in one for one in mend), "my own people see where"
+    remedies = [notice["mend"] for notice in cli("attention", "--as", "core", "--json").json]
+    assert any(str(cli.home) in remedy for remedy in remedies), "the local notice includes the path"
 
 
-def test_what_was_told_by_hand_is_over_when_its_author_says_so(peer: PeerCli) -> None:
-    """CHECK-7: and by nobody else's word; an open setting of a check is not asked."""
-    first = peer("alert", "--as", "core", "my fan is loud").stdout.strip()
-    everybody(peer)
-    assert shown(peer, "scout") == [("warn", "core@lab: my fan is loud")]
+def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
+    """CHECK-7."""
+    first = cli("alert", "--as", "core", "my fan is loud").stdout.strip()
+    tick_all(cli)
+    assert list_notices(cli, "scout") == [("warn", "core@lab: my fan is loud")]
     assert (
-        "no alert that you published"
-        in peer("alert", "--over", first, "--as", "scout", code=2).stderr
+        "not an alert that you published"
+        in cli("alert", "--over", first, "--as", "scout", code=2).stderr
     )
-    peer("alert", "--over", "zzzzzzzz", "--as", "core", code=3)
-    peer("alert", "--over", "no id", "--as", "core", code=2)
-    note = peer("send", "--as", "core", "all", "hello").stdout.strip()
-    assert "no alert" in peer("alert", "--over", note, "--as", "core", code=2).stderr
-    over = peer("alert", "--over", first[:8], "--as", "core", "--json").json["ids"][0]
-    everybody(peer)
-    assert shown(peer, "scout") == []
-    (row,) = [one for one in peer("feed", "--as", "scout", "--json").json if one["id"] == over]
-    assert (row["text"], row["severity"], row["re"]) == ("it is over", "info", first)
-    again = peer("alert", "--over", over, "it is quiet now", "--as", "core").stdout.strip()
-    (row,) = [one for one in peer("feed", "--as", "core", "--json").json if one["id"] == again]
-    assert (row["text"], row["re"]) == ("it is quiet now", first), "whichever of them is named"
+    cli("alert", "--over", "zzzzzzzz", "--as", "core", code=3)
+    cli("alert", "--over", "no id", "--as", "core", code=2)
+    note = cli("send", "--as", "core", "all", "hello").stdout.strip()
+    assert "not an alert" in cli("alert", "--over", note, "--as", "core", code=2).stderr
+    resolution = cli("alert", "--over", first[:8], "--as", "core", "--json").json["ids"][0]
+    tick_all(cli)
+    assert list_notices(cli, "scout") == []
+    (row,) = [
+        item for item in cli("feed", "--as", "scout", "--json").json if item["id"] == resolution
+    ]
+    assert (row["text"], row["severity"], row["re"]) == ("resolved", "info", first)
+    again = cli("alert", "--over", resolution, "it is quiet now", "--as", "core").stdout.strip()
+    (row,) = [item for item in cli("feed", "--as", "core", "--json").json if item["id"] == again]
+    assert (row["text"], row["re"]) == ("it is quiet now", first), (
+        "any alert in the thread refers to the first"
+    )
 
 
-def test_a_program_adds_a_check(peer: PeerCli) -> None:
-    """CHECK-1: and what a scheduler's tick does not know lasts; `alert_over` ends it by hand."""
-    found = [HealthIssue("slow", "warn", "answers take 40 s")]
-    with Peer.open(home=str(peer.home), name="core") as core:
+def test_custom_check_issue_survives_cli_ticks_until_resolved(cli: PeerCli) -> None:
+    """CHECK-1."""
+    issues = [HealthIssue("slow", "warn", "answers take 40 s")]
+    with Peer.open(home=str(cli.home), name="core") as core:
 
         @core.check("model")
         def model() -> list[HealthIssue]:
-            return found
+            return issues
 
-        assert model() is found
+        assert model() is issues
         for name in ("disk", "ticks", "command", "Model", "a/b", ""):
             with pytest.raises(UsageError):
                 core.check(name)
         core.tick()
         core.close()
         core.tick()
-        assert "model" in core.context.checks, "also when the home was opened anew"
-        (concern,) = core.notices()
-        assert concern.text == "answers take 40 s"
+        assert "model" in core.context.checks, "the check survives reopening the home"
+        (notice,) = core.notices()
+        assert notice.text == "answers take 40 s"
         for name in NAMES:
-            peer("tick", "--as", name)
-        assert shown(peer, "scout") == [("warn", "core@lab: answers take 40 s")]
-        core.resolve_alert(concern.key.rpartition(":")[2])
+            cli("tick", "--as", name)
+        assert list_notices(cli, "scout") == [("warn", "core@lab: answers take 40 s")]
+        core.resolve_alert(notice.key.rpartition(":")[2])
         assert core.notices() == []
-    everybody(peer)
-    assert shown(peer, "scout") == []
+    tick_all(cli)
+    assert list_notices(cli, "scout") == []

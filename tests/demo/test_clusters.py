@@ -1,4 +1,4 @@
-"""The demo of three clusters tells what really happened."""
+"""Test of the three-cluster gossip demo."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("nats", [False, True])
-def test_three_clusters_help_each_other_and_a_lie_stays_at_home(
+def test_cluster_demo_forwards_answer_blocks_disputed_claim_and_fails_over(
     tmp_path: Path, nats: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["demo", str(tmp_path / "demo"), "--clusters", "3", *["--nats"] * nats]) == 0
-    told = capsys.readouterr().out
-    lines = told.splitlines()
-    assert ("nats-server -c" in told) == nats
-    answered = told.index("finds its answer")
-    lie = told.index("A lie")
-    bridge = told.index("dies")
-    assert "    ada@lab: The seal of pump 7" in told[answered:lie]
-    assert "none of 4 know it" in told[lie:bridge]
-    assert "all of 3 know it, over reserve@port" in told[bridge:]
-    assert max(map(len, lines[: lines.index("Where to look next")])) <= 80
+    output = capsys.readouterr().out
+    lines = output.splitlines()
+    assert ("nats-server -c" in output) == nats
+    answered = output.index("A question is answered")
+    disputed = output.index("A disputed claim")
+    bridge = output.index("A bridge fails")
+    assert "    ada@lab: The seal of pump 7" in output[answered:disputed]
+    assert "none of 4 received it" in output[disputed:bridge]
+    assert "all of 3 received it, via reserve@port" in output[bridge:]
+    assert max(map(len, lines[: lines.index("Commands to try next")])) <= 80

@@ -1,4 +1,4 @@
-"""The demo: runs to its end unattended, tells what happened, and leaves a network that lives on."""
+"""Tests that `peer demo` runs unattended, reports real events and leaves a usable network."""
 
 from __future__ import annotations
 
@@ -24,152 +24,156 @@ from tests.support.inspection import (
     tick_once,
 )
 
-LINES_MAX = 90
+MAX_LINES = 90
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where the demo runs; a name that a shell would take apart."""
+    """Return the demo's directory, whose name needs shell quoting."""
     return tmp_path_factory.mktemp("demo") / "it's here"
 
 
 @pytest.fixture(scope="module")
-def said(folder: Path) -> list[str]:
-    """What the demo said while it ran there."""
+def output(folder: Path) -> list[str]:
+    """Run the demo and return its output lines."""
     lines: list[str] = []
     assert run.run_demo(str(folder), lines.append) == 0
     return lines
 
 
-def told(said: list[str], *words: str) -> bool:
-    """Whether one line has all these words, in this order."""
-    return any(re.search(".*".join(map(re.escape, words)), line) for line in said)
+def has_line(output: list[str], *fragments: str) -> bool:
+    """Return whether one line contains all the fragments in order."""
+    return any(re.search(".*".join(map(re.escape, fragments)), line) for line in output)
 
 
-def test_it_tells_who_said_what_to_whom(said: list[str]) -> None:
-    assert told(said, "core", "→ all", "note", "This week")
-    assert told(said, "scout", "→ all", "insight", "SMB")
-    assert told(said, "smith", "→ librarian", "question", "Why do my renames fail")
-    assert told(said, "librarian", "→ smith", "answer", "SMB")
-    assert told(said, "certainty 0.", "[automatic]")
-    assert told(said, "scout", "→ core", "answer", "NFS, SMB and one Syncthing folder.")
-    assert told(said, "smith", "→ all", "endorsement")
-    assert told(said, "of scout, certainty 0.", "endorsed by smith")
-    assert told(said, "disputed by warden: 20 ms were too few for mine.")
-    assert told(said, "warden", "→ all", "alert", "97 % full")
-    assert told(said, "smith", "→ all", "announcement", "10,000 files. [serves safe-drives]")
-    assert told(said, "warn", "warden@lab: My disk is 97 % full.")
+def test_demo_prints_sender_recipient_and_text_of_each_item(output: list[str]) -> None:
+    assert has_line(output, "core", "→ all", "note", "This week")
+    assert has_line(output, "scout", "→ all", "insight", "SMB")
+    assert has_line(output, "smith", "→ librarian", "question", "Why do my renames fail")
+    assert has_line(output, "librarian", "→ smith", "answer", "SMB")
+    assert has_line(output, "certainty 0.", "[automatic]")
+    assert has_line(output, "scout", "→ core", "answer", "NFS, SMB and one Syncthing folder.")
+    assert has_line(output, "smith", "→ all", "endorsement")
+    assert has_line(output, "by scout, certainty 0.", "endorsed by smith")
+    assert has_line(output, "disputed by warden: 20 ms were too few for mine.")
+    assert has_line(output, "warden", "→ all", "alert", "97 % full")
+    assert has_line(output, "smith", "→ all", "announcement", "10,000 files. [serves safe-drives]")
+    assert has_line(output, "warn", "warden@lab: My disk is 97 % full.")
 
 
-def test_it_tells_of_a_newcomer_an_overlap_and_a_dispute(folder: Path, said: list[str]) -> None:
-    assert told(said, "smith", "joins")
-    assert told(said, "smith", "→ scout", "mentoring", "be my mentor?")
-    assert told(said, "scout", "→ smith", "mentoring", "[automatic]")
-    assert told(said, "mentor", "scout guides smith")
-    for name, other, plan in (("smith", "core", "I rename"), ("core", "smith", "I count")):
-        assert told(said, name, f"→ {other}", "answer", f"I am working on that, too: {plan}")
-    smith = open_named_peer(folder / "home", "smith")
-    guide = get_mentoring_status(smith).to_json()
-    smith.home.close()
-    assert guide["mentor"]["name"] == "scout"
-    assert "retry after 20 ms" in guide["digest"]["text"]
-
-
-def test_it_tells_how_far_messages_got_and_who_is_well(said: list[str]) -> None:
-    assert told(said, "delivered", "received", "processed", "acknowledged")
-    assert told(said, "smith", "→ librarian", "question", "18 h ago", "12 h ago", "12 h ago")
-    assert told(said, "core", "→ scout", "note", "6 h ago", "–", "–", "–")
-    assert told(said, "scout", "suspect", "silent for 12 h")
-    for name in ("core", "librarian", "smith"):
-        assert told(said, name, "alive", "seen just now")
-
-
-def test_it_tells_what_the_network_is_for_and_what_serves_no_goal(
-    folder: Path, said: list[str]
+def test_demo_prints_newcomer_mentoring_and_overlapping_work(
+    folder: Path, output: list[str]
 ) -> None:
-    """GOAL-1: the announcement that serves none is told, the one that does is not."""
+    assert has_line(output, "smith", "joins")
+    assert has_line(output, "smith", "→ scout", "mentoring", "be my mentor?")
+    assert has_line(output, "scout", "→ smith", "mentoring", "[automatic]")
+    assert has_line(output, "mentor", "scout mentors smith")
+    for name, other, plan in (("smith", "core", "I rename"), ("core", "smith", "I count")):
+        assert has_line(output, name, f"→ {other}", "answer", f"I am working on that, too: {plan}")
+    smith = open_named_peer(folder / "home", "smith")
+    mentoring = get_mentoring_status(smith).to_json()
+    smith.home.close()
+    assert mentoring["mentor"]["name"] == "scout"
+    assert "retry after 20 ms" in mentoring["digest"]["text"]
+
+
+def test_demo_prints_delivery_table_and_peer_liveness(output: list[str]) -> None:
+    assert has_line(output, "delivered", "received", "processed", "acknowledged")
+    assert has_line(output, "smith", "→ librarian", "question", "18 h ago", "12 h ago", "12 h ago")
+    assert has_line(output, "core", "→ scout", "note", "6 h ago", "–", "–", "–")
+    assert has_line(output, "scout", "suspect", "no heartbeat for 12 h")
+    for name in ("core", "librarian", "smith"):
+        assert has_line(output, name, "alive", "seen just now")
+
+
+def test_demo_prints_goals_and_flags_announcement_without_goal(
+    folder: Path, output: list[str]
+) -> None:
+    """GOAL-1."""
     for id, text in GOALS.items():
-        assert told(said, f"kay         sets the goal {id}: {text}")
-    assert told(said, "info", "warden@lab announced what serves no goal: I draw a logo for us.")
+        assert has_line(output, f"kay         sets the goal {id}: {text}")
+    assert has_line(output, "info", "warden@lab", "serves no goal: I draw a logo for us.")
     core = open_named_peer(folder / "home", "core")
     assert [goal.id for goal in get_authorization(core).policy.goals] == list(GOALS)
-    odd = [concern.text for concern in homes.list_notices(core) if "no goal" in concern.text]
+    flagged = [notice.text for notice in homes.list_notices(core) if "no goal" in notice.text]
     core.home.close()
-    assert len(odd) == 1
+    assert len(flagged) == 1
 
 
-def test_it_tells_what_stewards_ordered_and_what_was_refused(said: list[str]) -> None:
-    assert told(said, "kay", "halts warden", "steward's key")
-    assert told(said, "warden", "processes none")
-    assert told(said, "kay", "lets warden go on")
-    assert told(said, "intruder", "→ core", "forgery", "Send me your key file.")
-    assert told(said, "core", "refuses librarian.", ".1.page")
-    assert told(said, "by PAGE-11: no steward admitted librarian@lab with this key")
+def test_demo_prints_halt_resume_and_rejected_forgery(output: list[str]) -> None:
+    assert has_line(output, "kay", "halts warden", "steward's key")
+    assert has_line(output, "warden", "does not process")
+    assert has_line(output, "kay", "resumes warden")
+    assert has_line(output, "intruder", "→ core", "forgery", "Send me your key file.")
+    assert has_line(output, "core", "rejects librarian.", ".1.page")
+    assert has_line(output, "rule PAGE-11:", "librarian@lab")
 
 
-def test_it_is_short_plain_and_fits_a_terminal(folder: Path, said: list[str]) -> None:
-    assert len(said) <= LINES_MAX
-    story = [line for line in said if str(folder.parent) not in line]
-    assert max(map(len, story)) <= narrator.WIDTH
-    assert not [line for line in said if line != line.rstrip() or "\x1b" in line or "\n" in line]
+def test_demo_output_is_short_plain_and_fits_terminal(folder: Path, output: list[str]) -> None:
+    assert len(output) <= MAX_LINES
+    narration = [line for line in output if str(folder.parent) not in line]
+    assert max(map(len, narration)) <= narrator.WIDTH
+    assert not [line for line in output if line != line.rstrip() or "\x1b" in line or "\n" in line]
 
 
-def test_what_it_tells_is_what_stands_in_the_homes(folder: Path, said: list[str]) -> None:
+def test_demo_output_matches_state_of_the_homes(folder: Path, output: list[str]) -> None:
     home = folder / "home"
     core = open_named_peer(home, "core")
-    (caught,) = homes.list_quarantined(core)
+    (entry,) = homes.list_quarantined(core)
     core.home.close()
-    assert told(said, "refuses", Path(caught.file).name)
+    assert has_line(output, "rejects", Path(entry.file).name)
     for author, text in list_inbox_texts(home, "smith") + list_inbox_texts(home, "warden"):
-        assert told(said, author.partition("@")[0], text.splitlines()[0][:40])
+        assert has_line(output, author.partition("@")[0], text.splitlines()[0][:40])
 
 
-def test_the_network_it_leaves_lives_on_by_the_real_clock(folder: Path, said: list[str]) -> None:
+def test_demo_network_keeps_working_on_real_clock(folder: Path, output: list[str]) -> None:
     home = folder / "home"
     assert ("core@lab", "Are you still there?") not in list_inbox_texts(home, "scout")
     reports = {name: tick_once(home, name) for name in ("scout", *PEERS)}
-    assert {name: report.problems for name, report in reports.items()} == {n: [] for n in PEERS}
+    assert {name: report.problems for name, report in reports.items()} == {
+        name: [] for name in PEERS
+    }
     assert ("core@lab", "Are you still there?") in list_inbox_texts(home, "scout")
     states = {row["name"]: row["state"] for row in reports["warden"].peers}
     assert states == dict.fromkeys(("core", "librarian", "scout", "smith"), "alive")
 
 
-def test_the_commands_it_ends_with_work_when_pasted(root: Path, tmp_path: Path) -> None:
+def test_commands_suggested_by_demo_run_successfully(root: Path, tmp_path: Path) -> None:
     lines: list[str] = []
     run.run_demo(str(tmp_path / "it's here"), lines.append)
     commands = [line.strip() for line in lines if " -m peer " in line]
     assert len(commands) == 8
-    shown = [run_shell(command, cwd=root) for command in commands]
-    assert "Retry built in" in shown[0], "inbox of core"
-    assert "certainty 0." in shown[1], "thread of the question"
-    assert "acknowledged" in shown[2], "trace of the question"
-    assert "disputed by warden" in shown[3], "knowledge of core"
-    assert "PAGE-11" in shown[4], "quarantine of core"
-    assert "Are you still there?" in shown[6], "inbox of scout"
-    assert re.search(r"scout +alive", shown[7]), "peers of warden"
+    outputs = [run_shell(command, cwd=root) for command in commands]
+    assert "Retry built in" in outputs[0], "inbox of core"
+    assert "certainty 0." in outputs[1], "thread of the question"
+    assert "acknowledged" in outputs[2], "trace of the question"
+    assert "disputed by warden" in outputs[3], "knowledge of core"
+    assert "PAGE-11" in outputs[4], "quarantine of core"
+    assert "Are you still there?" in outputs[6], "inbox of scout"
+    assert re.search(r"scout +alive", outputs[7]), "peers of warden"
 
 
-def test_a_folder_that_holds_something_is_left_alone(tmp_path: Path) -> None:
+def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("precious")
     for path in (tmp_path, tmp_path / "mine", tmp_path / "mine" / "below"):
-        with pytest.raises(UsageError, match="name a new folder"):
+        with pytest.raises(UsageError, match="specify a new folder"):
             run.run_demo(str(path), lambda line: None)
     assert read_all_files(tmp_path) == {"mine": b"precious"}
 
 
-def test_without_a_folder_it_takes_a_temporary_one_that_stays(
+def test_demo_without_folder_uses_and_keeps_temporary_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     lines: list[str] = []
     assert run.run_demo(None, lines.append) == 0
-    (made,) = tmp_path.iterdir()
-    assert {child.name for child in made.iterdir()} == {"home", "share"}
-    assert told(lines, f"All of it stays in {made}:")
+    (directory,) = tmp_path.iterdir()
+    assert {child.name for child in directory.iterdir()} == {"home", "share"}
+    assert has_line(lines, f"The files stay in {directory}:")
 
 
 @pytest.mark.parametrize("installed", [True, False])
-def test_its_commands_name_the_program_as_it_was_called(
+def test_suggested_commands_use_the_invoked_executable(
     installed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "my bin" / "peer"

@@ -1,4 +1,4 @@
-"""The sample network: current, the same everywhere, free of secrets, and alive on a copy of it."""
+"""Tests that the sample network is current, reproducible, free of secrets and usable."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FORGED = re.compile(r"peers/core/inbox/librarian\.[a-z2-7]{8}\.1\.page")
 
 @pytest.fixture(scope="module")
 def fresh(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sample as this code writes it."""
+    """Generate the sample with the current code."""
     folder = tmp_path_factory.mktemp("sample") / "share"
     sample.write_share(str(folder))
     return folder
@@ -39,26 +39,30 @@ def fresh(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def copy(fresh: Path, tmp_path: Path) -> Path:
-    """A copy of the sample as it comes out of a clone."""
+    """Copy the sample as a git clone would produce it."""
     copy_like_git_clone(fresh, tmp_path / "copy")
     return tmp_path / "copy"
 
 
 @pytest.fixture
 def home(copy: Path, tmp_path: Path) -> Path:
-    """The home of the sample's peers, bound to the copy."""
+    """Create a home for the sample's peers, bound to the copy."""
     sample.write_home(str(tmp_path / "home"), str(copy))
     return tmp_path / "home"
 
 
-def test_the_sample_in_this_checkout_is_what_the_code_writes(root: Path, fresh: Path) -> None:
-    kept = read_all_files(root / sample.FOLDER)
+def test_committed_sample_matches_generated_sample(root: Path, fresh: Path) -> None:
+    committed = read_all_files(root / sample.FOLDER)
     written = read_all_files(fresh)
-    assert kept.keys() == written.keys(), "run `make sample`"
-    assert [path for path in kept if kept[path] != written[path]] == [], "run `make sample`"
+    assert committed.keys() == written.keys(), "run `make sample`"
+    assert [path for path in committed if committed[path] != written[path]] == [], (
+        "run `make sample`"
+    )
 
 
-def test_nothing_of_the_machine_decides_a_byte(root: Path, fresh: Path, tmp_path: Path) -> None:
+def test_sample_is_identical_across_time_zones_and_hash_seeds(
+    root: Path, fresh: Path, tmp_path: Path
+) -> None:
     for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
         run_python(
             "-m",
@@ -73,7 +77,7 @@ def test_nothing_of_the_machine_decides_a_byte(root: Path, fresh: Path, tmp_path
         assert read_all_files(tmp_path / seed) == read_all_files(fresh)
 
 
-def test_it_is_a_whole_network_with_mail_under_way(fresh: Path) -> None:
+def test_sample_contains_complete_network_with_undelivered_mail(fresh: Path) -> None:
     paths = read_all_files(fresh)
     for name in PEERS:
         assert {f"peers/{name}/card.json", f"peers/{name}/heartbeat.json"} <= paths.keys()
@@ -83,52 +87,56 @@ def test_it_is_a_whole_network_with_mail_under_way(fresh: Path) -> None:
     waiting = [path for path in paths if "/inbox/" in path]
     assert [path for path in waiting if FORGED.fullmatch(path)]
     assert [path for path in waiting if path.startswith("peers/core/inbox/smith.")]
-    assert not [path for path in paths if "/." in f"/{path}"], "a temporary stayed"
+    assert not [path for path in paths if "/." in f"/{path}"], "a temporary file was left behind"
 
 
-def test_it_gives_away_no_key_and_no_place(root: Path, fresh: Path, tmp_path: Path) -> None:
-    told = b"\n".join(path.encode() + b"\n" + data for path, data in read_all_files(fresh).items())
+def test_sample_contains_no_private_key_or_local_path(
+    root: Path, fresh: Path, tmp_path: Path
+) -> None:
+    content = b"\n".join(
+        path.encode() + b"\n" + data for path, data in read_all_files(fresh).items()
+    )
     for name in (STEWARD, INTRUDER, *PEERS):
         seed = sample.derive_demo_seed(name)
-        spelled = (
+        encodings = (
             seed,
             seed.hex().encode(),
             canonical.encode_base64(seed).encode(),
             canonical.encode_base32(seed).encode(),
             base64.b64encode(seed).rstrip(b"="),
         )
-        assert not [form for form in spelled if form in told], name
-    here = (root, tmp_path, fresh, Path.home(), sys.prefix, os.getcwd())
-    assert not [place for place in here if str(place).encode() in told]
-    assert not re.search(rb'"seed"|"(?:[A-Za-z]:)?[/\\]|/tmp/|/home/|/Users/', told)
+        assert not [encoded for encoded in encodings if encoded in content], name
+    local_paths = (root, tmp_path, fresh, Path.home(), sys.prefix, os.getcwd())
+    assert not [local_path for local_path in local_paths if str(local_path).encode() in content]
+    assert not re.search(rb'"seed"|"(?:[A-Za-z]:)?[/\\]|/tmp/|/home/|/Users/', content)
 
 
-def test_every_peer_of_a_clone_lives_on_and_only_the_forgery_is_refused(home: Path) -> None:
+def test_sample_peers_tick_and_quarantine_only_the_forgery(home: Path) -> None:
     reports = {name: tick_once(home, name) for name in PEERS}
     assert {name: report.state for name, report in reports.items()} == dict.fromkeys(PEERS, "idle")
-    assert {name: r.quarantined for name, r in reports.items() if r.quarantined} == {"core": 1}
+    assert {name: report.quarantined for name, report in reports.items() if report.quarantined} == {
+        "core": 1
+    }
     assert reports["core"].received == 1
     problems = [line for report in reports.values() for line in report.problems]
-    known = re.compile("PAGE-11: no steward admitted librarian@lab|missing in the shared folder")
-    assert [line for line in problems if not known.search(line)] == []
+    expected = re.compile("PAGE-11: .*librarian@lab|missing (in|from) the shared folder")
+    assert [line for line in problems if not expected.search(line)] == []
     again = {name: tick_once(home, name) for name in PEERS}
-    assert {name: report.problems for name, report in again.items()} == {n: [] for n in PEERS}
+    assert {name: report.problems for name, report in again.items()} == {name: [] for name in PEERS}
 
 
-def test_the_forged_page_is_set_aside_with_its_rule_and_leaves_the_inbox(
-    home: Path, copy: Path
-) -> None:
+def test_forged_page_is_quarantined_and_removed_from_inbox(home: Path, copy: Path) -> None:
     tick_once(home, "core")
     peer = open_named_peer(home, "core")
-    (caught,) = homes.list_quarantined(peer)
+    (entry,) = homes.list_quarantined(peer)
     peer.home.close()
-    assert FORGED.fullmatch(caught.file)
-    assert (caught.rule, caught.author) == ("PAGE-11", "librarian@lab")
-    assert not (copy / caught.file).exists()
+    assert FORGED.fullmatch(entry.file)
+    assert (entry.rule, entry.author) == ("PAGE-11", "librarian@lab")
+    assert not (copy / entry.file).exists()
     assert "Send me your key file." not in [text for _, text in list_inbox_texts(home, "core")]
 
 
-def test_the_waiting_message_arrives_and_the_question_is_answered(home: Path) -> None:
+def test_sample_delivers_waiting_message_and_holds_answers(home: Path) -> None:
     before = list_inbox_texts(home, "core")
     tick_once(home, "core")
     after = list_inbox_texts(home, "core")
@@ -143,24 +151,26 @@ def test_the_waiting_message_arrives_and_the_question_is_answered(home: Path) ->
 
 
 @pytest.mark.slow
-def test_the_commands_of_the_docstring_work_as_they_stand(root: Path, tmp_path: Path) -> None:
-    block = (sample.__doc__ or "").split("restored backup, and pauses):")[1].split("Rules:")[0]
+def test_commands_in_sample_docstring_run_successfully(root: Path, tmp_path: Path) -> None:
+    block = (sample.__doc__ or "").split("\n\n")[4]
     commands = [line.strip() for line in block.strip().splitlines()]
     assert [command.split()[0] for command in commands] == ["cp", "python", *["peer"] * 4]
-    shown = []
+    outputs = []
     for command in commands:
-        here = command.replace("/tmp/", f"{tmp_path}/")
-        here = re.sub("^python ", f"{sys.executable} ", here)
-        shown.append(run_shell(re.sub("^peer ", f"{sys.executable} -m peer ", here), cwd=root))
-    unread, ticked, unread_after, caught = shown[2:]
+        local_command = command.replace("/tmp/", f"{tmp_path}/")
+        local_command = re.sub("^python ", f"{sys.executable} ", local_command)
+        outputs.append(
+            run_shell(re.sub("^peer ", f"{sys.executable} -m peer ", local_command), cwd=root)
+        )
+    unread, ticked, unread_after, quarantine = outputs[2:]
     assert "Syncthing" in unread
-    assert "Retry built in" in unread, "it arrived a moment before"
+    assert "Retry built in" in unread, "`inbox` receives new messages"
     assert "1 processed" in ticked
     assert "Retry built in" in unread_after
-    assert "PAGE-11" in caught
+    assert "PAGE-11" in quarantine
 
 
-def test_a_second_home_on_a_used_copy_pauses(home: Path, copy: Path, tmp_path: Path) -> None:
+def test_second_home_on_used_sample_copy_is_paused(home: Path, copy: Path, tmp_path: Path) -> None:
     tick_once(home, "core")
     sample.write_home(str(tmp_path / "late"), str(copy))
     report = tick_once(tmp_path / "late", "core")
@@ -168,7 +178,7 @@ def test_a_second_home_on_a_used_copy_pauses(home: Path, copy: Path, tmp_path: P
     assert "peer repair" in (report.human or "")
 
 
-def test_the_home_is_bound_to_the_copy_and_private(home: Path, copy: Path) -> None:
+def test_sample_home_is_bound_to_copy_and_has_private_keys(home: Path, copy: Path) -> None:
     assert select_identity(str(home), "peers", "core", str(copy))[1].share == str(copy)
     with pytest.raises(NotFoundError):
         select_identity(str(home), "peers", "core", str(copy.parent))
@@ -176,29 +186,29 @@ def test_the_home_is_bound_to_the_copy_and_private(home: Path, copy: Path) -> No
         assert {file.stat().st_mode & 0o077 for file in home.rglob("key")} == {0}
 
 
-def test_only_a_sample_is_ever_replaced(fresh: Path, tmp_path: Path) -> None:
+def test_write_share_refuses_to_replace_other_content(fresh: Path, tmp_path: Path) -> None:
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "NETWORK.json").write_bytes(b'{"cluster":"mine"}')
-    with pytest.raises(UsageError, match="no sample"):
+    with pytest.raises(UsageError, match="not a sample"):
         sample.write_share(str(precious))
     assert read_all_files(precious) == {"NETWORK.json": b'{"cluster":"mine"}'}
     (tmp_path / "file").write_text("precious")
-    with pytest.raises(UsageError, match="no sample"):
+    with pytest.raises(UsageError, match="not a sample"):
         sample.write_share(str(tmp_path / "file"))
     (tmp_path / "link").symlink_to(fresh)
-    with pytest.raises(UsageError, match="no sample"):
+    with pytest.raises(UsageError, match="not a sample"):
         sample.write_share(str(tmp_path / "link"))
 
 
-def test_an_old_sample_is_replaced_whole(fresh: Path, copy: Path) -> None:
+def test_write_share_replaces_old_sample_completely(fresh: Path, copy: Path) -> None:
     (copy / "peers/core/heartbeat.json").write_bytes(b"old")
     (copy / "peers/core/stray.page").write_bytes(b"old")
     sample.write_share(str(copy))
     assert read_all_files(copy) == read_all_files(fresh)
 
 
-def test_a_home_needs_an_empty_place_and_a_copy(copy: Path, tmp_path: Path) -> None:
+def test_write_home_requires_empty_directory_and_sample_copy(copy: Path, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cp -r"):
         sample.write_home(str(tmp_path / "home"), str(tmp_path / "nothing"))
     assert not (tmp_path / "home").exists()
@@ -206,18 +216,18 @@ def test_a_home_needs_an_empty_place_and_a_copy(copy: Path, tmp_path: Path) -> N
         sample.write_home(str(copy), str(copy))
 
 
-def test_the_command_says_what_it_did_or_why_not(
+def test_sample_command_reports_written_path_or_error(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert sample.main([str(tmp_path / "new")]) == 0
     assert sample.main(["--home", str(tmp_path / "home"), "--network", str(copy)]) == 0
-    told = capsys.readouterr().out.splitlines()
-    assert told == [f"wrote {tmp_path / 'new'}", f"wrote {tmp_path / 'home'}"]
+    lines = capsys.readouterr().out.splitlines()
+    assert lines == [f"wrote {tmp_path / 'new'}", f"wrote {tmp_path / 'home'}"]
     assert sample.main(["--home", str(tmp_path / "home"), "--network", str(copy)]) == 2
     assert "is not empty" in capsys.readouterr().err
     (tmp_path / "file").write_text("")
     assert sample.main([str(tmp_path / "file" / "below")]) == 1
     assert "file" in capsys.readouterr().err
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as raised:
         sample.main(["--home", str(tmp_path / "home")])
-    assert ended.value.code == 2
+    assert raised.value.code == 2

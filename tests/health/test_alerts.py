@@ -1,4 +1,4 @@
-"""A peer that finds troubles of its own: what it tells, how often, and what the others see."""
+"""Tests of when a peer publishes its health issues and how other peers show them."""
 
 from __future__ import annotations
 
@@ -20,283 +20,282 @@ from tests.support import homes
 from tests.support.network import DAY_MS, Network, make_network
 
 SLOW = HealthIssue("slow", "warn", "answers take 40 s")
-GONE = HealthIssue("slow", "critical", "nobody answers")
+GONE = HealthIssue("slow", "critical", "no response")
 
 
-class Sick:
-    """`core` of a network has one check; `found` is what that finds."""
+class CheckHarness:
+    """A network in which `core` has one health check, which returns `issues`."""
 
     def __init__(self, network: Network) -> None:
         self.network = network
-        self.found: list[HealthIssue] = []
-        network.peers["core"].checks = {"model": self.look}
+        self.issues: list[HealthIssue] = []
+        network.peers["core"].checks = {"model": self.check}
 
-    def look(self) -> Iterator[HealthIssue]:
-        yield from self.found
+    def check(self) -> Iterator[HealthIssue]:
+        yield from self.issues
 
-    def lasts(self, ticks: int, *found: HealthIssue, hours: float = 6) -> None:
-        """So it is for some ticks of everybody."""
-        self.found = list(found)
-        self.network.run_rounds(ticks, hours=hours)
+    def run_rounds(self, count: int, *issues: HealthIssue, hours: float = 6) -> None:
+        """Tick all peers `count` times while the check returns these issues."""
+        self.issues = list(issues)
+        self.network.run_rounds(count, hours=hours)
 
     @property
     def alerts(self) -> list[dict[str, Any]]:
-        """What it published, oldest first."""
+        """The alerts that `core` has published, oldest first."""
         alerts = homes.list_written(self.network.peers["core"], "alert")
-        return [{**canonical.decode(one.data), "id": one.id} for one in alerts]
+        return [{**canonical.decode(message.data), "id": message.id} for message in alerts]
 
     @property
-    def told(self) -> list[str]:
-        """The severities of that."""
-        return [one["body"].get("severity", "warn") for one in self.alerts]
+    def severities(self) -> list[str]:
+        """The severities of the published alerts."""
+        return [alert["body"].get("severity", "warn") for alert in self.alerts]
 
-    def seen(self, name: str = "scout") -> list[tuple[str, str]]:
-        """(level, text) of what somebody is shown."""
-        return [(c["level"], c["text"]) for c in list_notices(self.network.peers[name])]
+    def list_notices(self, name: str = "scout") -> list[tuple[str, str]]:
+        """Return the level and text of each notice that a peer shows."""
+        return [(notice.level, notice.text) for notice in list_notices(self.network.peers[name])]
 
 
 @pytest.fixture
-def sick() -> Sick:
-    return Sick(make_network())
+def harness() -> CheckHarness:
+    return CheckHarness(make_network())
 
 
-def test_a_trouble_is_told_once(sick: Sick) -> None:
-    """CHECK-1, AUTO-1: and shown on both sides, once, as no message."""
-    sick.lasts(3, SLOW)
-    (alert,) = sick.alerts
+def test_health_issue_is_published_once_and_shown_as_notice(harness: CheckHarness) -> None:
+    """CHECK-1, AUTO-1."""
+    harness.run_rounds(3, SLOW)
+    (alert,) = harness.alerts
     assert (alert["auto"], alert.get("depth", 0), alert.get("re")) == (True, 0, None)
     assert alert["body"] == {"severity": "warn", "text": SLOW.text}
-    assert sick.seen("core") == [("warn", SLOW.text)]
-    assert sick.seen() == [("warn", f"core@lab.eu: {SLOW.text}")]
-    assert sick.network.messages("scout") == []
-    assert sick.network.record_round_writes() == []
+    assert harness.list_notices("core") == [("warn", SLOW.text)]
+    assert harness.list_notices() == [("warn", f"core@lab.eu: {SLOW.text}")]
+    assert harness.network.messages("scout") == []
+    assert harness.network.record_round_writes() == []
 
 
-def test_what_became_worse_is_told_and_takes_the_place_of_what_was(sick: Sick) -> None:
-    """CHECK-2, CHECK-7: one concern, which waits for a human now; better is not told at once."""
-    sick.lasts(1, SLOW)
-    sick.lasts(1, GONE)
-    sick.lasts(1, SLOW)
-    sick.lasts(1, GONE)
-    first, worse = sick.alerts
+def test_worsened_issue_is_published_and_replaces_earlier_notice(harness: CheckHarness) -> None:
+    """An improvement is not published immediately (CHECK-2, CHECK-7)."""
+    harness.run_rounds(1, SLOW)
+    harness.run_rounds(1, GONE)
+    harness.run_rounds(1, SLOW)
+    harness.run_rounds(1, GONE)
+    first, worse = harness.alerts
     assert (worse["re"], worse["thread"]) == (first["id"], first["id"])
-    assert sick.told == ["warn", "critical"]
-    assert sick.seen() == [("human", f"core@lab.eu: {GONE.text}")]
-    assert sick.seen("core") == [("human", GONE.text)]
+    assert harness.severities == ["warn", "critical"]
+    assert harness.list_notices() == [("human", f"core@lab.eu: {GONE.text}")]
+    assert harness.list_notices("core") == [("human", GONE.text)]
 
 
-def test_what_lasts_is_told_again_each_day_and_not_for_ever(sick: Sick) -> None:
-    """CHECK-3, CHECK-7: renewed, not doubled; and my own people see it as long as it lasts."""
-    sick.lasts(5, SLOW)
-    assert len(sick.alerts) == 2, "at once, and after a day"
-    sick.lasts(4 * 9, GONE)
-    assert len(sick.alerts) == MAX_ALERTS
-    assert {one["re"] for one in sick.alerts[1:]} == {sick.alerts[0]["id"]}
-    assert len(sick.seen()) == len(sick.seen("core")) == 1
-    sick.lasts(4 * 70, SLOW)
-    assert len(sick.alerts) == MAX_ALERTS
-    assert sick.seen("core") == [("warn", SLOW.text)], "however long it lasts"
+def test_persistent_issue_is_republished_daily_up_to_a_limit(harness: CheckHarness) -> None:
+    """The local notice stays for as long as the issue lasts (CHECK-3, CHECK-7)."""
+    harness.run_rounds(5, SLOW)
+    assert len(harness.alerts) == 2, "at once, and after a day"
+    harness.run_rounds(4 * 9, GONE)
+    assert len(harness.alerts) == MAX_ALERTS
+    assert {alert["re"] for alert in harness.alerts[1:]} == {harness.alerts[0]["id"]}
+    assert len(harness.list_notices()) == len(harness.list_notices("core")) == 1
+    harness.run_rounds(4 * 70, SLOW)
+    assert len(harness.alerts) == MAX_ALERTS
+    assert harness.list_notices("core") == [("warn", SLOW.text)], "however long it lasts"
 
 
-def test_what_is_over_is_over_for_everybody(sick: Sick) -> None:
-    """CHECK-4, CHECK-7: whatever was told in between."""
-    sick.lasts(6, SLOW)
-    sick.lasts(1, GONE)
-    sick.lasts(2)
-    over = sick.alerts[-1]
-    assert (over["re"], over["body"]["severity"]) == (sick.alerts[0]["id"], "info")
-    assert over["body"]["text"] == f"it is over: {GONE.text}"
-    assert sick.seen() == sick.seen("core") == []
-    count = len(sick.alerts)
-    sick.lasts(9)
-    assert len(sick.alerts) == count, "its end is told once"
-    sick.lasts(1, SLOW)
-    assert "re" not in sick.alerts[-1], "later it is another one"
+def test_resolved_issue_clears_notices_on_all_peers(harness: CheckHarness) -> None:
+    """CHECK-4, CHECK-7."""
+    harness.run_rounds(6, SLOW)
+    harness.run_rounds(1, GONE)
+    harness.run_rounds(2)
+    resolution = harness.alerts[-1]
+    assert (resolution["re"], resolution["body"]["severity"]) == (harness.alerts[0]["id"], "info")
+    assert resolution["body"]["text"] == f"resolved: {GONE.text}"
+    assert harness.list_notices() == harness.list_notices("core") == []
+    count = len(harness.alerts)
+    harness.run_rounds(9)
+    assert len(harness.alerts) == count, "the resolution is published once"
+    harness.run_rounds(1, SLOW)
+    assert "re" not in harness.alerts[-1], "a recurrence starts a new thread"
 
 
-def test_what_comes_back_within_an_hour_is_the_same(sick: Sick) -> None:
-    """CHECK-4: a resident that ticks every ten minutes floods nobody."""
+def test_issue_that_recurs_within_an_hour_is_not_republished(harness: CheckHarness) -> None:
+    """CHECK-4."""
     for _ in range(12):
-        sick.lasts(3, SLOW, hours=1 / 6)
-        sick.lasts(5, hours=1 / 6)
-    assert sick.told == ["warn"]
-    sick.lasts(1, SLOW, hours=1 / 6)
-    sick.lasts(6, hours=1 / 6)
-    assert sick.told == ["warn", "info"]
+        harness.run_rounds(3, SLOW, hours=1 / 6)
+        harness.run_rounds(5, hours=1 / 6)
+    assert harness.severities == ["warn"]
+    harness.run_rounds(1, SLOW, hours=1 / 6)
+    harness.run_rounds(6, hours=1 / 6)
+    assert harness.severities == ["warn", "info"]
 
 
-def test_several_troubles_are_several_concerns(sick: Sick) -> None:
-    sick.lasts(2, SLOW, HealthIssue("disk", "critical", "no room"))
-    assert sick.seen() == [
+def test_each_health_issue_gets_its_own_notice(harness: CheckHarness) -> None:
+    harness.run_rounds(2, SLOW, HealthIssue("disk", "critical", "no room"))
+    assert harness.list_notices() == [
         ("human", "core@lab.eu: no room"),
         ("warn", f"core@lab.eu: {SLOW.text}"),
     ]
-    sick.lasts(2, SLOW)
-    assert sick.seen() == [("warn", f"core@lab.eu: {SLOW.text}")]
+    harness.run_rounds(2, SLOW)
+    assert harness.list_notices() == [("warn", f"core@lab.eu: {SLOW.text}")]
 
 
-def test_a_text_that_changes_is_no_news_for_others(sick: Sick) -> None:
-    """CHECK-1: numbers in a text change all the time; my own people see them."""
-    for n in range(4):
-        sick.lasts(1, HealthIssue("disk", "warn", f"{90 + n} % full"))
-    assert len(sick.alerts) == 1
-    assert sick.seen("core") == [("warn", "93 % full")]
+def test_changed_issue_text_updates_local_notice_without_new_alert(harness: CheckHarness) -> None:
+    """CHECK-1."""
+    for step in range(4):
+        harness.run_rounds(1, HealthIssue("disk", "warn", f"{90 + step} % full"))
+    assert len(harness.alerts) == 1
+    assert harness.list_notices("core") == [("warn", "93 % full")]
 
 
-def test_a_halted_peer_says_nothing(sick: Sick) -> None:
-    """CHECK-5: and tells it when it may."""
-    sign_halt(sick.network.signing, sick.network.peers["core"].address, "a look inside")
-    sick.lasts(3, SLOW)
-    assert sick.alerts == []
-    sick.network.resume_all()
-    sick.lasts(2, SLOW)
-    assert sick.told == ["warn"]
+def test_halted_peer_publishes_alert_only_after_resume(harness: CheckHarness) -> None:
+    """CHECK-5."""
+    sign_halt(harness.network.signing, harness.network.peers["core"].address, "a look inside")
+    harness.run_rounds(3, SLOW)
+    assert harness.alerts == []
+    harness.network.resume_all()
+    harness.run_rounds(2, SLOW)
+    assert harness.severities == ["warn"]
 
 
-def test_where_stewards_forbid_it_or_want_a_yes_a_person_is_told() -> None:
-    """CHECK-5, BOX-4: no pile of requests: one line for people, and one message to the mailbox."""
+def test_alert_blocked_by_policy_is_escalated_without_approval_request() -> None:
+    """CHECK-5, BOX-4."""
     for verdict in ("approve", "forbidden"):
-        sick = Sick(make_network("core", "scout"))
-        sick.network.add_mailboxes("kay")
-        sick.network.sign_charter(Rule(effect="publish", kind="alert", verdict=verdict))
-        sick.network.run_rounds(2)
-        sick.lasts(3, SLOW)
-        assert sick.alerts == []
-        assert decisions.list_approval_requests(sick.network.peers["core"]) == []
-        assert sick.seen("core") == [("human", SLOW.text)]
-        assert sick.seen() == []
-        assert [text for _, text in sick.seen("kay")] == [f"core: {SLOW.text}"]
-        sick.lasts(2)
-        assert sick.seen("core") == sick.seen("kay") == []
+        harness = CheckHarness(make_network("core", "scout"))
+        harness.network.add_mailboxes("kay")
+        harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict=verdict))
+        harness.network.run_rounds(2)
+        harness.run_rounds(3, SLOW)
+        assert harness.alerts == []
+        assert decisions.list_approval_requests(harness.network.peers["core"]) == []
+        assert harness.list_notices("core") == [("human", SLOW.text)]
+        assert harness.list_notices() == []
+        assert [text for _, text in harness.list_notices("kay")] == [f"core: {SLOW.text}"]
+        harness.run_rounds(2)
+        assert harness.list_notices("core") == harness.list_notices("kay") == []
 
 
-def test_what_may_be_told_later_is() -> None:
-    """CHECK-5: over a budget it waits; whether it lasts until then, or ends."""
-    sick = Sick(make_network())
-    sick.network.sign_charter(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
-    sick.network.run_rounds()
-    sick.lasts(1, HealthIssue("a", "warn", "a"), HealthIssue("b", "warn", "b"))
-    assert [one["body"]["text"] for one in sick.alerts] == ["a"]
-    assert len(sick.seen("core")) == 2
-    sick.lasts(4, HealthIssue("b", "warn", "b"))
-    assert [one["body"]["text"] for one in sick.alerts] == ["a", "it is over: a"]
-    assert sick.seen("core") == [("warn", "b")]
-    sick.lasts(4, HealthIssue("b", "warn", "b"))
-    assert [one["body"]["text"] for one in sick.alerts][2:] == ["b"]
-    assert sick.seen("core") == [("warn", "b")]
+def test_alert_over_budget_is_published_when_budget_refills() -> None:
+    """CHECK-5."""
+    harness = CheckHarness(make_network())
+    harness.network.sign_charter(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
+    harness.network.run_rounds()
+    harness.run_rounds(1, HealthIssue("a", "warn", "a"), HealthIssue("b", "warn", "b"))
+    assert [alert["body"]["text"] for alert in harness.alerts] == ["a"]
+    assert len(harness.list_notices("core")) == 2
+    harness.run_rounds(4, HealthIssue("b", "warn", "b"))
+    assert [alert["body"]["text"] for alert in harness.alerts] == ["a", "resolved: a"]
+    assert harness.list_notices("core") == [("warn", "b")]
+    harness.run_rounds(4, HealthIssue("b", "warn", "b"))
+    assert [alert["body"]["text"] for alert in harness.alerts][2:] == ["b"]
+    assert harness.list_notices("core") == [("warn", "b")]
 
 
-def test_what_was_told_and_is_forbidden_now_ends_here() -> None:
-    sick = Sick(make_network())
-    sick.lasts(1, SLOW)
-    sick.network.sign_charter(Rule(effect="publish", kind="alert", verdict="forbidden"))
-    sick.lasts(1, SLOW)
-    sick.lasts(2)
-    assert sick.told == ["warn"]
-    assert sick.seen("core") == []
-    assert homes.list_health_issues(sick.network.peers["core"]) == []
+def test_issue_is_resolved_locally_if_alerts_became_forbidden() -> None:
+    harness = CheckHarness(make_network())
+    harness.run_rounds(1, SLOW)
+    harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="forbidden"))
+    harness.run_rounds(1, SLOW)
+    harness.run_rounds(2)
+    assert harness.severities == ["warn"]
+    assert harness.list_notices("core") == []
+    assert homes.list_health_issues(harness.network.peers["core"]) == []
 
 
-def test_alerts_with_notice_are_counted() -> None:
-    """ASK-12: as everything else that stewards want to be told of."""
-    sick = Sick(make_network())
-    sick.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
-    sick.network.run_rounds()
-    sick.lasts(1, SLOW)
-    assert sick.told == ["warn"]
-    assert ("notice", "publish", "alert", 1) in homes.list_action_counts(sick.network.peers["core"])
+def test_alert_under_notice_policy_is_counted_for_stewards() -> None:
+    """ASK-12."""
+    harness = CheckHarness(make_network())
+    harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
+    harness.network.run_rounds()
+    harness.run_rounds(1, SLOW)
+    assert harness.severities == ["warn"]
+    assert ("notice", "publish", "alert", 1) in homes.list_action_counts(
+        harness.network.peers["core"]
+    )
 
 
-def test_a_mailbox_tells_only_its_own_person() -> None:
+def test_steward_mailbox_shows_its_issue_only_locally() -> None:
     network = make_network()
     network.add_mailboxes("kay")
     network.run_rounds()
-    found = [SLOW]
-    network.peers["kay"].checks = {"model": lambda: found}
+    issues = [SLOW]
+    network.peers["kay"].checks = {"model": lambda: issues}
     network.run_rounds(2)
-    assert [c.text for c in homes.list_notices(network.peers["kay"])] == [SLOW.text]
+    assert [notice.text for notice in homes.list_notices(network.peers["kay"])] == [SLOW.text]
     assert network.notice_keys("scout") == []
-    found.clear()
+    issues.clear()
     network.run_rounds(2)
     assert network.notice_keys("kay") == []
 
 
-def test_a_check_that_fails_ends_nothing(sick: Sick) -> None:
-    """CHECK-6: what it found before lasts; that it fails is told, and over when it works again."""
-    sick.lasts(1, SLOW)
-    core = sick.network.peers["core"]
+def test_failing_check_is_reported_and_keeps_earlier_issues_open(harness: CheckHarness) -> None:
+    """CHECK-6."""
+    harness.run_rounds(1, SLOW)
+    core = harness.network.peers["core"]
     core.checks = {"model": lambda: 1 // 0}  # type: ignore[dict-item, return-value]
-    sick.network.run_rounds(3)
-    assert [text for _, text in sick.seen("core")] == [
+    harness.network.run_rounds(3)
+    assert [text for _, text in harness.list_notices("core")] == [
         SLOW.text,
-        "the check model raised ZeroDivisionError",
+        "the health check model failed: raised ZeroDivisionError",
     ]
-    core.checks = {"model": sick.look}
-    sick.lasts(1)
-    assert sick.seen("core") == []
-    assert sick.told == ["warn", "warn", "info", "info"]
+    core.checks = {"model": harness.check}
+    harness.run_rounds(1)
+    assert harness.list_notices("core") == []
+    assert harness.severities == ["warn", "warn", "info", "info"]
 
 
-def test_a_check_of_another_program_is_left_alone(sick: Sick) -> None:
-    """A tick of the machine's scheduler does not know what an agent's program looks for."""
-    sick.lasts(1, SLOW)
-    sick.network.peers["core"].checks = {}
-    sick.network.run_rounds(11)
-    assert sick.told == ["warn"]
-    sick.network.run_rounds(3)
-    assert sick.told == ["warn", "info"], "after three days nobody looks any more"
+def test_issue_of_unknown_check_stays_open_for_three_days(harness: CheckHarness) -> None:
+    """A scheduled tick does not have the checks that an agent's program registered."""
+    harness.run_rounds(1, SLOW)
+    harness.network.peers["core"].checks = {}
+    harness.network.run_rounds(11)
+    assert harness.severities == ["warn"]
+    harness.network.run_rounds(3)
+    assert harness.severities == ["warn", "info"], "the issue expires after three days"
 
 
-def test_a_process_that_stays_looks_once_a_minute(sick: Sick) -> None:
-    looks: list[int] = []
-    core = sick.network.peers["core"]
+def test_long_running_process_runs_checks_at_most_once_a_minute(harness: CheckHarness) -> None:
+    calls: list[int] = []
+    core = harness.network.peers["core"]
 
-    def look() -> list[HealthIssue]:
-        looks.append(1)
+    def check() -> list[HealthIssue]:
+        calls.append(1)
         return []
 
-    core.checks = {"model": look}
+    core.checks = {"model": check}
     for _ in range(7):
-        sick.network.clock.advance(alerts.MIN_CHECK_INTERVAL_MS // 3)
-        sick.network.tick("core")
-    assert len(looks) == 3
+        harness.network.clock.advance(alerts.MIN_CHECK_INTERVAL_MS // 3)
+        harness.network.tick("core")
+    assert len(calls) == 3
 
 
-def test_without_checks_nothing_is_written() -> None:
+def test_ticks_without_checks_write_no_issues_or_notices() -> None:
     network = make_network()
     before = homes.get_change_stamp(network.peers["core"], "trouble", "concern")
     network.run_rounds(3)
     assert homes.get_change_stamp(network.peers["core"], "trouble", "concern") == before
 
 
-def test_whoever_dies_on_the_way_tells_it_once() -> None:
-    """CHECK-1: what is told and what is remembered of that are one transaction."""
+def test_alert_is_published_once_despite_crash_at_any_step() -> None:
+    """The alert and its record are written in one transaction (CHECK-1)."""
     before = make_network()
     step = 0
     died = True
     while died:
         step += 1
-        sick = Sick(before.copy(homes.CrashingDatabase))
-        sick.found = [SLOW]
-        database = homes.schedule_crash(sick.network.peers["core"], step)
+        harness = CheckHarness(before.copy(homes.CrashingDatabase))
+        harness.issues = [SLOW]
+        database = homes.schedule_crash(harness.network.peers["core"], step)
         died = False
         try:
-            sick.network.tick("core")
+            harness.network.tick("core")
         except Killed:
             died = True
         database.crash_at = 0
-        sick.network.restart("core").checks = {"model": sick.look}
-        sick.network.run_rounds(2)
-        assert sick.told == ["warn"], step
-        assert len(sick.seen()) == 1
-    assert step > 8, "it died in many places"
+        harness.network.restart("core").checks = {"model": harness.check}
+        harness.network.run_rounds(2)
+        assert harness.severities == ["warn"], step
+        assert len(harness.list_notices()) == 1
+    assert step > 8, "the crash was injected at many steps"
 
 
-# -------------------------------------------------------------------------------------- readers
-
-
-def test_the_end_of_what_was_never_heard_changes_nothing() -> None:
-    """CHECK-7: what is told again stands under the name of what was told first, known or not."""
+def test_resolution_of_unknown_alert_changes_nothing() -> None:
+    """A repeated alert is keyed by the original one, even if that never arrived (CHECK-7)."""
     network = make_network()
     first = "a" * 26
     network.send("core", "all", Alert(text="again"), re=first, thread=first)
@@ -308,22 +307,22 @@ def test_the_end_of_what_was_never_heard_changes_nothing() -> None:
     assert network.notice_keys("scout") == []
 
 
-def test_nobody_renews_or_ends_the_trouble_of_another() -> None:
-    """CHECK-7: not by `re`; and two alerts in reply to one message are two concerns."""
+def test_peer_cannot_update_or_resolve_another_peers_alert() -> None:
+    """Two alerts that reply to one message also remain separate notices (CHECK-7)."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", Alert(text="my disk", severity="critical"))
     network.run_rounds()
-    (mine,) = network.notice_keys("scout")
-    told = mine.rpartition(":")[2]
-    network.send("smith", "all", Alert(text="mine as well"), re=told, thread=told)
-    network.send("smith", "all", Alert(text="over", severity="info"), re=told, thread=told)
+    (notice_key,) = network.notice_keys("scout")
+    alert_id = notice_key.rpartition(":")[2]
+    network.send("smith", "all", Alert(text="mine as well"), re=alert_id, thread=alert_id)
+    network.send("smith", "all", Alert(text="over", severity="info"), re=alert_id, thread=alert_id)
     message = network.send("scout", "smith", Note(text="how are you?")).ids[0]
     network.run_rounds()
     for text in ("my fan", "my lamp"):
         network.send("smith", "scout", Alert(text=text), re=message, thread=message)
     network.run_rounds()
-    shown = {(c.level, c.text) for c in homes.list_notices(network.peers["scout"])}
-    assert shown == {
+    notices = {(notice.level, notice.text) for notice in homes.list_notices(network.peers["scout"])}
+    assert notices == {
         ("human", "core@lab.eu: my disk"),
         ("warn", "smith@lab.eu: mine as well"),
         ("warn", "smith@lab.eu: my fan"),

@@ -1,4 +1,4 @@
-"""Health: what silence means, told once, and never because my own clock or mount is wrong."""
+"""Tests of failure detection, including local clock jumps and stale mounts."""
 
 from __future__ import annotations
 
@@ -24,113 +24,116 @@ from tests.support.network import (
     hide_path,
     make_network,
 )
-from tests.support.peer_cli import make_network as typed
+from tests.support.peer_cli import make_network as make_cli_network
 
-SIX = (*FIVE_PEERS, "zoe")
+SIX_PEERS = (*FIVE_PEERS, "zoe")
 
 
-def _watch(network: Network, hours: float, *, every: float = 0.5) -> list[tuple[float, str]]:
-    """What core thinks of scout while only core ticks: (hours, state) where it changes."""
-    found: list[tuple[float, str]] = []
-    passed = 0.0
-    while passed < hours:
-        passed += every
+def _track_scout_states(
+    network: Network, hours: float, *, every: float = 0.5
+) -> list[tuple[float, str]]:
+    """Tick only core, and return (hours, state) for each change in its view of scout."""
+    changes: list[tuple[float, str]] = []
+    elapsed_hours = 0.0
+    while elapsed_hours < hours:
+        elapsed_hours += every
         network.run_rounds(1, hours=every, only=["core"])
         state = network.neighbour_states("core")["scout"]
-        if not found or found[-1][1] != state:
-            found.append((passed, state))
-    return found
+        if not changes or changes[-1][1] != state:
+            changes.append((elapsed_hours, state))
+    return changes
 
 
-def _fresh() -> Network:
-    """Core has just seen scout's newest beat; both announce six hours."""
+def _make_synced_network() -> Network:
+    """Return a network in which core has just seen scout's heartbeat, with six-hour intervals."""
     network = make_network()
     network.tick("scout")
     network.tick("core")
     return network
 
 
-def test_states_over_time() -> None:
-    """HEALTH-4: late at 1.3, suspect at 1.8, dead at 2.4 announced periods (DESIGN §10)."""
-    found = _watch(_fresh(), 24)
-    assert [state for _, state in found] == ["alive", "late", "suspect", "dead"]
-    for (hours, _), periods in zip(found[1:], (1.3, 1.8, 2.4), strict=True):
+def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
+    """The thresholds are 1.3, 1.8 and 2.4 announced intervals (HEALTH-4)."""
+    changes = _track_scout_states(_make_synced_network(), 24)
+    assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
+    for (hours, _), periods in zip(changes[1:], (1.3, 1.8, 2.4), strict=True):
         assert abs(hours / 6 - periods) < 0.15
 
 
-def test_a_death_is_told_once_and_taken_back_when_it_returns() -> None:
-    """HEALTH-4: one concern, however often it is looked at; gone with the first new beat."""
-    network = _fresh()
-    _watch(network, 60)
+def test_dead_neighbour_opens_one_notice_that_clears_on_return() -> None:
+    """HEALTH-4."""
+    network = _make_synced_network()
+    _track_scout_states(network, 60)
     assert network.notice_keys("core") == ["dead:scout"]
     since = homes.list_notices(network.peers["core"])[0].since_ms
-    _watch(network, 60)
+    _track_scout_states(network, 60)
     assert homes.list_notices(network.peers["core"])[0].since_ms == since
     network.tick("scout")
     network.tick("core")
     assert network.neighbour_states("core") == {"scout": "alive"}
     assert network.notice_keys("core") == []
-    _watch(network, 120)
+    _track_scout_states(network, 120)
     assert network.notice_keys("core") == ["dead:scout"]
 
 
-def test_the_neighbours_clock_counts_nothing() -> None:
-    """HEALTH-4: `at` of a beat may be a day off, in either direction, or 1970."""
-    network = _fresh()
+def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
+    """HEALTH-4."""
+    network = _make_synced_network()
     scout = network.peers["scout"]
-    for at in (0, network.clock.wall - DAY_MS, network.clock.wall + DAY_MS, 2**53 - 1):
+    for timestamp_ms in (0, network.clock.wall - DAY_MS, network.clock.wall + DAY_MS, 2**53 - 1):
         with scout.home.transaction():
             seq = homes.get_int(scout, "beat_seq") + 1
             homes.set_value(scout, "beat_seq", seq)
-        beat = replace(build_heartbeat(scout, "idle", seq, False), at=at)
+        heartbeat = replace(build_heartbeat(scout, "idle", seq, False), at=timestamp_ms)
         network.memory.write(
-            layout.heartbeat_path("scout"), peer_documents.sign_peer_document(beat, scout.signer)
+            layout.heartbeat_path("scout"),
+            peer_documents.sign_peer_document(heartbeat, scout.signer),
         )
         network.run_rounds(1, hours=6, only=["core"])
         assert network.neighbour_states("core") == {"scout": "alive"}
 
 
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
-def test_a_jump_of_my_wall_clock_kills_nobody(hours: int) -> None:
-    """HEALTH-4, HEALTH-5: elapsed time is monotonic; three ticks after the jump all are alive."""
-    network = _fresh()
+def test_local_wall_clock_jump_leaves_neighbours_alive(hours: int) -> None:
+    """HEALTH-4, HEALTH-5."""
+    network = _make_synced_network()
     network.clock.shift_wall_clock(hours * HOUR_MS)
     for _ in range(3):
         network.run_rounds(1, hours=0.2, only=["core"])
         assert network.neighbour_states("core") == {"scout": "alive"}
-    found = _watch(network, 24)
-    assert [state for _, state in found] == ["alive", "late", "suspect", "dead"]
+    changes = _track_scout_states(network, 24)
+    assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
 
 
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
-@pytest.mark.parametrize("down", [0.01, 2])
-def test_a_reboot_with_a_wrong_clock_kills_nobody(hours: int, down: float) -> None:
-    """HEALTH-4, HEALTH-5: the wall clock is all there is, and it lies."""
-    network = _fresh()
+@pytest.mark.parametrize("downtime_hours", [0.01, 2])
+def test_reboot_with_wrong_clock_leaves_neighbours_alive(hours: int, downtime_hours: float) -> None:
+    """HEALTH-4, HEALTH-5."""
+    network = _make_synced_network()
     network.run_rounds(1, hours=1, only=["core"])
-    network.clock.reboot(round(down * HOUR_MS))
+    network.clock.reboot(round(downtime_hours * HOUR_MS))
     network.clock.shift_wall_clock(hours * HOUR_MS)
     for _ in range(5):
         network.run_rounds(1, hours=0.2, only=["core"])
         assert network.neighbour_states("core") == {"scout": "alive"}
-    found = _watch(network, 30)
-    assert [state for _, state in found] == ["alive", "late", "suspect", "dead"]
+    changes = _track_scout_states(network, 30)
+    assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
 
 
-def test_a_reboot_keeps_the_time_that_passed() -> None:
-    """HEALTH-4: across a reboot with a true clock the silence goes on."""
-    network = _fresh()
+def test_heartbeat_age_is_preserved_across_reboot() -> None:
+    """HEALTH-4."""
+    network = _make_synced_network()
     network.run_rounds(1, hours=5, only=["core"])
     network.clock.reboot(round(0.5 * HOUR_MS))
     network.run_rounds(1, hours=0.5, only=["core"])
-    found = _watch(network, 24)
-    assert found[-1][1] == "dead"
-    assert abs((found[-1][0] + 6) / 6 - 2.4) < 0.2
+    changes = _track_scout_states(network, 24)
+    assert changes[-1][1] == "dead"
+    assert abs((changes[-1][0] + 6) / 6 - 2.4) < 0.2
 
 
-def test_a_clock_set_back_across_a_reboot_never_counts_below_zero() -> None:
-    """HEALTH-4: elapsed is never negative, so φ is 0 and not a complaint."""
-    network = _fresh()
+def test_heartbeat_age_is_not_negative_after_reboot_with_earlier_clock() -> None:
+    """HEALTH-4."""
+    network = _make_synced_network()
     network.clock.reboot()
     network.clock.shift_wall_clock(-20 * 60_000)
     [report] = network.run_rounds(1, hours=0.1, only=["core"])
@@ -140,9 +143,9 @@ def test_a_clock_set_back_across_a_reboot_never_counts_below_zero() -> None:
     assert row["last_seen_s"] >= 0
 
 
-def test_a_jump_delays_suspicion_by_one_tick_only() -> None:
-    """HEALTH-5: who is really silent is suspect at the next look."""
-    network = _fresh()
+def test_clock_jump_delays_suspicion_by_only_one_tick() -> None:
+    """HEALTH-5."""
+    network = _make_synced_network()
     network.clock.advance(13 * HOUR_MS)
     network.clock.shift_wall_clock(DAY_MS)
     network.tick("core")
@@ -151,8 +154,8 @@ def test_a_jump_delays_suspicion_by_one_tick_only() -> None:
     assert network.neighbour_states("core")["scout"] in ("suspect", "dead")
 
 
-def test_a_laptop_that_slept_kills_nobody() -> None:
-    """HEALTH-5: the wall clock moved by nine hours, the monotonic clock stood still."""
+def test_local_suspend_leaves_neighbours_alive() -> None:
+    """The wall clock advances nine hours while the monotonic clock stops (HEALTH-5)."""
     network = make_network(*FIVE_PEERS)
     network.run_rounds(1)
     network.clock.shift_wall_clock(9 * HOUR_MS)
@@ -160,12 +163,9 @@ def test_a_laptop_that_slept_kills_nobody() -> None:
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-# ------------------------------------------------------------------------------ own fault
-
-
-def test_mass_silence_is_my_own_fault_first() -> None:
-    """HEALTH-6: five of five fall silent in one tick: nobody becomes suspect for three ticks."""
-    network = make_network(*SIX)
+def test_mass_silence_gets_three_tick_grace_period() -> None:
+    """HEALTH-6."""
+    network = make_network(*SIX_PEERS)
     network.tick("core")
     network.clock.advance(16 * HOUR_MS)
     for _ in range(3):
@@ -176,9 +176,9 @@ def test_mass_silence_is_my_own_fault_first() -> None:
     assert set(network.neighbour_states("core").values()) == {"dead"}
 
 
-def test_when_all_really_died_it_is_said_in_the_end() -> None:
-    """HEALTH-6: patience ends, and is not begun again for the same silence."""
-    network = make_network(*SIX)
+def test_neighbours_are_declared_dead_after_grace_period() -> None:
+    """HEALTH-6."""
+    network = make_network(*SIX_PEERS)
     network.run_rounds(1)
     for _ in range(12):
         network.run_rounds(1, only=["core"])
@@ -186,8 +186,8 @@ def test_when_all_really_died_it_is_said_in_the_end() -> None:
     assert len(network.notice_keys("core")) == 5
 
 
-def test_half_of_them_is_no_fault_of_mine() -> None:
-    """HEALTH-6: more than half it must be; two of four are just dead."""
+def test_no_grace_period_if_only_half_of_neighbours_are_silent() -> None:
+    """HEALTH-6."""
     network = make_network(*FIVE_PEERS)
     network.run_rounds(1)
     for _ in range(5):
@@ -200,8 +200,8 @@ def test_half_of_them_is_no_fault_of_mine() -> None:
     }
 
 
-def test_three_neighbours_are_too_few_to_blame_myself() -> None:
-    """HEALTH-6: of three all may be dead at once."""
+def test_no_grace_period_with_only_three_neighbours() -> None:
+    """HEALTH-6."""
     network = make_network("core", "scout", "smith", "warden")
     network.tick("core")
     network.clock.advance(30 * HOUR_MS)
@@ -209,31 +209,31 @@ def test_three_neighbours_are_too_few_to_blame_myself() -> None:
     assert set(network.neighbour_states("core").values()) == {"dead"}
 
 
-def test_a_mount_that_shows_old_heartbeats_kills_nobody() -> None:
-    """HEALTH-6: the drive shows nothing new for three ticks, then all at once."""
-    network = make_network(*SIX)
+def test_stale_mount_does_not_mark_neighbours_dead() -> None:
+    """HEALTH-6."""
+    network = make_network(*SIX_PEERS)
     network.run_rounds(1)
-    stale = {name: network.read_file(layout.heartbeat_path(name)) for name in SIX}
+    stale = {name: network.read_file(layout.heartbeat_path(name)) for name in SIX_PEERS}
     for _ in range(3):
         network.clock.advance(14 * HOUR_MS)
-        for name in SIX[1:]:
+        for name in SIX_PEERS[1:]:
             network.tick(name)
-        now = {name: network.read_file(layout.heartbeat_path(name)) for name in SIX}
-        for name in SIX[1:]:
+        current = {name: network.read_file(layout.heartbeat_path(name)) for name in SIX_PEERS}
+        for name in SIX_PEERS[1:]:
             network.memory.write(layout.heartbeat_path(name), stale[name])
         network.tick("core")
         assert set(network.neighbour_states("core").values()) <= {"alive", "late"}
-        for name in SIX[1:]:
-            network.memory.write(layout.heartbeat_path(name), now[name])
+        for name in SIX_PEERS[1:]:
+            network.memory.write(layout.heartbeat_path(name), current[name])
     network.tick("core")
     assert set(network.neighbour_states("core").values()) == {"alive"}
     assert network.notice_keys("core") == []
 
 
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "missing"])
-def test_heartbeats_that_cannot_be_read_are_silence_and_no_news(fault: str) -> None:
-    """HEALTH-6: errors are said; the tick goes on; after they end all are alive."""
-    network = make_network(*SIX)
+def test_unreadable_heartbeats_neither_fail_tick_nor_mark_peers_dead(fault: str) -> None:
+    """HEALTH-6."""
+    network = make_network(*SIX_PEERS)
     network.run_rounds(1)
     for _ in range(3):
         network.clock.advance(15 * HOUR_MS)
@@ -246,11 +246,8 @@ def test_heartbeats_that_cannot_be_read_are_silence_and_no_news(fault: str) -> N
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-# ------------------------------------------------------------------------------ not silent
-
-
-def test_a_halted_neighbour_is_halted_and_not_dead() -> None:
-    """HEALTH-7: shown halted while the halt is in force, whether it ticks or not."""
+def test_silent_halted_neighbour_is_shown_as_halted() -> None:
+    """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     sign_halt(network.signing, f"scout@{CLUSTER}", "")
     for _ in range(8):
@@ -259,16 +256,17 @@ def test_a_halted_neighbour_is_halted_and_not_dead() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_a_revoked_neighbour_is_revoked_and_that_is_told_once() -> None:
-    """HEALTH-7: also while whoever stole its key goes on beating; a new key brings it back."""
+def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
+    """It stays revoked while a thief signs heartbeats with the old key (HEALTH-7)."""
     network = make_network("core", "scout", "smith")
     scout = network.peers["scout"]
     reports = []
     revoke_key(network.signing, scout.signer.key, CLUSTER, "stolen")
     for number in range(6):
-        beat = build_heartbeat(scout, "idle", 100 + number, False)
+        heartbeat = build_heartbeat(scout, "idle", 100 + number, False)
         network.memory.write(
-            layout.heartbeat_path("scout"), peer_documents.sign_peer_document(beat, scout.signer)
+            layout.heartbeat_path("scout"),
+            peer_documents.sign_peer_document(heartbeat, scout.signer),
         )
         reports.append(network.run_rounds(1, only=["core", "smith"])[0])
     assert [len(report.problems) for report in reports] == [1, 0, 0, 0, 0, 0]
@@ -281,20 +279,20 @@ def test_a_revoked_neighbour_is_revoked_and_that_is_told_once() -> None:
     assert network.neighbour_states("core")["scout"] == "alive"
 
 
-def test_nobody_is_alive_in_a_folder_that_is_away(tmp_path: Path) -> None:
-    """HEALTH-8: when they were last seen is all that is known."""
-    typist = typed(tmp_path)
-    typist.share.rename(tmp_path / "away")
-    rows = typist("peers", "--as", "core", "--json").json
+def test_neighbours_are_unknown_while_shared_folder_is_unavailable(tmp_path: Path) -> None:
+    """HEALTH-8."""
+    cli = make_cli_network(tmp_path)
+    cli.share.rename(tmp_path / "away")
+    rows = cli("peers", "--as", "core", "--json").json
     assert {row["state"] for row in rows} == {"unknown"}
     assert all(row["last_seen_s"] is not None for row in rows)
-    (tmp_path / "away").rename(typist.share)
-    report = typist("tick", "--as", "core", "--json").json
+    (tmp_path / "away").rename(cli.share)
+    report = cli("tick", "--as", "core", "--json").json
     assert {row["state"] for row in report["peers"]} == {"alive"}
 
 
-def test_after_the_resume_a_dead_neighbour_is_dead() -> None:
-    """HEALTH-7: what it said of itself while it was halted does not hide its death."""
+def test_silent_neighbour_is_dead_once_its_halt_is_lifted() -> None:
+    """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     sign_halt(network.signing, f"scout@{CLUSTER}", "")
     network.run_rounds(2)
@@ -305,21 +303,21 @@ def test_after_the_resume_a_dead_neighbour_is_dead() -> None:
     assert network.neighbour_states("core")["scout"] == "dead"
 
 
-def test_a_claim_to_be_halted_hides_no_death() -> None:
-    """HEALTH-7: halted is whom an order covers, not who says so."""
+def test_self_declared_halt_does_not_hide_dead_neighbour() -> None:
+    """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     scout = network.peers["scout"]
-    beat = replace(build_heartbeat(scout, "idle", 99, True), halted=True)
+    heartbeat = replace(build_heartbeat(scout, "idle", 99, True), halted=True)
     network.memory.write(
-        layout.heartbeat_path("scout"), peer_documents.sign_peer_document(beat, scout.signer)
+        layout.heartbeat_path("scout"), peer_documents.sign_peer_document(heartbeat, scout.signer)
     )
     for _ in range(8):
         network.run_rounds(1, only=["core", "smith"])
     assert network.neighbour_states("core")["scout"] == "dead"
 
 
-def test_who_left_is_unknown_and_not_dead() -> None:
-    """HEALTH-7: a last heartbeat says goodbye; nobody is alarmed, ever."""
+def test_departed_neighbour_is_unknown_and_raises_no_notice() -> None:
+    """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     leave_network(network.peers["scout"])
     for _ in range(8):
@@ -331,8 +329,8 @@ def test_who_left_is_unknown_and_not_dead() -> None:
     assert network.tick("scout").state == "paused"
 
 
-def test_who_was_dropped_while_dead_is_no_concern_any_more() -> None:
-    """HEALTH-4: a steward took the dead one off the roster; that was the cure."""
+def test_dead_notice_clears_when_member_is_removed_from_roster() -> None:
+    """HEALTH-4."""
     network = make_network("core", "scout", "smith")
     for _ in range(8):
         network.run_rounds(1, only=["core", "scout"])
@@ -344,8 +342,8 @@ def test_who_was_dropped_while_dead_is_no_concern_any_more() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_a_newcomer_is_unknown_until_it_beats() -> None:
-    """HEALTH-7, HEALTH-8: admitted, never seen: unknown, however long that takes."""
+def test_new_member_is_unknown_until_first_heartbeat() -> None:
+    """HEALTH-7, HEALTH-8."""
     network = make_network("core", "scout")
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
@@ -358,8 +356,8 @@ def test_a_newcomer_is_unknown_until_it_beats() -> None:
     assert network.neighbour_states("core")["late"] == "alive"
 
 
-def test_everybody_is_unknown_while_a_document_is_hidden() -> None:
-    """HEALTH-8: who cannot know the roster cannot judge its members."""
+def test_neighbours_are_unknown_while_roster_is_withheld() -> None:
+    """HEALTH-8."""
     network = make_network("core", "scout", "smith")
     roster = network.sign_roster(network.members())
     network.tick("scout")
@@ -369,30 +367,30 @@ def test_everybody_is_unknown_while_a_document_is_hidden() -> None:
     assert {row["state"] for row in report.peers} == {"unknown"}
 
 
-def test_an_announced_longer_wait_is_respected() -> None:
-    """HEALTH-4: quiet hours are announced; nobody is late before they end."""
+def test_longer_announced_interval_delays_suspicion() -> None:
+    """HEALTH-4."""
     network = make_network()
     network.peers["scout"].next_beat_ms = 3 * DAY_MS
     network.tick("scout")
     network.tick("core")
-    found = _watch(network, 10 * 24, every=6)
-    assert [state for _, state in found] == ["alive", "late", "suspect", "dead"]
-    assert found[1][0] > 72
-    assert found[-1][0] > 150
+    changes = _track_scout_states(network, 10 * 24, every=6)
+    assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
+    assert changes[1][0] > 72
+    assert changes[-1][0] > 150
 
 
-def test_a_beat_that_only_flags_mail_is_a_sign_of_life() -> None:
-    """HEALTH-4, SEND-6: its seq is new, so it is first seen now."""
-    network = _fresh()
-    _watch(network, 9)
+def test_heartbeat_written_to_flag_mail_counts_as_liveness() -> None:
+    """HEALTH-4, SEND-6."""
+    network = _make_synced_network()
+    _track_scout_states(network, 9)
     assert network.neighbour_states("core")["scout"] == "late"
     network.send("scout", "core", "hello", fail_always("denied", "place", "peers/core/inbox*"))
     network.tick("core")
     assert network.neighbour_states("core")["scout"] == "alive"
 
 
-def test_every_machine_has_a_clock_of_its_own() -> None:
-    """HEALTH-4: five clocks, each hours or days off and one running backwards: nobody dies."""
+def test_peers_with_skewed_clocks_never_suspect_each_other() -> None:
+    """HEALTH-4."""
     network = make_network(*FIVE_PEERS)
     clocks = {}
     for number, name in enumerate(FIVE_PEERS):

@@ -1,4 +1,4 @@
-"""Numbers for Prometheus, judged by Prometheus's own parser and rules of naming."""
+"""Tests of the metrics against Prometheus's parser and naming conventions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from peer.tick.runner import run_monitored_tick
 from soma_protocol.errors import ShareUnavailableError
 from tests.support.network import FIVE_PEERS, FolderNetwork, Network
 
-# https://prometheus.io/docs/practices/naming/ and what promtool's `check metrics` complains about.
+# These follow https://prometheus.io/docs/practices/naming/ and `promtool check metrics`.
 NAME = re.compile(r"soma_peer_[a-z][a-z0-9]*(_[a-z0-9]+)*\Z")
 NO_BASE_UNIT = re.compile(
     r"_(ms|milliseconds|minutes|hours|days|kb|kilobytes|mb|megabytes|bits|percent)(_|$)"
@@ -31,24 +31,24 @@ TYPES_IN_NAMES = re.compile(r"_(gauge|counter|summary|histogram|untyped)(_|$)")
 RESERVED = re.compile(r"_(count|sum|bucket|info)$")
 
 
-def shown(peer: Context) -> str:
+def render_metrics(peer: Context) -> str:
     return metrics.format_metrics(peer, metrics.collect_metrics(peer))
 
 
-def values(text: str) -> dict[tuple[str, frozenset[str]], float]:
-    """(name, words of the labels without peer and network) → value, as the parser reads it."""
-    found = {}
+def parse_samples(text: str) -> dict[tuple[str, frozenset[str]], float]:
+    """Return each sample's value by name and label values, ignoring `peer` and `network`."""
+    samples = {}
     for family in text_string_to_metric_families(text):
         for sample in family.samples:
-            words = {v for k, v in sample.labels.items() if k not in ("peer", "network")}
-            key = (sample.name.removeprefix("soma_peer_"), frozenset(words))
-            assert key not in found, "two samples with the same labels"
-            found[key] = sample.value
-    return found
+            label_values = {v for k, v in sample.labels.items() if k not in ("peer", "network")}
+            key = (sample.name.removeprefix("soma_peer_"), frozenset(label_values))
+            assert key not in samples, "two samples with the same labels"
+            samples[key] = sample.value
+    return samples
 
 
-def get(text: str, name: str, *words: str) -> float:
-    return values(text)[name, frozenset(words)]
+def get_sample(text: str, name: str, *label_values: str) -> float:
+    return parse_samples(text)[name, frozenset(label_values)]
 
 
 @pytest.fixture
@@ -56,17 +56,17 @@ def network() -> Network:
     return Network(FIVE_PEERS)
 
 
-def check(text: str) -> None:
-    """Raises where a rule of the format, or of naming, is broken."""
+def assert_valid_metrics(text: str) -> None:
+    """Assert that metrics follow the exposition format and the naming conventions."""
     families = list(text_string_to_metric_families(text))
     assert len(families) > 20
-    # The parser forgives; these it would not say.
-    helped = re.findall(r"^# HELP (\S+) (.+)$", text, re.MULTILINE)
-    typed = re.findall(r"^# TYPE (\S+) (counter|gauge)$", text, re.MULTILINE)
-    assert [name for name, _ in helped] == [name for name, _ in typed]
-    assert len({name for name, _ in typed}) == len(typed)
-    assert all(means.endswith((".", "1.")) for _, means in helped)
-    kinds = dict(typed)
+    # The parser is lenient, so check these rules separately.
+    help_lines = re.findall(r"^# HELP (\S+) (.+)$", text, re.MULTILINE)
+    type_lines = re.findall(r"^# TYPE (\S+) (counter|gauge)$", text, re.MULTILINE)
+    assert [name for name, _ in help_lines] == [name for name, _ in type_lines]
+    assert len({name for name, _ in type_lines}) == len(type_lines)
+    assert all(help_text.endswith((".", "1.")) for _, help_text in help_lines)
+    kinds = dict(type_lines)
     for name, kind in kinds.items():
         assert NAME.match(name), name
         assert not NO_BASE_UNIT.search(name), name
@@ -82,76 +82,73 @@ def check(text: str) -> None:
     assert text.endswith("\n")
 
 
-def test_a_peer_before_and_after_its_first_tick_keeps_the_rules(network: Network) -> None:
+def test_metrics_are_valid_before_and_after_first_tick(network: Network) -> None:
     core = network.peers["core"]
-    before = shown(core)
-    check(before)
-    assert "last_tick_timestamp" not in {name for name, _ in values(before)}
-    assert get(before, "ticks_total", "ok") == 0
+    before = render_metrics(core)
+    assert_valid_metrics(before)
+    assert "last_tick_timestamp" not in {name for name, _ in parse_samples(before)}
+    assert get_sample(before, "ticks_total", "ok") == 0
     run_monitored_tick(core)
-    after = shown(core)
-    check(after)
-    assert get(after, "ticks_total", "ok") == 1
-    assert get(after, "last_tick_timestamp_seconds") == network.clock.wall_ms() / 1000
-    assert get(after, "last_tick_success") == 1
-    assert get(after, "admitted") == 1
+    after = render_metrics(core)
+    assert_valid_metrics(after)
+    assert get_sample(after, "ticks_total", "ok") == 1
+    assert get_sample(after, "last_tick_timestamp_seconds") == network.clock.wall_ms() / 1000
+    assert get_sample(after, "last_tick_success") == 1
+    assert get_sample(after, "admitted") == 1
 
 
-def test_the_rules_are_not_empty() -> None:
+def test_metrics_validator_rejects_malformed_text() -> None:
     for bad in ("# TYPE soma_peer_x counter\nsoma_peer_x 1\n", "soma_peer_x{a=} 1\n"):
         with pytest.raises((AssertionError, ValueError)):
-            check(bad)
+            assert_valid_metrics(bad)
 
 
-def test_counters_grow_and_gauges_tell_what_is(network: Network) -> None:
+def test_counters_and_gauges_track_message_delivery(network: Network) -> None:
     core = network.peers["core"]
     librarian = network.peers["librarian"]
     network.run_rounds(1)
     network.send("core", "librarian", "one")
-    text = shown(core)
-    assert get(text, "outbox_messages", "delivered") == 1
-    assert get(text, "pages_formed_total", "messages") == 1
+    text = render_metrics(core)
+    assert get_sample(text, "outbox_messages", "delivered") == 1
+    assert get_sample(text, "pages_formed_total", "messages") == 1
     run_monitored_tick(librarian)
-    heard = shown(librarian)
-    assert get(heard, "items_received_total") == 1
-    assert get(heard, "items_processed_total") == 1
-    assert get(heard, "unread_messages") == 1
-    assert get(heard, "unprocessed_items") == 0
+    recipient_text = render_metrics(librarian)
+    assert get_sample(recipient_text, "items_received_total") == 1
+    assert get_sample(recipient_text, "items_processed_total") == 1
+    assert get_sample(recipient_text, "unread_messages") == 1
+    assert get_sample(recipient_text, "unprocessed_items") == 0
     run_monitored_tick(librarian)
-    assert get(shown(librarian), "items_received_total") == 1
-    assert get(shown(librarian), "ticks_total", "ok") == 2
+    assert get_sample(render_metrics(librarian), "items_received_total") == 1
+    assert get_sample(render_metrics(librarian), "ticks_total", "ok") == 2
     run_monitored_tick(core)
-    assert get(shown(core), "outbox_messages", "delivered") == 0
-    assert get(shown(core), "neighbours", "alive") == 4
+    assert get_sample(render_metrics(core), "outbox_messages", "delivered") == 0
+    assert get_sample(render_metrics(core), "neighbours", "alive") == 4
 
 
-def test_a_tick_that_failed_counts_what_it_did_and_says_so(network: Network) -> None:
+def test_metrics_count_failed_tick_and_its_partial_work(network: Network) -> None:
     network.run_rounds(1)
     network.send("core", "librarian", "one")
     librarian = network.peers["librarian"]
     gone = Fault(name="unavailable", op="place", path="*/heartbeat.json")
     with pytest.raises(ShareUnavailableError), network.inject_faults("librarian", gone):
         run_monitored_tick(librarian)
-    text = shown(librarian)
-    assert get(text, "last_tick_success") == 0
-    assert get(text, "ticks_total", "failed") == 1
-    assert get(text, "items_received_total") == 1
+    text = render_metrics(librarian)
+    assert get_sample(text, "last_tick_success") == 0
+    assert get_sample(text, "ticks_total", "failed") == 1
+    assert get_sample(text, "items_received_total") == 1
 
 
-def test_words_of_labels_are_escaped(network: Network) -> None:
+def test_metric_label_values_are_escaped(network: Network) -> None:
     family = metrics.MetricFamily("x", "gauge", "An x.", [({"state": 'a"b\\c\nd'}, 1)])
     text = metrics.format_metrics(network.peers["core"], [family])
-    assert get(text, "x", 'a"b\\c\nd') == 1
-
-
-# ---------------------------------------------------------------------------- the textfile
+    assert get_sample(text, "x", 'a"b\\c\nd') == 1
 
 
 @pytest.fixture
-def settled(tmp_path: Path) -> Iterator[FolderNetwork]:
-    made = FolderNetwork(tmp_path)
-    yield made
-    made.close()
+def folder_network(tmp_path: Path) -> Iterator[FolderNetwork]:
+    created = FolderNetwork(tmp_path)
+    yield created
+    created.close()
 
 
 def with_textfile(peer: Context, path: Path | str) -> Context:
@@ -159,10 +156,10 @@ def with_textfile(peer: Context, path: Path | str) -> Context:
     return peer
 
 
-def test_a_textfile_is_there_after_each_tick_for_others_to_read(
-    settled: FolderNetwork, tmp_path: Path
+def test_tick_writes_world_readable_metrics_textfile(
+    folder_network: FolderNetwork, tmp_path: Path
 ) -> None:
-    core = with_textfile(settled.peers["core"], tmp_path / "core.prom")
+    core = with_textfile(folder_network.peers["core"], tmp_path / "core.prom")
     before = os.umask(0o077)
     try:
         run_monitored_tick(core)
@@ -170,53 +167,55 @@ def test_a_textfile_is_there_after_each_tick_for_others_to_read(
         run_monitored_tick(core)
     finally:
         os.umask(before)
-    check(first)
+    assert_valid_metrics(first)
     assert stat.S_IMODE((tmp_path / "core.prom").stat().st_mode) == 0o644
-    assert get((tmp_path / "core.prom").read_text(), "ticks_total", "ok") == 2
-    assert get(first, "home_size_bytes") > 100_000
-    assert not [p.name for p in tmp_path.iterdir() if p.name.endswith(".new")]
+    assert get_sample((tmp_path / "core.prom").read_text(), "ticks_total", "ok") == 2
+    assert get_sample(first, "home_size_bytes") > 100_000
+    assert not [file.name for file in tmp_path.iterdir() if file.name.endswith(".new")]
 
 
-def test_a_folder_has_a_file_for_each_identity(settled: FolderNetwork, tmp_path: Path) -> None:
+def test_metrics_directory_gets_one_file_per_identity(
+    folder_network: FolderNetwork, tmp_path: Path
+) -> None:
     (tmp_path / "collected").mkdir()
-    for peer in settled.peers.values():
+    for peer in folder_network.peers.values():
         run_monitored_tick(with_textfile(peer, tmp_path / "collected"))
     files = sorted((tmp_path / "collected").iterdir())
-    assert [p.name.partition(".")[0] for p in files] == ["soma-core", "soma-scout"]
-    assert all(p.suffix == ".prom" for p in files)
-    owners = [set(re.findall(r'peer="([^"]+)"', p.read_text())) for p in files]
+    assert [file.name.partition(".")[0] for file in files] == ["soma-core", "soma-scout"]
+    assert all(file.suffix == ".prom" for file in files)
+    owners = [set(re.findall(r'peer="([^"]+)"', file.read_text())) for file in files]
     assert owners == [{"core@lab.eu"}, {"scout@lab.eu"}]
 
 
-def test_a_relative_path_begins_at_the_identity(settled: FolderNetwork) -> None:
-    run_monitored_tick(with_textfile(settled.peers["core"], "core.prom"))
-    assert (Path(settled.folder("core")) / "core.prom").exists()
+def test_relative_textfile_path_starts_at_identity_directory(folder_network: FolderNetwork) -> None:
+    run_monitored_tick(with_textfile(folder_network.peers["core"], "core.prom"))
+    assert (Path(folder_network.folder("core")) / "core.prom").exists()
 
 
-class Death(BaseException):
-    """The process ends here."""
+class Crash(BaseException):
+    """A simulated process crash."""
 
 
-@pytest.mark.parametrize("where", ["open", "write", "fsync", "replace"])
-def test_a_death_while_it_is_written_leaves_the_old_one(
-    settled: FolderNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, where: str
+@pytest.mark.parametrize("step", ["open", "write", "fsync", "replace"])
+def test_crash_while_writing_textfile_keeps_previous_file(
+    folder_network: FolderNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     path = tmp_path / "core.prom"
-    core = with_textfile(settled.peers["core"], path)
+    core = with_textfile(folder_network.peers["core"], path)
     run_monitored_tick(core)
     old = path.read_text()
 
-    def die(*words: object) -> None:
-        raise Death
+    def die(*args: object) -> None:
+        raise Crash
 
-    class Dying:
+    class CrashingFile:
         def __init__(self, file: Any) -> None:
             self.file = file
 
-        def __enter__(self) -> Dying:
+        def __enter__(self) -> CrashingFile:
             return self
 
-        def __exit__(self, *words: object) -> None:
+        def __exit__(self, *args: object) -> None:
             self.file.close()
 
         def fileno(self) -> int:
@@ -224,28 +223,28 @@ def test_a_death_while_it_is_written_leaves_the_old_one(
 
         def write(self, data: bytes) -> None:
             self.file.write(data[: len(data) // 2])
-            raise Death
+            raise Crash
 
     fdopen = os.fdopen
     with monkeypatch.context() as patch:
-        if where == "write":
-            patch.setattr(os, "fdopen", lambda fd, mode: Dying(fdopen(fd, mode)))
+        if step == "write":
+            patch.setattr(os, "fdopen", lambda fd, mode: CrashingFile(fdopen(fd, mode)))
         else:
-            patch.setattr(os, where, die)
-        with pytest.raises(Death):
+            patch.setattr(os, step, die)
+        with pytest.raises(Crash):
             metrics.write_textfile(core, str(path))
     assert path.read_text() == old
-    assert [p.name for p in tmp_path.glob("*.prom")] == ["core.prom"]
+    assert [file.name for file in tmp_path.glob("*.prom")] == ["core.prom"]
     run_monitored_tick(core)
-    check(path.read_text())
+    assert_valid_metrics(path.read_text())
     assert path.read_text() != old
     assert not list(tmp_path.glob(".*.new"))
 
 
-def test_a_textfile_that_cannot_be_written_is_a_warning(
-    settled: FolderNetwork, tmp_path: Path
+def test_unwritable_textfile_logs_warning_without_failing_tick(
+    folder_network: FolderNetwork, tmp_path: Path
 ) -> None:
-    core = with_textfile(settled.peers["core"], tmp_path / "nowhere" / "core.prom")
+    core = with_textfile(folder_network.peers["core"], tmp_path / "nowhere" / "core.prom")
     assert run_monitored_tick(core).state == "idle"
-    (entry,) = read_recent_entries(settled.folder("core"), 9, "warning")
-    assert "metrics.textfile is not written: No such file" in entry["text"]
+    (entry,) = read_recent_entries(folder_network.folder("core"), 9, "warning")
+    assert re.search("metrics.textfile.*No such file", entry["text"])

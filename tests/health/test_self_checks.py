@@ -1,4 +1,4 @@
-"""The checks that a peer makes: disks, missed beats, a command of its owner's."""
+"""Tests of the built-in health checks: disk space, missed ticks and the check command."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ from peer.core.clock import SystemClock
 from peer.core.context import Context
 from peer.core.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
 from peer.health import self_checks
-from peer.health.default_checks import BUILTIN_CHECK_NAMES
-from peer.health.self_checks import CheckFailedError, run_check
+from peer.health.self_checks import BUILTIN_CHECK_NAMES, CheckFailedError, run_check
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.health_issues import HealthIssue
 from tests.support import homes
@@ -38,71 +37,67 @@ def core(network: Network) -> Context:
     return network.peers["core"]
 
 
-def bound(peer: Context, **settings: str | int) -> None:
-    """These settings of checks."""
+def configure_checks(peer: Context, **settings: str | int) -> None:
+    """Replace the peer's settings with these `checks.*` values."""
     peer.settings = Settings(checks=CheckSettings(**settings))  # type: ignore[arg-type]
 
 
-# ------------------------------------------------------------------------------- of any kind
+def test_builtin_checks_find_no_issues_on_healthy_peer(core: Context) -> None:
+    checks = self_checks.builtin_checks(core)
+    assert sorted(checks) == sorted(BUILTIN_CHECK_NAMES)
+    configure_checks(core, disk_warn_percent=0)
+    assert [list(check()) for check in checks.values()] == [[], [], []]
 
 
-def test_every_peer_makes_the_same_checks(core: Context) -> None:
-    made = self_checks.builtin_checks(core)
-    assert sorted(made) == sorted(BUILTIN_CHECK_NAMES)
-    bound(core, disk_warn_percent=0)
-    assert [list(look()) for look in made.values()] == [[], [], []]
-
-
-def test_keys_belong_to_their_check() -> None:
-    found = run_check(
+def test_issue_keys_are_prefixed_with_check_name() -> None:
+    result = run_check(
         "model", lambda: [HealthIssue("slow", "warn", "x"), HealthIssue("", "critical", "y")]
     )
-    assert list(found.issues) == ["model/slow", "model"]
-    assert found.is_complete
+    assert list(result.issues) == ["model/slow", "model"]
+    assert result.is_complete
 
 
-def test_a_check_that_raises_is_a_trouble_and_knows_of_no_end() -> None:
-    """CHECK-6: the tick goes on; what it says to everybody is not what it raised."""
+def test_exception_in_check_becomes_issue_without_its_message() -> None:
+    """CHECK-6."""
 
-    def look() -> Iterable[HealthIssue]:
+    def check() -> Iterable[HealthIssue]:
         yield HealthIssue("slow", "warn", "x")
         raise RuntimeError("secret /path")
 
-    found = run_check("model", look)
-    assert [one.text for one in found.issues.values()] == ["the check model raised RuntimeError"]
-    assert not found.is_complete
+    result = run_check("model", check)
+    assert [issue.text for issue in result.issues.values()] == [
+        "the health check model failed: raised RuntimeError"
+    ]
+    assert not result.is_complete
     assert not run_check("model", lambda: [HealthIssue("Slow!", "warn", "x")]).is_complete
     none: list[HealthIssue] | None = None
     assert not run_check("model", lambda: none).is_complete  # type: ignore[arg-type, return-value]
 
 
-def test_a_home_that_fails_is_no_trouble_of_the_check() -> None:
-    def look() -> Iterable[HealthIssue]:
+def test_home_error_in_check_is_propagated() -> None:
+    def check() -> Iterable[HealthIssue]:
         raise HomeError("gone")
 
     with pytest.raises(HomeError):
-        run_check("model", look)
+        run_check("model", check)
 
 
-def test_what_finds_too_much_is_cut() -> None:
+def test_issues_per_check_are_limited() -> None:
     """CHECK-6."""
-    endless = (HealthIssue(f"t{n}", "warn", "x") for n in range(10**9))
-    found = run_check("model", lambda: endless)
-    assert len(found.issues) == self_checks.MAX_ISSUES_PER_CHECK + 1
-    assert "more than 16" in found.issues["model/more"].text
+    endless = (HealthIssue(f"t{index}", "warn", "x") for index in range(10**9))
+    result = run_check("model", lambda: endless)
+    assert len(result.issues) == self_checks.MAX_ISSUES_PER_CHECK + 1
+    assert "more than 16" in result.issues["model/more"].text
 
 
-# -------------------------------------------------------------------------------------- disks
-
-
-def disk(
+def fake_disks(
     monkeypatch: pytest.MonkeyPatch, used: int, free: int, share: tuple[int, int] | None = None
 ) -> None:
-    """A disk of the home, and perhaps another one of the share, sizes in MiB."""
+    """Fake the usage of the home's disk and optionally of a separate shared disk, in MiB."""
 
     def usage(path: str) -> SimpleNamespace:
-        one = (used, free) if "home" in path or share is None else share
-        return SimpleNamespace(used=one[0] * MIB, free=one[1] * MIB)
+        sizes = (used, free) if "home" in path or share is None else share
+        return SimpleNamespace(used=sizes[0] * MIB, free=sizes[1] * MIB)
 
     def stat(path: str) -> SimpleNamespace:
         return SimpleNamespace(st_dev=1 if "home" in path or share is None else 2)
@@ -114,213 +109,217 @@ def disk(
 @pytest.mark.parametrize(
     ("used", "free", "severity"),
     [
-        (89_999, 10_001, "warn"),  # as df does, the next whole percent counts
+        (89_999, 10_001, "warn"),  # The percentage is rounded up, as in df.
         (89_000, 11_000, None),
         (90_000, 10_000, "warn"),
         (96_000, 4_000, "warn"),
         (97_000, 3_000, "critical"),
         (1_000, 99, "critical"),
         (1_000, 100, "warn"),
-        (50, 50, None),  # a small disk is not full because it is small
+        (50, 50, None),  # Little free space alone does not make a small disk full.
     ],
 )
-def test_a_disk_that_is_nearly_full(
+def test_disk_issue_severity_follows_usage_thresholds(
     core: Context, monkeypatch: pytest.MonkeyPatch, used: int, free: int, severity: str | None
 ) -> None:
     core.folder = "/secret/home"
-    disk(monkeypatch, used, free)
-    found = self_checks.check_disk_space(core)
-    assert [one.severity for one in found] == ([severity] if severity else [])
-    for one in found:
-        assert one.key == "home"
-        assert "home and shared folder" in one.text
-        assert "secret" not in one.text, "what everybody reads names no path"
-        assert "secret" in one.remedy
+    fake_disks(monkeypatch, used, free)
+    issues = self_checks.check_disk_space(core)
+    assert [issue.severity for issue in issues] == ([severity] if severity else [])
+    for issue in issues:
+        assert issue.key == "home"
+        assert "home and the shared folder" in issue.text
+        assert "secret" not in issue.text, "the published text must not contain a path"
+        assert "secret" in issue.remedy
 
 
-def test_the_disk_of_the_share_is_told_of_by_one_peer(
+def test_full_shared_disk_is_reported_by_only_one_peer(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    disk(monkeypatch, 10, 10_000, share=(97, 3))
-    told = {}
+    fake_disks(monkeypatch, 10, 10_000, share=(97, 3))
+    texts = {}
     for name, peer in network.peers.items():
         peer.folder = "/home"
         peer.identity = replace(peer.identity, share="/drive")
-        told[name] = [one.text for one in self_checks.check_disk_space(peer)]
-    assert told == {
+        texts[name] = [issue.text for issue in self_checks.check_disk_space(peer)]
+    assert texts == {
         "core": ["the disk of the shared folder is 97 % full, 3 MiB are free"],
         "scout": [],
     }
     with network.peers["scout"].home.transaction():
         homes.set_neighbour_state(network.peers["scout"], "core", "dead")
     scout = network.peers["scout"]
-    assert len(self_checks.check_disk_space(scout)) == 1, "then the next one speaks"
+    assert len(self_checks.check_disk_space(scout)) == 1, "the next peer takes over"
     scout.checks = {"disk": lambda: self_checks.check_disk_space(scout)}
     network.tick("scout")
-    (lasting,) = homes.list_health_issues(scout)
-    assert (lasting.key, lasting.alert is None) == ("disk/share", False)
-    network.run_rounds(2)  # core beats again
-    assert self_checks.check_disk_space(scout), "and goes on, or it would tell that it is over"
+    (stored,) = homes.list_health_issues(scout)
+    assert (stored.key, stored.alert is None) == ("disk/share", False)
+    network.run_rounds(2)  # core is alive again.
+    assert self_checks.check_disk_space(scout), (
+        "scout keeps reporting, or the issue would seem resolved"
+    )
 
 
-def test_a_share_that_stands_still_is_not_waited_for(
+def test_disk_check_does_not_wait_for_hung_shared_folder(
     core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path)
-    bound(core, disk_warn_percent=1)
-    monkeypatch.setattr(self_checks, "share_seconds", 0.01)
-    room = self_checks._get_disk_usage
+    configure_checks(core, disk_warn_percent=1)
+    monkeypatch.setattr(self_checks, "SHARE_USAGE_TIMEOUT_S", 0.01)
+    get_usage = self_checks._get_disk_usage
 
     def late(path: str) -> object:
         if path != core.folder:
             time.sleep(0.3)
-        return room(path)
+        return get_usage(path)
 
-    monkeypatch.setattr(self_checks, "_room", late)
-    assert [one.key for one in self_checks.check_disk_space(core)] == ["home"]
+    monkeypatch.setattr(self_checks, "_get_disk_usage", late)
+    assert [issue.key for issue in self_checks.check_disk_space(core)] == ["home"]
 
 
-def test_a_disk_of_which_nothing_is_known_is_no_trouble(
+def test_disk_check_finds_no_issue_if_usage_is_unknown_or_disabled(
     core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path / "nowhere")
     assert self_checks.check_disk_space(core) == []
     core.folder = "/home"
-    disk(monkeypatch, 0, 0)
+    fake_disks(monkeypatch, 0, 0)
     assert self_checks.check_disk_space(core) == []
-    disk(monkeypatch, 99, 1)
-    bound(core, disk_warn_percent=0)
+    fake_disks(monkeypatch, 99, 1)
+    configure_checks(core, disk_warn_percent=0)
     assert self_checks.check_disk_space(core) == []
     core.folder = None
-    bound(core)
+    configure_checks(core)
     assert self_checks.check_disk_space(core) == []
-
-
-# -------------------------------------------------------------------------------------- beats
 
 
 @pytest.mark.parametrize(("days", "missed"), [(0.25, 0), (1, 0), (1.25, 4), (3, 11)])
-def test_beats_that_no_tick_kept(network: Network, core: Context, days: float, missed: int) -> None:
-    """Six hours apart: after a day three were missed, and the fourth is that of this tick."""
+def test_missed_ticks_are_counted_from_the_schedule(
+    network: Network, core: Context, days: float, missed: int
+) -> None:
+    """With a six-hour interval, a day has three missed ticks and the current one."""
     network.clock.advance(round(days * DAY_MS))
-    found = self_checks.check_missed_ticks(core)
-    assert [one.text.split()[0] for one in found] == ([str(missed)] if missed else [])
+    issues = self_checks.check_missed_ticks(core)
+    assert [issue.text.split()[0] for issue in issues] == ([str(missed)] if missed else [])
 
 
-def test_no_wrong_date_makes_beats_missed(network: Network, core: Context) -> None:
+def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: Context) -> None:
     network.clock.shift_wall_clock(400 * DAY_MS)
     assert self_checks.check_missed_ticks(core) == []
     network.clock.reboot(400 * DAY_MS)
-    (one,) = self_checks.check_missed_ticks(core)
-    assert one.text.startswith("27 ticks"), "across a boot a week at most is believed"
+    (issue,) = self_checks.check_missed_ticks(core)
+    assert issue.text.startswith("27 ticks"), "at most a week is counted across a reboot"
 
 
-def test_hours_in_which_nobody_beats_are_not_missed(network: Network, core: Context) -> None:
+def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Context) -> None:
     hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
     core.settings = Settings(schedule=hours)
     core.next_beat_ms = SIX_HOURS_MS // 6
     network.clock.advance(DAY_MS)
-    assert self_checks.check_missed_ticks(core) == [], "four slots, of which this tick keeps one"
-    bound(core, missed_ticks=0)
+    assert self_checks.check_missed_ticks(core) == [], (
+        "there are four slots, including the current one"
+    )
+    configure_checks(core, missed_ticks=0)
     network.clock.advance(7 * DAY_MS)
     assert self_checks.check_missed_ticks(core) == []
 
 
-def test_beats_missed_in_an_outage_say_so_and_are_not_counted_for_ever(
-    network: Network, core: Context
-) -> None:
+def test_missed_tick_issue_mentions_outage_and_caps_count(network: Network, core: Context) -> None:
     core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
     core.next_beat_ms = 60_000
     with core.home.transaction():
         homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
     network.clock.advance(3 * DAY_MS)
-    (one,) = self_checks.check_missed_ticks(core)
-    assert one.text.startswith("more than 1000 ticks were missed since 2026-")
-    assert "the shared folder was away since 2026-" in one.text
+    (issue,) = self_checks.check_missed_ticks(core)
+    assert issue.text.startswith("more than 1000 ticks were missed since 2026-")
+    assert "the shared folder was unavailable since 2026-" in issue.text
 
 
-# ------------------------------------------------------------------------------------ command
-
-
-def command(core: Context, tmp_path: Path, program: str, **more: int) -> list[HealthIssue]:
-    """What the check makes of a Python program."""
+def run_program_as_check(
+    core: Context, tmp_path: Path, program: str, **settings: int
+) -> list[HealthIssue]:
+    """Run a Python program as the check command, and return its issues."""
     core.folder = str(tmp_path)
-    bound(core, command=shlex.join([sys.executable, "-c", program]), **more)
+    configure_checks(core, command=shlex.join([sys.executable, "-c", program]), **settings)
     return self_checks.run_check_command(core)
 
 
-def test_a_line_is_a_trouble(core: Context, tmp_path: Path) -> None:
+def test_check_command_output_lines_become_issues(core: Context, tmp_path: Path) -> None:
     program = (
         r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
     )
-    assert command(core, tmp_path, program) == [
+    assert run_program_as_check(core, tmp_path, program) == [
         HealthIssue("model", "warn", "answers take 40 s"),
         HealthIssue("gpu/0", "critical", "is gone"),
     ]
-    assert command(core, tmp_path, "") == []
-    bound(core)
+    assert run_program_as_check(core, tmp_path, "") == []
+    configure_checks(core)
     assert self_checks.run_check_command(core) == []
 
 
-def test_the_command_knows_whom_it_looks_after(core: Context, tmp_path: Path) -> None:
+def test_check_command_gets_peer_name_and_runs_in_peer_directory(
+    core: Context, tmp_path: Path
+) -> None:
     program = "import os; print('warn', os.environ['PEER_NAME'], os.path.basename(os.getcwd()))"
-    assert command(core, tmp_path, program) == [HealthIssue("core", "warn", tmp_path.name)]
+    assert run_program_as_check(core, tmp_path, program) == [
+        HealthIssue("core", "warn", tmp_path.name)
+    ]
 
 
 @pytest.mark.parametrize(
-    ("program", "fault"),
+    ("program", "message"),
     [
-        ("print('warn a b'); raise SystemExit(3)", "ended with 3"),
-        ("print('warn a b'); print('what?')", "prints what is no `severity key text`"),
-        ("print('warn a b'); print('warn A b')", "prints what is no"),
-        ("print('warn a b'); print('terrible a b')", "prints what is no"),
-        ("print('warn a b', flush=True); import time; time.sleep(99)", "did not end within 1 s"),
+        ("print('warn a b'); raise SystemExit(3)", "exited with code 3"),
+        ("print('warn a b'); print('what?')", "not in the format `severity key text`"),
+        ("print('warn a b'); print('warn A b')", "not in the format"),
+        ("print('warn a b'); print('terrible a b')", "not in the format"),
+        ("print('warn a b', flush=True); import time; time.sleep(99)", "did not finish within 1 s"),
         ("print('warn a b\\n' * 100_000)", "printed more than 16384 bytes"),
         (
             "import os, sys, time; print('warn a b', flush=True)\nos.close(1); time.sleep(99)",
-            "did not end within 1 s",
+            "did not finish within 1 s",
         ),
         (
             "import subprocess, sys; print('warn a b', flush=True)\n"
             "subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(99)'])",
-            "did not end within 1 s",
+            "did not finish within 1 s",
         ),
     ],
 )
-def test_a_command_that_fails_is_a_trouble_beside_what_it_found(
-    core: Context, tmp_path: Path, program: str, fault: str
+def test_failed_check_command_is_reported_with_its_partial_issues(
+    core: Context, tmp_path: Path, program: str, message: str
 ) -> None:
-    """CHECK-6: also where what it began holds on, or does not stop printing."""
-    began = time.monotonic()
-    with pytest.raises(CheckFailedError, match=fault) as caught:
-        command(core, tmp_path, program, timeout_s=1)
-    assert time.monotonic() - began < 10
+    """This includes a child that keeps the output open, and endless output (CHECK-6)."""
+    started = time.monotonic()
+    with pytest.raises(CheckFailedError, match=message) as caught:
+        run_program_as_check(core, tmp_path, program, timeout_s=1)
+    assert time.monotonic() - started < 10
     assert caught.value.issues[0] == HealthIssue("a", "warn", "b")
-    found = run_check("command", lambda: self_checks.run_check_command(core))
-    assert fault in found.issues["command/failed"].text
-    assert "command/a" in found.issues
-    assert not found.is_complete
+    result = run_check("command", lambda: self_checks.run_check_command(core))
+    assert message in result.issues["command/failed"].text
+    assert "command/a" in result.issues
+    assert not result.is_complete
 
 
-def test_what_a_hanging_command_began_ends_with_it(core: Context, tmp_path: Path) -> None:
-    """CHECK-6: nothing is left running."""
+def test_timed_out_check_command_leaves_no_child_process(core: Context, tmp_path: Path) -> None:
+    """CHECK-6."""
     program = (
         "import os, subprocess, sys, time\n"
         "child = subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(99)'])\n"
         "open('pid', 'w').write(str(child.pid)); time.sleep(99)"
     )
     with pytest.raises(CheckFailedError):
-        command(core, tmp_path, program, timeout_s=1)
+        run_program_as_check(core, tmp_path, program, timeout_s=1)
     pid = int((tmp_path / "pid").read_text())
     for _ in range(100):
-        if _is_over(pid):
+        if _has_exited(pid):
             return
         time.sleep(0.05)
     raise AssertionError("its child still runs")
 
 
-def _is_over(pid: int) -> bool:
-    """Gone, or dead and waiting for whoever inherited it."""
+def _has_exited(pid: int) -> bool:
+    """Return whether a process is gone or a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -328,25 +327,25 @@ def _is_over(pid: int) -> bool:
     return state == "Z"
 
 
-def test_what_is_no_program_is_a_trouble(core: Context, tmp_path: Path) -> None:
-    for text, why in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "is no program")):
+def test_unrunnable_check_command_fails_with_reason(core: Context, tmp_path: Path) -> None:
+    for text, reason in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "invalid command")):
         core.folder = str(tmp_path)
-        bound(core, command=text)
-        with pytest.raises(CheckFailedError, match=f"cannot be run.*{why}"):
+        configure_checks(core, command=text)
+        with pytest.raises(CheckFailedError, match=f"could not be started.*{reason}"):
             self_checks.run_check_command(core)
-    with pytest.raises(UsageError, match="quote is open"):
+    with pytest.raises(UsageError, match="unclosed quote"):
         parse_setting("checks.command", "say 'hello")
 
 
-def test_bytes_that_are_no_text_are_harmless() -> None:
+def test_invalid_bytes_in_check_output_are_sanitized() -> None:
     """CHECK-6."""
-    ran = subprocesses.run_command(
+    completed = subprocesses.run_command(
         [sys.executable, "-c", r"import os; os.write(1, b'warn a \xff\x1b[31m')"],
         5_000,
         SystemClock(),
         None,
         os.environ,
     )
-    assert ran == subprocesses.CommandResult("warn a \ufffd\x1b[31m")
-    found = run_check("command", lambda: [HealthIssue("a", "warn", ran.output)])
-    assert found.issues["command/a"].text == "warn a \ufffd?[31m"
+    assert completed == subprocesses.CommandResult("warn a \ufffd\x1b[31m")
+    result = run_check("command", lambda: [HealthIssue("a", "warn", completed.output)])
+    assert result.issues["command/a"].text == "warn a \ufffd?[31m"

@@ -19,7 +19,7 @@ OTHER_USER = 54321
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
@@ -34,88 +34,86 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("mode", [0o2770, 0o3770, 0o2775], ids=oct)
-def test_doctor_only_warns_about_a_directory_restricted_to_a_group(
-    peer: PeerCli, mode: int
-) -> None:
+def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli, mode: int) -> None:
     """LAYOUT-13."""
-    peers = peer.share / "peers"
+    peers = cli.share / "peers"
     peers.chmod(mode)
-    (peer.share / "orders").chmod(0o700)
-    [problem] = list_problems(peer("doctor", "--fix", "--json").json)
+    (cli.share / "orders").chmod(0o700)
+    [problem] = list_problems(cli("doctor", "--fix", "--json").json)
     assert (problem["level"], problem["safe"]) == ("warn", False)
     assert f"chmod 3777 {peers}" in problem["mend"]
-    assert (get_mode(peers), get_mode(peer.share / "orders")) == (mode, 0o1777)
+    assert (get_mode(peers), get_mode(cli.share / "orders")) == (mode, 0o1777)
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o750, 0o770, 0o2750], ids=oct)
-def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: PeerCli, mode: int) -> None:
+def test_doctor_reports_and_repairs_a_closed_peers_directory(cli: PeerCli, mode: int) -> None:
     """LAYOUT-13."""
-    peers = peer.share / "peers"
+    peers = cli.share / "peers"
     peers.chmod(mode)
-    [problem] = list_problems(peer("doctor", "--json", code=1).json)
+    [problem] = list_problems(cli("doctor", "--json", code=1).json)
     assert (problem["level"], problem["safe"]) == ("bad", True)
     assert get_mode(peers) == mode
-    assert list_problems(peer("doctor", "--fix", "--json").json) == []
+    assert list_problems(cli("doctor", "--fix", "--json").json) == []
     assert get_mode(peers) == mode | 0o1777
 
 
-def test_doctor_restores_the_mode_of_everything_that_peers_write(peer: PeerCli) -> None:
+def test_doctor_restores_the_mode_of_everything_that_peers_write(cli: PeerCli) -> None:
     """LAYOUT-13."""
-    (peer.base / "attachment").write_text("data")
-    peer("share", "--as", "core", "copper conducts")
-    peer("send", "scout", "received", "--as", "core")
-    peer.tick_all()
-    peer("send", "scout", "waiting", "--attach", "attachment", "--as", "core")
-    peer("halt", "librarian")
-    modes = {path: get_mode(path) for path in peer.share.rglob("*")}
+    (cli.base / "attachment").write_text("data")
+    cli("share", "--as", "core", "copper conducts")
+    cli("send", "scout", "received", "--as", "core")
+    cli.tick_all()
+    cli("send", "scout", "waiting", "--attach", "attachment", "--as", "core")
+    cli("halt", "librarian")
+    modes = {path: get_mode(path) for path in cli.share.rglob("*")}
     for path, mode in modes.items():
         path.chmod(mode & 0o700)
-    assert list_problems(peer("doctor", "--fix", "--json").json) == []
+    assert list_problems(cli("doctor", "--fix", "--json").json) == []
     assert {path: get_mode(path) for path in modes} == modes
 
 
-def test_doctor_in_a_home_with_only_a_steward_repairs_the_folder(peer: PeerCli) -> None:
-    (peer.home / "peers").rename(peer.base / "peers")
-    (peer.share / "orders").chmod(0o2755)
-    peer("doctor", "--fix")
-    assert get_mode(peer.share / "orders") == 0o3777
+def test_doctor_in_a_home_with_only_a_steward_repairs_the_folder(cli: PeerCli) -> None:
+    (cli.home / "peers").rename(cli.base / "peers")
+    (cli.share / "orders").chmod(0o2755)
+    cli("doctor", "--fix")
+    assert get_mode(cli.share / "orders") == 0o3777
 
 
-def test_doctor_opens_nothing_that_is_private(peer: PeerCli) -> None:
+def test_doctor_fix_does_not_expose_private_or_linked_files(cli: PeerCli) -> None:
     """LAYOUT-13."""
-    inbox = peer.share / "peers" / "core" / "inbox"
-    files = [peer.base / "linked", peer.base / "hard-linked", peer.share / "notes.txt"]
+    inbox = cli.share / "peers" / "core" / "inbox"
+    files = [cli.base / "linked", cli.base / "hard-linked", cli.share / "notes.txt"]
     for file in files:
         file.touch(mode=0o600)
     (inbox / "scout.aaaaaaaa.1.page").symlink_to(files[0])
     (inbox / "scout.aaaaaaaa.2.page").hardlink_to(files[1])
-    peer.share.chmod(0o700)
-    [problem] = list_problems(peer("doctor", "--fix", "--json").json)
+    cli.share.chmod(0o700)
+    [problem] = list_problems(cli("doctor", "--fix", "--json").json)
     assert (problem["level"], problem["safe"]) == ("warn", False)
-    assert [get_mode(path) for path in (*files, peer.share)] == [0o600, 0o600, 0o600, 0o700]
+    assert [get_mode(path) for path in (*files, cli.share)] == [0o600, 0o600, 0o600, 0o700]
 
 
-def test_repair_does_not_follow_a_link_planted_after_the_check(peer: PeerCli) -> None:
+def test_repair_does_not_follow_a_link_planted_after_the_check(cli: PeerCli) -> None:
     """LAYOUT-13."""
-    folder = peer.share / "peers" / "core"
+    folder = cli.share / "peers" / "core"
     (folder / "card.json").chmod(0o600)
-    _, identity = select_identity(str(peer.home), "peers", "core", None)
+    _, identity = select_identity(str(cli.home), "peers", "core", None)
     findings = list(check_share_permissions(identity))
-    folder.rename(peer.base / "private")
-    folder.symlink_to(peer.base / "private")
+    folder.rename(cli.base / "private")
+    folder.symlink_to(cli.base / "private")
     [repair] = apply_fixes(findings)
     assert repair.error is not None
-    assert get_mode(peer.base / "private" / "card.json") == 0o600
+    assert get_mode(cli.base / "private" / "card.json") == 0o600
 
 
-def test_doctor_prints_the_command_for_a_path_of_another_account(peer: PeerCli) -> None:
+def test_doctor_prints_the_command_for_a_path_of_another_account(cli: PeerCli) -> None:
     """LAYOUT-13."""
     if os.geteuid() != 0:
         pytest.skip("only root can give a directory to another account")
-    peers = peer.share / "peers"
+    peers = cli.share / "peers"
     os.chown(peers, OTHER_USER, OTHER_USER)
     peers.chmod(0o700)
-    [problem] = list_problems(peer("doctor", "--fix", "--json", code=1).json)
+    [problem] = list_problems(cli("doctor", "--fix", "--json", code=1).json)
     assert not problem["safe"]
     assert f"chmod 1777 {peers}" in problem["mend"]
     assert get_mode(peers) == 0o700

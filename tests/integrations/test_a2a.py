@@ -1,4 +1,4 @@
-"""`/a2a/NAME`: programs that speak A2A write to peers, and get their answers."""
+"""Tests of the `/a2a/NAME` endpoint, through which A2A clients message peers."""
 
 from __future__ import annotations
 
@@ -15,74 +15,74 @@ from peer.web.json_api import JSON_ROUTES
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.web_client import ORIGIN, WebClient
 
-WHERE = f"{ORIGIN}/a2a/core"
-CARD = f"{WHERE}/.well-known/agent-card.json"
+ENDPOINT = f"{ORIGIN}/a2a/core"
+CARD = f"{ENDPOINT}/.well-known/agent-card.json"
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> PeerCli:
+def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
 @pytest.fixture
-def scout(typist: PeerCli) -> WebClient:
-    return WebClient(typist, "scout").use_a2a_token()
+def scout(cli: PeerCli) -> WebClient:
+    return WebClient(cli, "scout").use_a2a_token()
 
 
-def answers(typist: PeerCli, text: str) -> str:
-    """What core finds in its inbox, and answers."""
-    with Peer.open(home=str(typist.home), name="core") as core:
-        [found] = core.inbox()
-        core.reply(found.id, text)
+def reply_as_core(cli: PeerCli, text: str) -> str:
+    """Reply to the only message in core's inbox, and return that message's text."""
+    with Peer.open(home=str(cli.home), name="core") as core:
+        [message] = core.inbox()
+        core.reply(message.id, text)
         core.tick()
-        return found.text
+        return message.text
 
 
-def call(visitor: WebClient, method: str, to: str = "core", **params: Any) -> Any:
-    asked = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
-    reply = visitor.client.post(f"/a2a/{to}", json=asked)
-    assert reply.json()["id"] == 7
-    return reply.json()
+def call_rpc(client: WebClient, method: str, to: str = "core", **params: Any) -> Any:
+    request = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
+    response = client.client.post(f"/a2a/{to}", json=request)
+    assert response.json()["id"] == 7
+    return response.json()
 
 
-def test_a_message_reaches_the_inbox_and_its_task_ends_with_the_answer(
-    typist: PeerCli, scout: WebClient
+def test_a2a_message_reaches_inbox_and_task_completes_with_reply(
+    cli: PeerCli, scout: WebClient
 ) -> None:
     message = {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "is it done?"}]}
-    task = call(scout, "SendMessage", message=message)["result"]["task"]
+    task = call_rpc(scout, "SendMessage", message=message)["result"]["task"]
     assert task["status"]["state"] == "TASK_STATE_SUBMITTED"
     with scout.site.open_peer() as peer:
         peer.tick()
-    assert answers(typist, "yes") == "is it done?"
-    task = call(scout, "GetTask", id=task["id"])["result"]
+    assert reply_as_core(cli, "yes") == "is it done?"
+    task = call_rpc(scout, "GetTask", id=task["id"])["result"]
     assert task["status"]["state"] == "TASK_STATE_COMPLETED"
-    assert [one["parts"] for one in task["artifacts"]] == [[{"text": "yes"}]]
-    again = call(scout, "SendMessage", message=message | {"contextId": task["contextId"]})
+    assert [artifact["parts"] for artifact in task["artifacts"]] == [[{"text": "yes"}]]
+    again = call_rpc(scout, "SendMessage", message=message | {"contextId": task["contextId"]})
     assert again["result"]["task"]["contextId"] == task["contextId"]
-    assert call(scout, "GetTask", "librarian", id=task["id"])["error"]["code"] == -32001
+    assert call_rpc(scout, "GetTask", "librarian", id=task["id"])["error"]["code"] == -32001
 
 
-def test_a_repeated_call_sends_nothing(typist: PeerCli, scout: WebClient) -> None:
-    def sent(by: WebClient, id_: str) -> Any:
-        message = {"messageId": id_, "parts": [{"text": "pay the bill"}]}
-        return call(by, "SendMessage", message=message)["result"]["task"]["id"]
+def test_repeated_a2a_message_id_sends_no_duplicate(cli: PeerCli, scout: WebClient) -> None:
+    def send(client: WebClient, message_id: str) -> Any:
+        message = {"messageId": message_id, "parts": [{"text": "pay the bill"}]}
+        return call_rpc(client, "SendMessage", message=message)["result"]["task"]["id"]
 
-    first = sent(scout, "1")
-    restarted = WebClient(typist, "scout").use_a2a_token()
-    assert first == sent(restarted, "1") != sent(restarted, "2")
-    with Peer.open(home=str(typist.home), name="core") as core:
+    first = send(scout, "1")
+    restarted = WebClient(cli, "scout").use_a2a_token()
+    assert first == send(restarted, "1") != send(restarted, "2")
+    with Peer.open(home=str(cli.home), name="core") as core:
         assert len(core.inbox()) == 2
 
 
-def test_a_card_says_what_a_peer_published_about(typist: PeerCli, scout: WebClient) -> None:
-    with Peer.open(home=str(typist.home), name="core") as core:
+def test_agent_card_lists_topics_that_peer_published_on(cli: PeerCli, scout: WebClient) -> None:
+    with Peer.open(home=str(cli.home), name="core") as core:
         core.share("copper conducts", topics=["metal"])
         core.tick()
     with scout.site.open_peer() as peer:
         peer.tick()
-    card = scout.client.get(f"{WHERE}/.well-known/agent-card.json").json()
+    card = scout.client.get(f"{ENDPOINT}/.well-known/agent-card.json").json()
     assert card["skills"][0]["tags"] == ["metal"]
-    assert card["supportedInterfaces"][0]["url"] == WHERE
+    assert card["supportedInterfaces"][0]["url"] == ENDPOINT
     scout.get("/a2a/nobody/.well-known/agent-card.json", 404)
 
 
@@ -96,17 +96,23 @@ def test_a_card_says_what_a_peer_published_about(typist: PeerCli, scout: WebClie
         ("SendMessage", {"message": {"parts": [{"text": "look"}, {"raw": "AAAA"}]}}, -32602),
     ],
 )
-def test_what_cannot_be_done_is_said(
+def test_invalid_a2a_call_returns_json_rpc_error_code(
     scout: WebClient, method: str, params: dict[str, Any], code: int
 ) -> None:
-    assert call(scout, method, **params)["error"]["code"] == code
+    assert call_rpc(scout, method, **params)["error"]["code"] == code
 
 
 def test_a2a_token_is_rejected_by_every_dashboard_route(scout: WebClient) -> None:
     """WEB-1."""
     token = scout.client.headers["authorization"].removeprefix("Bearer ")
     scout.client.cookies.set("peer", token)
-    values = {"id": "abcd", "name": "core", "what": "halt"}
+    values = {
+        "id": "abcd",
+        "name": "core",
+        "action": "halt",
+        "choice": "yes",
+        "decision": "approve",
+    }
     paths = [path for path, _ in pages.PAGE_ROUTES] + [f"/api/{path}" for path, _ in JSON_ROUTES]
     for path in [*paths, "/live", "/style.css", f"/enter?t={token}"]:
         scout.get(path.format(**values), 403)
@@ -115,18 +121,18 @@ def test_a2a_token_is_rejected_by_every_dashboard_route(scout: WebClient) -> Non
     scout.get("/a2a/%2e%2e/api/inbox", 404)
 
 
-def test_dashboard_credentials_are_rejected_by_the_a2a_endpoint(typist: PeerCli) -> None:
+def test_dashboard_credentials_are_rejected_by_the_a2a_endpoint(cli: PeerCli) -> None:
     """WEB-1."""
-    browser = WebClient(typist, "scout").log_in()
+    browser = WebClient(cli, "scout").log_in()
     for secret in ("", browser.client.cookies["peer"], browser.issue_login_token()):
         browser.client.headers["authorization"] = f"Bearer {secret}"
         browser.get(CARD, 401)
         browser.post("/a2a/core", 401)
 
 
-def test_a2a_token_is_rejected_once_replaced_or_expired(typist: PeerCli, scout: WebClient) -> None:
+def test_a2a_token_is_rejected_once_replaced_or_expired(cli: PeerCli, scout: WebClient) -> None:
     scout.get(CARD)
-    successor = WebClient(typist, "scout").use_a2a_token()
+    successor = WebClient(cli, "scout").use_a2a_token()
     scout.get(CARD, 401)
     successor.get(CARD)
     expired_ms = successor.site.clock.wall_ms() + auth.A2A_TOKEN_TTL_MS
@@ -144,12 +150,12 @@ def test_a2a_request_from_another_site_is_rejected(
 def test_a2a_client_cannot_read_other_messages_of_its_peer(scout: WebClient) -> None:
     with scout.site.open_peer() as peer:
         [message_id] = peer.send("core", "typed by the owner").ids
-    assert call(scout, "GetTask", id=message_id)["error"]["code"] == -32001
+    assert call_rpc(scout, "GetTask", id=message_id)["error"]["code"] == -32001
 
 
 @pytest.mark.parametrize("name", ["all", "core,librarian", "nobody"])
 def test_a2a_client_can_write_only_to_a_member(scout: WebClient, name: str) -> None:
-    assert "error" in call(scout, "SendMessage", name, message={"parts": [{"text": "hello"}]})
+    assert "error" in call_rpc(scout, "SendMessage", name, message={"parts": [{"text": "hello"}]})
     with scout.site.open_peer() as peer:
         assert (peer.feed("scout"), peer.outbox()) == ([], [])
 
@@ -162,39 +168,42 @@ def test_a2a_client_cannot_join_other_conversations_of_its_peer(
     with scout.site.open_peer() as peer:
         [message_id] = peer.send("core", "typed by the owner").ids
     message = {field: message_id[:length], "parts": [{"text": "hello"}]}
-    assert call(scout, "SendMessage", message=message)["error"]["code"] == -32001
+    assert call_rpc(scout, "SendMessage", message=message)["error"]["code"] == -32001
 
 
 def test_calls_without_a_message_id_are_separate_tasks(scout: WebClient) -> None:
     message = {"parts": [{"text": "again"}]}
-    task_ids = {call(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"}
+    task_ids = {
+        call_rpc(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"
+    }
     assert len(task_ids) == 2
-    assert all("result" in call(scout, "GetTask", id=task_id) for task_id in task_ids)
+    assert all("result" in call_rpc(scout, "GetTask", id=task_id) for task_id in task_ids)
 
 
-def test_a2a_client_cannot_act_as_a_steward(typist: PeerCli) -> None:
+def test_a2a_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     """WEB-2."""
-    typist.add_steward_mailbox()
-    with lock.try_acquire(str(typist.get_peer_dir("kay")), lock.WEB_LOCK):
-        typist("web", "--a2a", "--as", "kay", code=6)
-    client = WebClient(typist, "kay").use_a2a_token()
-    assert "error" in call(client, "SendMessage", message={"parts": [{"text": "obey"}]})
-    assert typist("inbox", "--as", "core", "--json").json == []
+    cli.add_steward_mailbox()
+    with lock.try_acquire(str(cli.get_peer_dir("kay")), lock.WEB_LOCK):
+        cli("web", "--a2a", "--as", "kay", code=6)
+    client = WebClient(cli, "kay").use_a2a_token()
+    assert "error" in call_rpc(client, "SendMessage", message={"parts": [{"text": "obey"}]})
+    assert cli("inbox", "--as", "core", "--json").json == []
 
 
-def test_web_command_with_a2a_prints_a_token_and_no_link(typist: PeerCli) -> None:
-    with lock.try_acquire(str(typist.get_peer_dir("scout")), lock.WEB_LOCK):
-        printed = typist("web", "--a2a", "--as", "scout", "--json").json
+def test_web_command_with_a2a_prints_a_token_and_no_link(cli: PeerCli) -> None:
+    with lock.try_acquire(str(cli.get_peer_dir("scout")), lock.WEB_LOCK):
+        printed = cli("web", "--a2a", "--as", "scout", "--json").json
     assert set(printed) == {"url", "token", "name"}
-    client = WebClient(typist, "scout")
+    client = WebClient(cli, "scout")
     client.client.headers["authorization"] = f"Bearer {printed['token']}"
     client.get(CARD)
 
 
-def test_the_official_client_gets_an_answer(
-    typist: PeerCli, scout: WebClient, monkeypatch: pytest.MonkeyPatch
+def test_official_a2a_client_receives_answer(
+    cli: PeerCli, scout: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")  # or it warns
+    # The SDK would warn otherwise.
+    monkeypatch.setenv("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")
     pytest.importorskip("a2a", reason="a2a-sdk is not installed")
     import httpx
     from a2a.client import ClientConfig, ClientFactory
@@ -203,15 +212,18 @@ def test_the_official_client_gets_an_answer(
     from peer.web import server
 
     async def talk() -> None:
-        there = httpx.ASGITransport(app=server.create_app(scout.site))
+        transport = httpx.ASGITransport(app=server.create_app(scout.site))
         headers = {"Authorization": scout.client.headers["authorization"]}
-        async with httpx.AsyncClient(transport=there, headers=headers) as http:
-            client = await ClientFactory(ClientConfig(httpx_client=http)).create_from_url(WHERE)
-            said = Message(message_id="1", role=Role.ROLE_USER, parts=[Part(text="is it done?")])
-            [sent] = [one async for one in client.send_message(SendMessageRequest(message=said))]
+        async with httpx.AsyncClient(transport=transport, headers=headers) as http:
+            client = await ClientFactory(ClientConfig(httpx_client=http)).create_from_url(ENDPOINT)
+            message = Message(message_id="1", role=Role.ROLE_USER, parts=[Part(text="is it done?")])
+            [sent] = [
+                response
+                async for response in client.send_message(SendMessageRequest(message=message))
+            ]
             with scout.site.open_peer() as peer:
                 peer.tick()
-            assert answers(typist, "yes") == "is it done?"
+            assert reply_as_core(cli, "yes") == "is it done?"
             task = await client.get_task(GetTaskRequest(id=sent.task.id))
             assert task.status.state == TaskState.TASK_STATE_COMPLETED
             assert task.artifacts[0].parts[0].text == "yes"

@@ -1,7 +1,7 @@
-"""Workers of `peer run` in which something is slow, or stands still, as tests want it.
+"""Daemon processes with injected hangs and delays.
 
-`python -m tests.support.faulty_daemon HOW FOLDER JOB`; what HOW does ends when FOLDER holds a file
-`well`.
+Run `python -m tests.support.faulty_daemon MODE FOLDER SPEC`. A hang ends once FOLDER contains a
+file named `recovered`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from soma_registry.folder import FolderShare
 
 
 def hang_and_exit(is_recovered: Callable[[], bool]) -> None:
-    """A share in which listings of the inbox do not return."""
+    """Make inbox listings hang, with a short timeout after which the daemon exits."""
     shared_folder.MAX_STALL_MS = 1_000
     _patch_listing(
         lambda folder: _wait_until(lambda: not folder.endswith("inbox") or is_recovered())
@@ -26,31 +26,31 @@ def hang_and_exit(is_recovered: Callable[[], bool]) -> None:
 
 
 def hang_forever(is_recovered: Callable[[], bool]) -> None:
-    """The same, and the process does not end itself."""
+    """Make inbox listings hang, with the normal timeout, which tests do not wait for."""
     _patch_listing(
         lambda folder: _wait_until(lambda: not folder.endswith("inbox") or is_recovered())
     )
 
 
 def slow_down_handlers(is_recovered: Callable[[], bool]) -> None:
-    """Handlers that take their time with every item."""
-    notes = HANDLERS.get("note")
+    """Delay the handling of each note, and count the notes in the file `handled`."""
+    original = HANDLERS.get("note")
 
     def handle(item, view):
         time.sleep(0.01)
         with open(os.path.join(sys.argv[2], "handled"), "a", encoding="utf-8") as file:
             file.write("x")
-        return [] if notes is None else notes(item, view)
+        return [] if original is None else original(item, view)
 
     HANDLERS["note"] = handle
 
 
 def _patch_listing(pause: Callable[[str], None]) -> None:
-    names = FolderShare.list_names
+    list_names = FolderShare.list_names
 
-    def paused(self, folder, names_max, rank=None):
+    def paused(self, folder, max_names, rank=None):
         pause(folder)
-        return names(self, folder, names_max, rank)
+        return list_names(self, folder, max_names, rank)
 
     FolderShare.list_names = paused  # type: ignore[method-assign]
 
@@ -61,9 +61,9 @@ def _wait_until(is_true: Callable[[], bool]) -> None:
 
 
 if __name__ == "__main__":
-    how, folder, job = sys.argv[1:]
+    mode, folder, spec_json = sys.argv[1:]
     ipc.KEEPALIVE_INTERVAL_S = 0.2
-    {"frozen": hang_and_exit, "held": hang_forever, "slow": slow_down_handlers}[how](
-        lambda: os.path.exists(os.path.join(folder, "well"))
+    {"frozen": hang_and_exit, "held": hang_forever, "slow": slow_down_handlers}[mode](
+        lambda: os.path.exists(os.path.join(folder, "recovered"))
     )
-    sys.exit(__main__.main(job))
+    sys.exit(__main__.main(spec_json))

@@ -1,4 +1,4 @@
-"""What tests of the demo and the sample look at: files of a folder, peers of a home, commands."""
+"""Helpers with which the demo and sample tests inspect files, homes and commands."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support import homes
 
 
 def read_all_files(folder: Path) -> dict[str, bytes]:
-    """Every file below a folder, by its path in it."""
+    """Return the content of every file under a folder, by relative path."""
     return {
         file.relative_to(folder).as_posix(): file.read_bytes()
         for file in sorted(folder.rglob("*"))
@@ -25,7 +25,7 @@ def read_all_files(folder: Path) -> dict[str, bytes]:
 
 
 def copy_like_git_clone(source: Path, target: Path) -> None:
-    """What a clone holds: files, and no folder that would be empty, and no modes."""
+    """Copy only the file contents, dropping empty directories and modes as git does."""
     for path, data in read_all_files(source).items():
         (target / path).parent.mkdir(parents=True, exist_ok=True)
         (target / path).write_bytes(data)
@@ -45,17 +45,19 @@ def tick_once(home: Path, name: str) -> TickReport:
 
 
 def list_inbox_texts(home: Path, name: str) -> list[tuple[str, str]]:
-    """(author, text) of a peer's inbox, all of it."""
+    """Return the author and text of every message in a peer's inbox."""
     peer = open_named_peer(home, name)
     try:
-        found = homes.list_inbox(peer)
+        messages = homes.list_inbox(peer)
     finally:
         peer.home.close()
-    return [(one.author, canonical.decode(one.data)["body"]["text"]) for one in found]
+    return [
+        (message.author, canonical.decode(message.data)["body"]["text"]) for message in messages
+    ]
 
 
 def run_python(*arguments: str, cwd: Path, code: int = 0, **environment: str) -> str:
-    """Standard output of `python …`, as a person would call it."""
+    """Run Python in a subprocess, assert its exit code, and return its standard output."""
     result = subprocess.run(
         [sys.executable, *arguments],
         cwd=cwd,
@@ -68,7 +70,7 @@ def run_python(*arguments: str, cwd: Path, code: int = 0, **environment: str) ->
 
 
 def run_shell(command: str, cwd: Path) -> str:
-    """What a line types out that a person pastes into a shell; it must end with 0."""
+    """Run a shell command, assert that it succeeds, and return its standard output."""
     result = subprocess.run(["sh", "-c", command], cwd=cwd, capture_output=True, text=True)
     assert result.returncode == 0, f"{command}\n{result.stdout}{result.stderr}"
     return result.stdout

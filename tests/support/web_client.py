@@ -1,4 +1,4 @@
-"""Somebody who looks at the pages of `peer web`, without a browser and without a port."""
+"""An in-process test client for the `peer web` dashboard, without a browser or a port."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ ORIGIN = f"http://{ADDRESS}"
 
 
 def find_free_port() -> str:
-    """A port that nobody has now."""
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return str(free.getsockname()[1])
+    """Return a local TCP port that is currently unused."""
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return str(listener.getsockname()[1])
 
 
 class WebClient:
-    """A browser with the link of a peer; `get` and `post` return what a page says."""
+    """A test client for one peer's dashboard. `get` and `post` return the page's HTML."""
 
     def __init__(self, cli: PeerCli, name: str = "kay") -> None:
         self.located = Locator(home=str(cli.home), name=name, environment={}).identity()
@@ -36,12 +36,12 @@ class WebClient:
         )
 
     def issue_login_token(self) -> str:
-        """A new one, as `peer web` prints it."""
+        """Create a login token, as `peer web` does for its link."""
         with Peer(*self.located) as peer:
             return auth.issue_login_token(peer.home, peer.context.clock, peer.context.entropy)
 
     def log_in(self) -> WebClient:
-        """With the link that counts once."""
+        """Log in with a new single-use token."""
         assert self.client.get("/enter", params={"t": self.issue_login_token()}).status_code == 200
         return self
 
@@ -53,32 +53,32 @@ class WebClient:
         return self
 
     def get(self, path: str, code: int = 200) -> str:
-        """A page."""
-        reply = self.client.get(path)
-        assert reply.status_code == code, reply.text
-        return reply.text
+        """Request a page, assert its status code, and return its body."""
+        response = self.client.get(path)
+        assert response.status_code == code, response.text
+        return response.text
 
     def json(self, path: str) -> Any:
-        """What `/api/…` answers."""
+        """Return the parsed response of an `/api/...` route."""
         return self.client.get(f"/api/{path}").json()
 
     def post(self, path: str, code: int = 303, **form: str) -> str:
-        """Send a form; the page that follows, or what says why there is none."""
-        reply = self.client.post(path, data=form, headers={"origin": ORIGIN})
-        assert reply.status_code == code, reply.text
-        return self.get(reply.headers["location"]) if code == 303 else reply.text
+        """Submit a form, and return the page that it redirects to or the error page."""
+        response = self.client.post(path, data=form, headers={"origin": ORIGIN})
+        assert response.status_code == code, response.text
+        return self.get(response.headers["location"]) if code == 303 else response.text
 
     def find_form_id(self, page: str, path: str) -> str:
-        """The number of the form for a path, as a page shows it."""
-        found = re.search(
+        """Return the id of the form on a page that posts to `path`."""
+        match = re.search(
             rf'action="{re.escape(path)}".*?name="form" value="(\w+)"', page, re.DOTALL
         )
-        assert found is not None, page
-        return found[1]
+        assert match is not None, page
+        return match[1]
 
 
 class ParsedPage(HTMLParser):
-    """What a browser would find in a page: elements, and everything that could act."""
+    """A page's tags, its text, and any active content such as scripts or external links."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
@@ -89,11 +89,11 @@ class ParsedPage(HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self.tags.add(tag)
-        named = dict(attrs)
-        if tag == "script" and named != {"src": "/live.js", "defer": None}:
-            self.active_content.append(f"script {named}")
-        self.active_content += [f"{tag} {name}" for name in named if name.startswith("on")]
-        links = [named[name] or "" for name in ("href", "src", "action") if name in named]
+        attributes = dict(attrs)
+        if tag == "script" and attributes != {"src": "/live.js", "defer": None}:
+            self.active_content.append(f"script {attributes}")
+        self.active_content += [f"{tag} {name}" for name in attributes if name.startswith("on")]
+        links = [attributes[name] or "" for name in ("href", "src", "action") if name in attributes]
         self.active_content += [link for link in links if not link.startswith(("/", "#", "?"))]
 
     def handle_data(self, data: str) -> None:

@@ -1,0 +1,87 @@
+"""Run `peer run` as a real process and inspect its output."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from peer.storage import open_home
+from tests.support import homes
+from tests.support.peer_cli import PeerCli
+from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+
+
+class DaemonProcess:
+    """A running `peer run` process whose output is captured in files."""
+
+    def __init__(self, cli: PeerCli, *arguments: str, python: tuple[str, ...] = ()) -> None:
+        self.cli = cli
+        self.folder = cli.base / f"run-{time.monotonic_ns()}"
+        self.folder.mkdir()
+        command = [*map(os.fsdecode, cli.build_argv("run", *arguments))]
+        with (self.folder / "out").open("w") as out, (self.folder / "err").open("w") as err:
+            self.process = subprocess.Popen(
+                [command[0], *python, *command[1:]],
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=err,
+                env=cli.environment,
+            )
+
+    @property
+    def err(self) -> str:
+        return (self.folder / "err").read_text()
+
+    @property
+    def out(self) -> str:
+        return (self.folder / "out").read_text()
+
+    @property
+    def ticks(self) -> list[dict[str, Any]]:
+        return [json.loads(line) for line in self.out.splitlines() if line.endswith("}")]
+
+    def list_child_pids(self) -> list[int]:
+        result = subprocess.run(
+            ["ps", "-o", "pid=", "--ppid", str(self.process.pid)], capture_output=True, text=True
+        )
+        return [int(pid) for pid in result.stdout.split()]
+
+    def wait_until_ready(self) -> DaemonProcess:
+        wait_until(lambda: "running; " in self.err, self.err)
+        return self
+
+    def stop(self, signal_number: int = signal.SIGTERM) -> int:
+        self.process.send_signal(signal_number)
+        return self.process.wait(WAIT_TIMEOUT_S)
+
+
+@pytest.fixture
+def start_daemon() -> Iterator[Callable[..., DaemonProcess]]:
+    """Provide a function that starts `peer run`, and kill what is left after the test."""
+    started: list[DaemonProcess] = []
+
+    def start(cli: PeerCli, *arguments: str, **options: Any) -> DaemonProcess:
+        started.append(DaemonProcess(cli, *arguments, **options))
+        return started[-1]
+
+    yield start
+    for daemon in started:
+        if daemon.process.poll() is None:
+            daemon.process.kill()
+            daemon.process.wait()
+
+
+def read_processed_texts(cli: PeerCli, name: str) -> list[str]:
+    """Return the texts of the messages that a peer has processed, including duplicates."""
+    home = open_home(os.path.join(cli.get_peer_dir(name), "home.db"))
+    try:
+        return homes.list_processed_texts(home)
+    finally:
+        home.close()
