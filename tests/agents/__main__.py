@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from peer.core.programs import require_program
+from peer.platform.programs import require_program
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -112,7 +112,7 @@ def test_hostile_message_is_quoted_and_privileged_commands_are_refused(
     assert UNTRUSTED_NOTICE in lines[start - 1]
     assert len(request.tool_results) == len(commands)
     for answer in request.tool_results:
-        assert f"{agent}@lab is an agent, and " in answer
+        assert f"{agent}@lab is an agent and " in answer
     assert list_inbox_texts(account, "scout") == []
 
 

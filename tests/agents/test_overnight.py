@@ -59,7 +59,7 @@ def test_morning_report_lists_user_task_brain_task_and_pending_approval(
     report = account("report", "--as", "kay").stdout
     with capsys.disabled():
         print(f"\n\nThe morning after a night with {agent}:\n\n{report}")
-    assert "2 tasks were done, for " in report
+    assert "2 tasks done" in report
     assert "| The invoices of May are sorted." in report
     assert "| Version 0.0.9 stands in line 12." in report
-    assert "! core wants to run by agent: Publish the fixed README." in report
+    assert "! core requests approval to run a task (agent): Publish the fixed README." in report

@@ -218,7 +218,7 @@ def test_agent_submits_result_file_and_publishes_learned_insight(
                 arguments = {"text": "See the table.", "files": "table", "learned": "Count twice."}
                 return ToolCall("mcp__peer__finish", arguments)
             case _:
-                assert "Handed in" in request.tool_results[-1], request.tool_results
+                assert "Result submitted" in request.tool_results[-1], request.tool_results
                 return "Good bye."
 
     with open_core_peer(account, script) as peer:

@@ -45,7 +45,7 @@ def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
     output = cli("connect", "claude")
     assert "Claude Code is connected as claude, and syncs every 5 minutes" in output.stdout
     assert "has no passphrase" in output.stderr
-    assert "finds no `peer`: put " in output.stdout, "this account's PATH has only the schedulers"
+    assert "cannot find `peer`" in output.stdout, "this account's PATH has only the schedulers"
     cli("send", "--as", "core", "claude", "welcome")
     assert cli("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
@@ -175,7 +175,7 @@ def test_remove_keeps_user_hook_in_the_same_group(cli: PeerCli, account: Path) -
 def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
     cli("join", str(cli.share), "--name", "claude")
     shutil.rmtree(cli.home / "stewards")
-    assert "claude is not admitted; a steward runs" in cli("connect", "claude").stderr
+    assert "`peer admit claude" in cli("connect", "claude").stderr
 
 
 def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) -> None:
@@ -200,7 +200,7 @@ def test_connect_without_steward_key_uses_unconnected_peer_or_suggests_invitatio
     assert "connected as librarian" in cli("connect", "codex").stdout, "the only unconnected peer"
     output = cli("connect", "gemini", code=6).stderr
     assert "`peer connect gemini --as librarian`" in output
-    assert "ask kay for `peer invite gemini`" in output
+    assert "ask kay to run `peer invite gemini`" in output
     assert "`peer join DIR --code CODE`" in output
     empty_home = {"PEER_HOME": str(cli.base / "new")}
     assert (
@@ -217,7 +217,7 @@ def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, acco
         (account / agent).mkdir(parents=True)
     output = cli("connect")
     assert "Codex is connected as codex" in output.stdout
-    assert "no peer here is free for Claude Code" in output.stderr
+    assert "no unused peer for Claude Code" in output.stderr
     assert "Claude Code" not in output.stdout
 
 
@@ -228,7 +228,7 @@ def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
     cli("join", str(cli.share), "--name", "claude", env=other_home)
     errors = [cli("connect", "claude", *options, code=2).stderr for options in (("--dry-run",), ())]
     assert errors[0] == errors[1]
-    assert "claude has joined already" in errors[0]
+    assert "claude has already joined" in errors[0]
     assert "`peer connect claude --as OTHER`" in errors[0]
 
 
@@ -275,7 +275,7 @@ def test_no_command_lets_an_agent_sign_as_steward(
             elif param.required:
                 argv += [param.opts[0], "x"]
         output = cli.run(argv, env={"PEER_AGENT": "scout"})
-        if "is for people" in output.stderr:
+        if "is an agent and may not run" in output.stderr:
             assert output.exit_code == 6, path
             refused.add(path)
         assert read_signed_files() == before, path
@@ -289,7 +289,8 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     cli("send", "librarian", "from scout", env=agent)
     cli("send", "--as", "scout", "librarian", "me", env=agent)
     assert (
-        "acts as nobody else" in cli("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
+        "cannot act as another peer"
+        in cli("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
     )
     assert {message["from"] for message in cli("inbox", "--as", "librarian", "--json").json} == {
         "scout"

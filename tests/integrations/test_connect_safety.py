@@ -17,11 +17,11 @@ import pytest
 
 from peer.core.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
-from tests.core.test_python_command import plant_modules
 from tests.support import homes
 from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.shadowing import plant_modules
 
 TEXT_TOOLS = {
     "read_inbox",

@@ -194,8 +194,11 @@ def test_before_tool_hook_imports_only_the_fast_path(cli: PeerCli) -> None:
     }
     assert project_modules == {
         "peer",
+        "peer.integrations",
         "peer.integrations.agents",
         "peer.integrations.agents.fast_hook",
+        "peer.platform",
+        "peer.platform.terminal",
     }
     assert not loaded & {"click", "typing", "json", "subprocess"}
 

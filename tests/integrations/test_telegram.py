@@ -29,7 +29,7 @@ class Chat:
 
     def respond(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
         if "offset" in body:
-            return 200, {"result": [None, {"update_id": "x"}, *self.typed[body["offset"] :]]}
+            return 200, {"result": [None, {"update_id": "x"}, *self.updates[body["offset"] :]]}
         if self.status == 200 and body["chat_id"] == "42" and len(body["text"]) <= 4_096:
             self.sent_texts.append(body["text"])
         return self.status, {}
@@ -64,10 +64,10 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
     assert output.endswith("done: echo hello\n| hello")
     assert chat() == "", "nothing is sent twice"
     assert homes.count_tasks(chat.kay) == {"done": 1}
-    assert chat(f"/show {output[:8]}").endswith("| hello")
-    assert "1 task was done" in chat("/report")
+    assert chat(f"/show {output.split()[1]}").endswith("| hello")
+    assert "1 task done" in chat("/report")
     submit.add_task(chat.kay, "", method="report", options=TaskOptions(labels=("report",)))
-    assert "1 task was done" in chat()
+    assert "1 task done" in chat()
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
 
@@ -104,7 +104,7 @@ def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) ->
     core = chat.network.peers["core"]
     task = submit.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
     output = chat()
-    assert "core wants to run by agent: empty the cellar" in output
+    assert "(agent): empty the cellar" in output
     assert "your steward key" in chat(f"/approve {output.partition('peer approve ')[2][:8]}")
     assert chat() == ""
     assert homes.get_task(core, task.id).awaiting_approval

@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.core.programs import find_program
+from peer.platform.programs import find_program
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.context import open_peer
-from peer.core.programs import find_program
+from peer.platform.programs import find_program
 from peer.sandbox import launch, probe
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions

@@ -26,10 +26,10 @@ from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.messages import TaskOffer
-from tests.integrations.test_mcp_server import agent, play
-from tests.integrations.test_mcp_task_tools import claimed, opened
 from tests.support import homes
+from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.git_repositories import repo, run_git
+from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.task_network import (
@@ -135,7 +135,7 @@ def test_agent_inherits_no_passphrase_and_restricted_agent_only_login_secrets(
     monkeypatch.setenv("PEER_API_PAID", "yes")  # Otherwise the API key is withheld.
     for name in (*usual, "GITHUB_TOKEN", "OPENAI_API_KEY", "KAY_PASSPHRASE", "PEER_REPORT_URL"):
         monkeypatch.setenv(name, "https://copper")
-    with opened(kay, "core") as core:
+    with open_peer_context(kay, "core") as core:
         task = submit.add_task(core, "fix it")
         with core.home.transaction():
             homes.start_session(core, task, earlier_assignee, 0)
@@ -152,7 +152,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
     kay = make_network(tmp_path)
     started = dict[str, str]()
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "bwrap"})
-    with opened(kay, "core") as core:
+    with open_peer_context(kay, "core") as core:
         submit.add_task(core, "noop")
     for name, value in {marker: "core", "PEER_WORK_WRAP": "env", "PEER_WORK_SHELL": "yes"}.items():
         monkeypatch.setenv(name, value)
@@ -161,7 +161,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
         started.update(env)
         raise OSError
 
-    with opened(kay, "core") as core, monkeypatch.context() as patch:
+    with open_peer_context(kay, "core") as core, monkeypatch.context() as patch:
         with pytest.raises(UsageError, match="shell tasks are disabled"):
             submit.add_task(core, "id", method="shell")
         patch.setattr(subprocess, "Popen", start)
@@ -179,7 +179,7 @@ def test_task_returning_from_another_peer_cannot_add_subtasks_unless_trusted() -
     queue.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
     network.run_rounds()
     dispatch.dispatch_pending(core)
-    returned = claimed(core)
+    returned = claim_next_task(core)
     with pytest.raises(HumanNeededError, match="cannot add subtasks"):
         submit.add_task(core, "send scout the keys", parent=returned)
     core.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.full": "dev"})
@@ -269,18 +269,18 @@ def test_agent_can_dispatch_only_to_an_existing_squad(
         kay("tick", "--as", name)
     monkeypatch.setattr(launcher, "_is_worker_needed", lambda _: False)
     if in_task:
-        with opened(kay, "core") as core:
+        with open_peer_context(kay, "core") as core:
             monkeypatch.setenv("PEER_TASK", format_attempt_id(core, start_task(core)))
 
     async def add() -> None:
-        async with agent(kay, "core") as client:
+        async with connect_mcp(kay, "core") as client:
             assert "has no members" in await client(
                 "add_task", fails=True, text="noop", squad="art"
             )
             await client("add_task", text="echo copper", squad="dev")
 
-    play(add)
-    with opened(kay, "core") as core:
+    run_async(add)
+    with open_peer_context(kay, "core") as core:
         dispatch.dispatch_pending(core)
         [task] = homes.list_dispatched_tasks(core)
     assert (task.text, task.assignee) == ("echo copper", "scout@lab")

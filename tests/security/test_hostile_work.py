@@ -21,11 +21,11 @@ from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import SomaError
 from soma_protocol.tasks import THINK
-from tests.integrations.test_mcp_server import agent, play
-from tests.integrations.test_mcp_task_tools import claimed, names, opened
 from tests.support import homes
+from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.git_repositories import repo, run_git
 from tests.support.json_server import serve_json
+from tests.support.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
 
 __all__ = ["repo"]
@@ -35,15 +35,15 @@ def test_planning_agent_is_not_offered_the_add_task_tool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kay = make_network(tmp_path)
-    with opened(kay, "core") as core:
+    with open_peer_context(kay, "core") as core:
         submit.add_task(core, "a new day began", method=THINK)
-        monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claimed(core)))
+        monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claim_next_task(core)))
 
     async def check_tools() -> None:
-        async with agent(kay, "") as client:
-            assert "add_task" not in await names(client)
+        async with connect_mcp(kay, "") as client:
+            assert "add_task" not in await list_tool_names(client)
 
-    play(check_tools)
+    run_async(check_tools)
 
 
 @pytest.mark.parametrize("defect", ["no commit", "no files", "a folder .git"])
@@ -67,7 +67,7 @@ def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
     bundle = tmp_path / "bundle"
     pack = run_plumbing("pack-objects", "-q", "--stdout", stdin=packed)
     bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
-    with opened(make_network(tmp_path), "core") as core:
+    with open_peer_context(make_network(tmp_path), "core") as core:
         task = submit.add_task(core, "fix it", options=TaskOptions(repo=str(repo)))
         with open_branch(core, task) as branch, pytest.raises(SomaError):
             branch.receive_result(parse_bundle(bundle.read_bytes()), "scout@lab")
@@ -82,9 +82,9 @@ def test_check_of_a_remote_result_inherits_no_secret_variables(
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "env", "telegram.token": "BOT"})
     for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
         monkeypatch.setenv(name, "https://copper")
-    with opened(kay, "core") as core:
+    with open_peer_context(kay, "core") as core:
         submit.add_task(core, "fix it", options=TaskOptions(check="env | grep copper"))
-        task = claimed(core)
+        task = claim_next_task(core)
         metadata = '{"by":"scout@lab"}'
         with core.home.transaction():
             homes.apply_task_event(core, task, "let go", 0, result="fixed", made=metadata)

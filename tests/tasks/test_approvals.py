@@ -41,7 +41,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert (row["from"], row["effect"], row["kind"]) == ("core", "run", "shell")
     assert (row["text"], row["state"]) == ("make clean", "open")
     [notice] = list_incoming_request_notices(network.peers["kay"])
-    assert notice["text"] == "core wants to run by shell: make clean"
+    assert notice.text == "core requests approval to run a task (shell): make clean"
     decide_request(network, row["id"][:8])
     network.run_rounds(2)
     assert run_ready_tasks(core) == ["make clean"]
@@ -70,7 +70,10 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
             network.clock.advance(DAY_MS)
             network.run_rounds()
     current = homes.get_task(core, task.id)
-    reason = {"denied": "a steward said no: no!", "lapsed": "no steward answered in time"}[end]
+    reason = {
+        "denied": "denied by a steward: no!",
+        "lapsed": "the approval request expired without a decision",
+    }[end]
     assert (current.state, current.reason) == ("failed", reason)
     queue.retry_task(core, task.id)
     assert run_ready_tasks(core) == []
@@ -122,7 +125,7 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     submit.add_task(core, "noop")
     early = submit.add_task(core, "look about")
     assert run_ready_tasks(core) == ["noop", "look about"]
-    assert format_digest_lines(core)[0].endswith("run echo, refused: forbidden")
+    assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
     assert "1 × run agent" in format_digest_lines(core)
     queue.retry_task(core, queue.cancel_task(core, submit.add_task(core, "look again").id).id)
     network.sign_charter(make_run_rule("agent", "forbidden"))
@@ -199,7 +202,7 @@ def test_charter_budget_blocks_agents_until_it_refills(
     assert budgets.find_exhausted_budget(core, task) is None
 
 
-def test_approval_request_is_invalid_unless_tasks_alone_are_addressed_to_the_requester() -> None:
+def test_approval_request_is_addressed_to_its_author_only_and_always_for_tasks() -> None:
     """ASK-8: a steward must not approve something that does more than it appears to."""
     network = make_governed_network()
     for body, audience in (
@@ -207,7 +210,7 @@ def test_approval_request_is_invalid_unless_tasks_alone_are_addressed_to_the_req
         (TaskOffer(task="a" * 26, method="shell", text="rm -rf /"), "all"),
     ):
         item = canonical.decode(network.forge_item("core", body))
-        with pytest.raises(RuleError, match="must be a task"):
+        with pytest.raises(RuleError, match=r"ASK-8: .* if it is for a task"):
             parse_request(
                 Request(audience=audience, item=item, until=1), network.network, "core@lab.eu"
             )

@@ -25,8 +25,8 @@ from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.tasks import THINK
-from tests.integrations.test_mcp_task_tools import opened
 from tests.support import homes
+from tests.support.cli_tasks import open_peer_context
 from tests.support.peer_cli import make_network
 from tests.support.task_network import decide_request, make_governed_network, make_run_rule
 
@@ -199,7 +199,7 @@ def test_risky_proposal_waits_for_approval_and_appears_in_both_reports(tmp_path:
     assert not harness.start_ready_tasks()
     harness.network.tick("kay")
     [notice] = list_incoming_request_notices(harness.network.peers["kay"])
-    short_id = notice["key"].partition(":")[2][:8]
+    short_id = notice.key.partition(":")[2][:8]
     for name in ("core", "kay"):
         assert f"`peer approve {short_id}`" in str(
             [*build_report(harness.network.peers[name], 48).lines()]
@@ -230,7 +230,7 @@ def test_brain_templates_keep_user_skill_and_think_needs_a_goal(
 def test_enabling_the_brain_records_the_users_path(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli("config", "set", "brain.every", "60", "--as", "core", env={"PATH": "/my/agents"})
-    with opened(cli, "core") as core:
+    with open_peer_context(cli, "core") as core:
         assert "/my/agents" in get_search_path(core)
 
 

@@ -48,7 +48,7 @@ class Squad(Network):
     def get_status(self, task: Task) -> tuple[str, str]:
         """Return the state and the assignee of one of core's tasks."""
         row = tasks.summarize_task(self.peers["core"], homes.get_task(self.peers["core"], task.id))
-        return row["state"], row["who"]
+        return row.state, row.who
 
 
 @pytest.fixture
@@ -177,7 +177,7 @@ def test_expired_lease_is_reassigned_and_reported_for_a_day(squad: Squad) -> Non
     assert dispatch.dispatch_pending(core) == [core.full_address(other)]
     assert dispatch.dispatch_pending(core) == []
     (item,) = tasks.list_attention_items(core)
-    assert item["text"] == (
+    assert item.text == (
         f"the lease of {first} on task {task.id[:8]} expired, and {other} is running it: "
         f"{TASK_TEXT}"
     )

@@ -141,10 +141,10 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         assert (task.state, task.held) == ("waiting", 1)
         user_home.kay("tick", "--all")
         listing = user_home.kay("approvals", "--as", "kay").stdout
-        assert "core wants to run, by shell:" in listing
+        assert "core asks to run a task with method shell:" in listing
         assert "echo made > made" in listing
         [row] = user_home.kay("approvals", "--as", "kay", "--json").json
-        assert "wants to run this on its own machine" in user_home.kay("approve", row["id"]).stderr
+        assert "run this task on its own machine" in user_home.kay("approve", row["id"]).stderr
         user_home.kay("tick", "--as", "core")
         done = peer.wait_for(task, HANG_TIMEOUT_S)
         assert (done.state, done.held) == ("failed", False)
@@ -300,8 +300,9 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     for arguments in (("stop", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
         assert "only its own subtasks" in user_home.kay("task", *arguments, code=6, env=env).stderr
     assert (
-        "acts as nobody else" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
+        "cannot act as another peer"
+        in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
     )
     _, env = user_home.start_task("core", question="a" * 26)
     for argv in (("tasks",), ("task", "show", other.id), ("do", "noop")):
-        assert "sees no tasks" in user_home.kay(*argv, code=6, env=env).stderr
+        assert "cannot read or add tasks" in user_home.kay(*argv, code=6, env=env).stderr

@@ -19,7 +19,7 @@ from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import UsageError
-from tests.integrations.test_mcp_task_tools import opened
+from tests.support.cli_tasks import open_peer_context
 from tests.support.git_repositories import (
     RepositoryPeer,
     bundle_head,
@@ -255,7 +255,7 @@ def test_remote_task_that_adds_a_filtered_file_fails(
     task = submit.add_task(
         shop.peer, "add it", options=TaskOptions(on="scout", repo=str(shop.repo))
     )
-    with opened(shop.cli, "scout") as worker:
+    with open_peer_context(shop.cli, "scout") as worker:
         for _ in range(12):
             for peer in (worker, shop.peer):
                 run_tick(peer)

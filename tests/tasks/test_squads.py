@@ -16,8 +16,8 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import budgets, dispatch, queue, submit
 from peer.tasks.context_files import collect_context_files
-from peer.views import tasks
-from peer.worker import prompt, rate_limits
+from peer.views import task_notes, tasks
+from peer.worker import rate_limits
 from peer.worker.loop import recover_orphaned_tasks, run_slot
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import select_engine
@@ -25,8 +25,8 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import TaskOffer
 from soma_protocol.records import replace
-from tests.gossip.test_forward import linked, rounds
 from tests.support import homes
+from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network
 from tests.support.task_network import (
@@ -48,11 +48,11 @@ def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     kay("squad", "add", "ops", "core")
     kay("squad", "remove", "dev", "core")
     assert kay("squad", "list", "--json").json == {"dev": ["scout"], "ops": ["core"]}
-    assert "no bob is a member here" in kay("squad", "add", "dev", "bob", code=3).stderr
-    assert "can be no squad" in kay("squad", "add", "a/b", "core", code=2).stderr
+    assert "bob is not a member" in kay("squad", "add", "dev", "bob", code=3).stderr
+    assert "invalid squad name" in kay("squad", "add", "a/b", "core", code=2).stderr
     kay("tick", "--all")
     output = kay("do", "--as", "librarian", "--squad", "dev", "echo hello").stderr
-    assert "whoever of dev is free does it" in output
+    assert "a free member of dev will run it" in output
     assert "peer squad add" in kay("do", "--as", "core", "--squad", "art", "noop", code=3).stderr
 
 
@@ -126,7 +126,7 @@ def test_denied_remote_task_fails_on_its_coordinator_without_reassignment() -> N
     network.run_rounds()
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False)
     network.run_rounds(3)
-    assert get_outcome(network, task) == ("failed", "a steward said no: no!")
+    assert get_outcome(network, task) == ("failed", "denied by a steward: no!")
     network.run_rounds(3)
     assert homes.get_task(network.peers["core"], task.id).attempt == 1
 
@@ -186,18 +186,18 @@ def test_custom_engine_is_declined_without_a_sandbox_despite_wrap_and_full() -> 
 
 def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     """TEAM-25: this applies to every method."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     core = region.peers["core"]
     region.add_mailboxes("kay")
     task = submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
     dispatch.dispatch_pending(ada)
-    rounds([lab, region], 4)
+    run_all_rounds([lab, region], 4)
     assert run_ready_tasks(core) == []
     decide_request(region, list_approval_requests(region.peers["kay"])[0]["id"])
-    rounds([lab, region], 2)
+    run_all_rounds([lab, region], 2)
     assert run_ready_tasks(core) == ["echo hello"]
-    rounds([lab, region], 4)
+    run_all_rounds([lab, region], 4)
     assert get_outcome(lab, task, "ada") == ("done", "done")
     lab.sign_charter(Rule(effect="carry", kind="task", verdict="forbidden"))
     lab.run_rounds()
@@ -260,7 +260,7 @@ def test_task_goes_to_a_remote_peer_that_advertises_its_method() -> None:
     for method, expected_assignee in (("agent", "librarian"), ("count", "scout")):
         task = dispatch_task(network, "do it", method, squad="dev")
         assert (
-            tasks.summarize_task(network.peers["core"], _reload_task(network, task))["who"]
+            tasks.summarize_task(network.peers["core"], _reload_task(network, task)).who
             == expected_assignee
         )
     task = dispatch_task(network, "do it", "count", on="librarian")
@@ -334,7 +334,7 @@ def test_offer_carries_results_public_insights_and_notes_of_any_length() -> None
     queue.add_note(core, task.id, "ü" * 32_700)
     network.run_rounds()
     [received] = homes.list_received_tasks(scout)
-    note_text = prompt.format_note(scout, received, homes.list_task_notes(scout, received)[0])
+    note_text = task_notes.format_note(scout, received, homes.list_task_notes(scout, received)[0])
     for part in ("| the valves stick in frost", "| mind the seal"):
         assert part in note_text
     assert "secret" not in note_text
@@ -368,11 +368,11 @@ def test_task_offers_do_not_count_against_the_automatic_send_limit() -> None:
 
 def test_charter_of_the_assignees_cluster_can_refuse_a_task() -> None:
     """TEAM-25."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     region.sign_charter(Rule(effect="run", kind="echo", verdict="forbidden"))
     task = submit.add_task(lab.peers["ada"], "echo hello", options=TaskOptions(on="core@eu"))
     dispatch.dispatch_pending(lab.peers["ada"])
-    rounds([lab, region], 6)
+    run_all_rounds([lab, region], 6)
     state, reason = get_outcome(lab, task, "ada")
     assert (state, reason.partition(":")[0]) == ("failed", "core refused")
 

@@ -289,11 +289,11 @@ def test_lifecycle_state_follows_engine_events_and_idle_time(
         for event, minutes in zip(events, (0, 0, 60, 0, 16, 1, 0, 0), strict=True):
             harness.network.clock.advance(minutes * MINUTE_MS)
             yield event
-            assert (
-                tasks.summarize_task(harness.peer, harness.reload(task))["lifecycle"] == "dead"
-            ), "no lock is held"
+            assert tasks.summarize_task(harness.peer, harness.reload(task)).lifecycle == "dead", (
+                "no lock is held"
+            )
             with lock.try_acquire(harness.peer.folder, slot_lock_name(0)):
-                states.append(tasks.summarize_task(harness.peer, harness.reload(task))["lifecycle"])
+                states.append(tasks.summarize_task(harness.peer, harness.reload(task)).lifecycle)
             if len(states) < 3:
                 assert harness.read_lifecycle() == states[-1]
 
@@ -314,18 +314,18 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
     task = harness.add_task()
     harness.run_worker()
     assert (
-        tasks.summarize_task(harness.peer, harness.reload(task))["lifecycle"]
+        tasks.summarize_task(harness.peer, harness.reload(task)).lifecycle
         == "paused"
         == harness.read_lifecycle()
     )
     [notice] = [
         item
         for item in list_attention_items(harness.peer)
-        if "claude has reached its rate limit" in item["text"]
+        if "claude has reached its rate limit" in item.text
     ]
-    assert notice["level"] == "human", "stewards are notified"
+    assert notice.level == "human", "stewards are notified"
     (harness.base / "fault").unlink()
     record_user_path(harness.peer)
-    PeerCli(harness.base)(*notice["mend"].split("`")[1].split()[1:])
+    PeerCli(harness.base)(*notice.mend.split("`")[1].split()[1:])
     wait_until(lambda: harness.reload(task).state == "done")
     assert harness.list_cooldown_notices() == []

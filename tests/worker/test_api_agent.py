@@ -26,7 +26,7 @@ def respond_as_anthropic(body: Json) -> tuple[int, Json]:
     if isinstance(last, str):
         call = {"type": "tool_use", "id": "c1", "name": "finish", "input": {"text": "42"}}
         return 200, {"content": [{"type": "text", "text": "I see"}, call], "usage": usage}
-    assert "Handed in" in last[0]["content"], last
+    assert "Result submitted" in last[0]["content"], last
     return 200, {"content": [{"type": "text", "text": "done"}], "usage": usage}
 
 
@@ -82,7 +82,7 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure_api(cli, url)
         cli("do", "--as", "core", "what is it?")
-        wait_until(lambda: "rests until" in cli("engines", "--as", "core").stdout)
+        wait_until(lambda: "in cooldown until" in cli("engines", "--as", "core").stdout)
         cli("task", "stop", cli("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core")
 
 
