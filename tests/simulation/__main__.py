@@ -144,7 +144,7 @@ def main(arguments: list[str]) -> int:
     command.add_argument("--seed", type=int, default=DEFAULT_SEED)
     args = parser.parse_args(arguments)
     if args.command == "soak":
-        return run_soak(args.scenario, args.hours, args.seeds, args.first, args.list_child_pids)
+        return run_soak(args.scenario, args.hours, args.seeds, args.first, args.workers)
     if args.command == "replay":
         return run_replay(args.target, args.minimise)
     return run_comparison(args.names, args.seed)
