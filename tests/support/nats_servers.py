@@ -1,4 +1,4 @@
-"""Real NATS servers for tests, which are skipped where there are none."""
+"""Real NATS servers for tests. Tests are skipped if the server is not installed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from soma_protocol.errors import UsageError
 
 
 def start_servers(folder: Path, count: int = 1, extra_config: str = "") -> LocalNatsServers:
-    """See `Servers`; whoever calls has to close them."""
+    """Start local NATS servers, which the caller must close."""
     pytest.importorskip("nats")
     try:
         return LocalNatsServers(str(folder), count, extra_config)
@@ -37,61 +37,65 @@ def start_servers(folder: Path, count: int = 1, extra_config: str = "") -> Local
 def running_servers(
     folder: Path, count: int = 1, extra_config: str = ""
 ) -> Iterator[LocalNatsServers]:
-    """The same, for as long as they are needed."""
-    some = start_servers(folder, count, extra_config)
+    """Run local NATS servers for the duration of the context."""
+    servers = start_servers(folder, count, extra_config)
     try:
-        yield some
+        yield servers
     finally:
-        some.close()
+        servers.close()
 
 
 @lru_cache(maxsize=1)
 def get_shared_server() -> LocalNatsServers:
-    """The server that all tests of a process share, each with a stream of its own."""
+    """Return the server that all tests of this process share, each with its own stream."""
     folder = Path(tempfile.mkdtemp(prefix="nats-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     server = start_servers(folder)
-    atexit.register(server.close)  # before that
+    atexit.register(server.close)  # Exit handlers run in reverse, so this runs first.
     return server
 
 
 def write_certificate(file: Path) -> str:
-    """A new key and its own certificate for this machine, in one file."""
+    """Write a new key and a self-signed certificate for 127.0.0.1 to one file."""
     key = Ed25519PrivateKey.generate()
     name = x509.Name.from_rfc4514_string(f"CN={file.stem}")
     since, until = (datetime(year, 1, 1, tzinfo=UTC) for year in (2000, 2200))
-    here = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
-    draft = x509.CertificateBuilder(name, name, key.public_key(), 1, since, until)
-    made = draft.add_extension(here, critical=False).sign(key, None)
+    alt_names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, since, until)
+    certificate = builder.add_extension(alt_names, critical=False).sign(key, None)
     secret = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    file.write_bytes(made.public_bytes(Encoding.PEM) + secret)
+    file.write_bytes(certificate.public_bytes(Encoding.PEM) + secret)
     return str(file)
 
 
 def build_operator_config(creds: Path) -> str:
-    """Lines for a server that lets in one user alone, whose credentials are written to a file."""
-    keys = {who: Ed25519PrivateKey.generate() for who in ("O", "A", "A-system", "U")}
+    """Return a server config that admits a single user, and write that user's `creds` file."""
+    keys = {entity: Ed25519PrivateKey.generate() for entity in ("O", "A", "A-system", "U")}
 
     def nkey(raw: bytes) -> str:
         return b32encode(raw + crc_hqx(raw, 0).to_bytes(2, "little")).decode().rstrip("=")
 
-    def name(who: str) -> str:
-        first = (ord(who[0]) - ord("A")) << 3
-        return nkey(bytes([first]) + keys[who].public_key().public_bytes_raw())
+    def name(entity: str) -> str:
+        prefix = (ord(entity[0]) - ord("A")) << 3
+        return nkey(bytes([prefix]) + keys[entity].public_key().public_bytes_raw())
 
-    def jwt(who: str, by: str, **says: object) -> str:
-        claims = {"sub": name(who), "iss": name(by), "nats": {"version": 2, **says}}
+    def jwt(entity: str, issuer: str, **nats_claims: object) -> str:
+        claims = {"sub": name(entity), "iss": name(issuer), "nats": {"version": 2, **nats_claims}}
         parts = ({"typ": "JWT", "alg": "ed25519-nkey"}, claims)
-        text = b".".join(urlsafe_b64encode(json.dumps(one).encode()).rstrip(b"=") for one in parts)
-        return (text + b"." + urlsafe_b64encode(keys[by].sign(text)).rstrip(b"=")).decode()
+        text = b".".join(
+            urlsafe_b64encode(json.dumps(part).encode()).rstrip(b"=") for part in parts
+        )
+        return (text + b"." + urlsafe_b64encode(keys[issuer].sign(text)).rstrip(b"=")).decode()
 
-    free = dict.fromkeys(("subs", "data", "payload", "conn", "disk_storage", "streams"), -1)
+    unlimited = dict.fromkeys(("subs", "data", "payload", "conn", "disk_storage", "streams"), -1)
     seed = nkey(b"\x95\0" + keys["U"].private_bytes_raw())
-    blocks = {"NATS USER JWT": jwt("U", "A", type="user", **free), "USER NKEY SEED": seed}
-    creds.write_text("".join(f"-----BEGIN {what}-----\n{it}\n" for what, it in blocks.items()))
+    blocks = {"NATS USER JWT": jwt("U", "A", type="user", **unlimited), "USER NKEY SEED": seed}
+    creds.write_text(
+        "".join(f"-----BEGIN {label}-----\n{content}\n" for label, content in blocks.items())
+    )
     accounts = {
-        name(who): jwt(who, "O", type="account", limits=limits)
-        for who, limits in (("A", free), ("A-system", {}))
+        name(entity): jwt(entity, "O", type="account", limits=limits)
+        for entity, limits in (("A", unlimited), ("A-system", {}))
     }
     return (
         f"operator: {jwt('O', 'O', type='operator')}\nsystem_account: {name('A-system')}\n"

@@ -1,7 +1,7 @@
-"""One small network in values: who signs, and one honest document of every type.
+"""A small sample network: its signers and a valid document of every type.
 
-Functions take the members that a test wants otherwise. Nothing here asserts, and nothing is random:
-the same bytes in every run.
+The builder functions take keyword overrides for fields. Everything is deterministic, so the bytes
+are the same in every run.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from soma_protocol.governance.documents import (
     Charter,
     Decision,
     Delegation,
+    DocumentHead,
     Goal,
     Member,
     MemberKey,
@@ -27,7 +28,6 @@ from soma_protocol.governance.documents import (
     Roster,
     Steward,
 )
-from soma_protocol.governance.documents import DocumentHead as SignedHead
 from soma_protocol.governance.trust import StewardBody, build_root_trust, get_document_scope
 from soma_protocol.governance.verify import build_marker
 from soma_protocol.messages import (
@@ -70,7 +70,7 @@ from soma_protocol.peer_documents import (
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
 
 STEWARD = Signer(b"s" * 32)
-DEPUTY = Signer(b"d" * 32)  # DEPUTY signs orders only
+DEPUTY = Signer(b"d" * 32)  # may sign only orders
 CORE, LIBRARIAN, STRANGER = (Signer(bytes((n,)) * 32) for n in (1, 2, 3))
 
 CLUSTER = "lab.eu"
@@ -171,39 +171,39 @@ HALT = Order(network=NETWORK, order="halt", scope=CLUSTER, salt=SALT, at=AT, bec
 
 
 def make_item(body: Body = BODIES[0], **head: Any) -> Item:
-    """An item of `AUTHOR`."""
-    said = {"author": AUTHOR, "kind": body.kind, "salt": SALT, "at": AT, **head}
-    return build_item(ItemHead(**said), body)
+    """Build an item by `AUTHOR`."""
+    fields = {"author": AUTHOR, "kind": body.kind, "salt": SALT, "at": AT, **head}
+    return build_item(ItemHead(**fields), body)
 
 
 ITEM = make_item()
 
 
 def make_header(**changes: Any) -> PageHeader:
-    """The header of the first page from `AUTHOR` to `READER`."""
-    first = PageHeader(
+    """Build the header of the first page from `AUTHOR` to `RECIPIENT`."""
+    header = PageHeader(
         network=NETWORK, author=AUTHOR, key=CORE.key, epoch=EPOCH, audience=RECIPIENT, seq=1, at=AT
     )
-    return replace(first, **changes)
+    return replace(header, **changes)
 
 
 def make_page(
     items: tuple[bytes, ...] = (ITEM.data,), signer: Signer = CORE, **changes: Any
 ) -> SignedPage:
-    """A page of `AUTHOR`."""
+    """Build a signed page by `AUTHOR`."""
     return build_page(make_header(**changes), items, signer)
 
 
 def sign_with_overrides(document: Any, signer: Signer, **overrides: Any) -> dict[str, Any]:
-    """A document as a value, `members` of `signed` put in, or left out where they are None."""
-    said = {**wire.dump(document), **overrides}
-    said = {name: value for name, value in said.items() if value is not None}
-    opened: dict[str, Any] = canonical.decode(sign_envelope(said["type"], said, [signer]))
-    return opened
+    """Sign a document with fields replaced, or removed if None, and return it as JSON."""
+    fields = {**wire.dump(document), **overrides}
+    fields = {name: value for name, value in fields.items() if value is not None}
+    envelope: dict[str, Any] = canonical.decode(sign_envelope(fields["type"], fields, [signer]))
+    return envelope
 
 
-def make_raw_page(items: list[Any], signer: Signer = CORE, **overrides: Any) -> bytes:
-    """A page that carries anything; its header, right for that, with `members` put in."""
+def make_raw_page(items: list[Any], /, signer: Signer = CORE, **overrides: Any) -> bytes:
+    """Sign a page with arbitrary items and header overrides, without validating them."""
     hashes = {"items": [canonical.sha256_hex(encode(value)) for value in items]}
     return encode(
         sign_with_overrides(make_header(), signer, **(hashes | overrides)) | {"items": items}
@@ -211,17 +211,17 @@ def make_raw_page(items: list[Any], signer: Signer = CORE, **overrides: Any) -> 
 
 
 def make_signed_head(body: StewardBody, signer: Signer = STEWARD, **overrides: Any) -> bytes:
-    """The signed head of a steward document, members put in otherwise."""
+    """Sign the head of a steward document, with fields replaced."""
     value = wire.dump(body)
     digest = canonical.sha256_hex(pre_auth_encode(body.type, encode(value)))
-    honest = SignedHead(
+    head = DocumentHead(
         network=NETWORK,
         of=body.type,
         scope=get_document_scope(body),
         number=getattr(body, "version", 0),
         hash=digest,
     )
-    return sign_envelope(HEAD, wire.dump(honest) | overrides, [signer])
+    return sign_envelope(HEAD, wire.dump(head) | overrides, [signer])
 
 
 HEARTBEAT = Heartbeat(

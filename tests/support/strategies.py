@@ -1,7 +1,7 @@
-"""Every hypothesis strategy of the suite, and how often a property is tried.
+"""Hypothesis strategies for the whole suite, and helpers that scale the number of examples.
 
-Also `attempt`, with which properties say "refused by a rule, or …": any error but RuleError passes
-through it and fails the test.
+`capture_rule_error` lets a property state "is rejected by a rule, or ...". Any exception other than
+`RuleError` propagates and fails the test.
 """
 
 from __future__ import annotations
@@ -46,36 +46,36 @@ T = TypeVar("T")
 
 
 def scaled_examples(full_count: int) -> int:
-    """How often to try what the check tries so often: as the profile says (`conftest.py`)."""
-    share = settings().max_examples / 100
-    return max(1, round(full_count * share))
+    """Scale the full check's example count to the active profile (see `conftest.py`)."""
+    factor = settings().max_examples / 100
+    return max(1, round(full_count * factor))
 
 
 def sample_cases(cases: Sequence[T]) -> Sequence[T]:
-    """Of what the check tries one by one so many: others each time, in order."""
+    """Return a random subset of the cases, in order, sized by the active profile."""
     count = min(scaled_examples(len(cases)), len(cases))
-    return [cases[at] for at in sorted(random.sample(range(len(cases)), count))]
+    return [cases[index] for index in sorted(random.sample(range(len(cases)), count))]
 
 
 def pairwise_params(first_values: Collection[Any], second_values: Collection[Any]) -> list[Any]:
-    """Every pair of the two, for `parametrize`; `make test` has each value in a pair, no more."""
-    every = min(len(first_values), len(second_values))
+    """Return all pairs for `parametrize`, marking as slow all but enough to use each value."""
+    period = min(len(first_values), len(second_values))
     return [
-        pytest.param(one, other, marks=pytest.mark.slow if (n - m) % every else [])
-        for n, one in enumerate(first_values)
-        for m, other in enumerate(second_values)
+        pytest.param(first, second, marks=pytest.mark.slow if (n - m) % period else [])
+        for n, first in enumerate(first_values)
+        for m, second in enumerate(second_values)
     ]
 
 
 def capture_rule_error(call: Callable[[], T]) -> tuple[T | None, str | None]:
-    """What `call` returns and None, or None and the rule it says is broken."""
+    """Return `(result, None)`, or `(None, rule id)` if the call raises `RuleError`."""
     try:
         return call(), None
     except RuleError as caught:
-        refusal = caught
-    assert refusal.reason
-    assert str(refusal).isprintable()
-    return None, refusal.rule
+        error = caught
+    assert error.reason
+    assert str(error).isprintable()
+    return None, error.rule
 
 
 texts = st.text(st.characters(exclude_categories=["Cs"]))  # all of Unicode but surrogates
@@ -93,7 +93,7 @@ def _nesting_depth(value: Json) -> int:
     return 1 + max(map(_nesting_depth, inside), default=0) if isinstance(value, dict | list) else 0
 
 
-# Leaves room for the two levels that an envelope puts around.
+# The depth limit leaves room for the two levels that an envelope adds.
 canonical_values = st.recursive(scalars, _nested_containers, max_leaves=20).filter(
     lambda value: _nesting_depth(value) <= limits.depth_max - 2
 )
@@ -106,7 +106,7 @@ seeds = st.binary(min_size=limits.seed_bytes, max_size=limits.seed_bytes)
 
 @st.composite
 def with_shuffled_keys(draw: st.DrawFn, value: Json) -> Json:
-    """The same value, members of its objects inserted in another order."""
+    """Generate an equal value whose object keys are inserted in another order."""
     if isinstance(value, dict):
         names = draw(st.permutations(list(value)))
         return {name: draw(with_shuffled_keys(value[name])) for name in names}
@@ -117,23 +117,23 @@ def with_shuffled_keys(draw: st.DrawFn, value: Json) -> Json:
 
 @st.composite
 def mutated_bytes(draw: st.DrawFn, data: bytes) -> bytes:
-    """`data` with one to three places overwritten, inserted, cut out or doubled."""
+    """Generate `data` with one to three spans overwritten, inserted, removed or doubled."""
     for _ in range(draw(st.integers(1, 3))):
         start = draw(st.integers(0, len(data)))
         end = draw(st.integers(start, min(len(data), start + 8)))
-        bytes_in = st.binary(max_size=3) | st.sampled_from(b'"{}[]:,0e.-\\ uA').map(
+        inserted = st.binary(max_size=3) | st.sampled_from(b'"{}[]:,0e.-\\ uA').map(
             lambda byte: bytes((byte,))
         )
-        data = data[:start] + draw(bytes_in | st.just(data[start:end] * 2)) + data[end:]
+        data = data[:start] + draw(inserted | st.just(data[start:end] * 2)) + data[end:]
     return data
 
 
-# Names near the border between good and bad, more often than chance would find them.
+# These names are often close to the boundary between valid and invalid.
 name_like = st.text("ab9-.@A_", max_size=limits.name_chars_max + 2) | st.sampled_from(
     ("con", "com0", "lpt9", "all", "relay", "core", "a" * limits.name_chars_max)
 )
 names = st.from_regex(r"[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?", fullmatch=True).map(
-    lambda text: f"x{text}"  # keeps clear of device names and reserved words
+    lambda text: f"x{text}"  # avoids device names and reserved words
 )
 clusters = (
     st.lists(names, min_size=1, max_size=4)
@@ -141,7 +141,7 @@ clusters = (
     .filter(lambda text: len(text) <= limits.cluster_chars_max)
 )
 
-# ------------------------------------------------------------------------- documents of the wire
+# Wire documents
 
 addresses = st.builds("{}@{}".format, names, clusters)
 hashes = st.text("0123456789abcdef", min_size=64, max_size=64)
@@ -187,7 +187,7 @@ bodies: st.SearchStrategy[Body] = st.one_of(
 
 @st.composite
 def valid_items(draw: st.DrawFn, author: str = AUTHOR) -> Item:
-    """An honest item of `author`."""
+    """Generate a valid item by `author`."""
     body = draw(bodies)
     head = st.builds(
         ItemHead,
@@ -207,7 +207,7 @@ def valid_items(draw: st.DrawFn, author: str = AUTHOR) -> Item:
 
 @st.composite
 def valid_headers(draw: st.DrawFn, signer: Signer = CORE) -> PageHeader:
-    """An honest header, its items left to whoever forms the page."""
+    """Generate a valid page header without item hashes."""
     seq = draw(st.just(1) | seqs)
     return PageHeader(
         network=NETWORK,
@@ -224,9 +224,9 @@ def valid_headers(draw: st.DrawFn, signer: Signer = CORE) -> PageHeader:
 
 @st.composite
 def stream_receipts(draw: st.DrawFn) -> StreamReceipt:
-    """One line of a receipt whose numbers agree."""
+    """Generate a stream receipt with consistent numbers."""
     received = draw(st.integers(0, 40))
-    held = draw(st.sets(st.integers(received + 2, received + 60)))
+    later_pages = draw(st.sets(st.integers(received + 2, received + 60)))
     return StreamReceipt(
         key=CORE.key,
         epoch=draw(base32),
@@ -234,7 +234,7 @@ def stream_receipts(draw: st.DrawFn) -> StreamReceipt:
         received=received,
         head=draw(st.none() | hashes),
         processed=draw(st.integers(0, received)),
-        have=to_ranges(sorted(held)),
+        have=to_ranges(sorted(later_pages)),
         refused=tuple(
             RefusedPage(seq=seq, rule="STREAM-2") for seq in draw(st.lists(seqs, max_size=2))
         ),
@@ -252,7 +252,7 @@ receipts = st.builds(
     streams=st.lists(stream_receipts(), max_size=3).map(tuple),
 )
 
-# Few names, so that scopes often meet.
+# With few names, scopes often overlap.
 scopes = st.sampled_from(
     ("*", "acme", "eu.acme", "lab.eu.acme", "us.acme", "core@lab.eu.acme", "x@lab.eu.acme")
 )
@@ -261,9 +261,9 @@ members = st.sampled_from(("core@lab.eu.acme", "x@lab.eu.acme", "core@us.acme", 
 
 @st.composite
 def order_sets(draw: st.DrawFn) -> dict[str, Order]:
-    """Halts and resumes by digest; resumes name halts, resumes and what is not there."""
+    """Generate halts and resumes by digest, which may lift any order or an unknown one."""
     digests = [f"{number:064x}" for number in range(draw(st.integers(0, 7)))]
-    named = st.lists(st.sampled_from([*digests, "f" * 64]), max_size=4).map(tuple)
+    lifts = st.lists(st.sampled_from([*digests, "f" * 64]), max_size=4).map(tuple)
     order = st.builds(
         Order,
         network=st.just(NETWORK),
@@ -271,13 +271,13 @@ def order_sets(draw: st.DrawFn) -> dict[str, Order]:
         scope=scopes,
         salt=base32,
         at=millis,
-        lifts=named,
+        lifts=lifts,
     )
     return {digest: draw(order) for digest in digests}
 
 
 def cron_expressions() -> st.SearchStrategy[str]:
-    """Expressions of plain cron: numbers, names, ranges also over the end, steps, lists."""
+    """Generate plain cron expressions with names, lists, steps and wrapping ranges."""
     months = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
     weekdays = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]
     return st.builds(
@@ -295,12 +295,12 @@ def _cron_field(low: int, high: int, names: Sequence[str] = ()) -> st.SearchStra
     step = st.integers(1, high).map("*/{}".format)
     span = st.builds("{}-{}".format, number, number)
     stepped = st.builds("{}/{}".format, span, st.integers(1, high))
-    one = st.one_of(number, span, stepped, step)
-    return st.one_of(st.just("*"), st.lists(one, min_size=1, max_size=3).map(",".join))
+    element = st.one_of(number, span, stepped, step)
+    return st.one_of(st.just("*"), st.lists(element, min_size=1, max_size=3).map(",".join))
 
 
 def active_hours() -> st.SearchStrategy[str]:
-    """Spans of hours, also over midnight; mostly none."""
+    """Generate an `active_hours` range, which may be empty or cross midnight."""
     time = st.builds("{:02}:{:02}".format, st.integers(0, 23), st.integers(0, 59))
-    spans = st.tuples(time, time).filter(lambda two: two[0] != two[1]).map("-".join)
+    spans = st.tuples(time, time).filter(lambda pair: pair[0] != pair[1]).map("-".join)
     return st.just("") | spans
