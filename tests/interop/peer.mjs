@@ -1,24 +1,25 @@
-// A small peer, written from SPEC.md and sample_network/ alone. Node 20 or newer, no packages.
+// A minimal peer, written from SPEC.md and sample_network/ alone. Needs Node 20+ and no packages.
 //
-//   node peer.mjs HOME join FOLDER NAME ROOT   ask to be admitted; ROOT is the root's fingerprint
-//   node peer.mjs HOME send TO TEXT [RE]       keep a note for a member or `all`, then tick
-//   node peer.mjs HOME tick                    read, receipt, deliver, beat
+//   node peer.mjs HOME join FOLDER NAME ROOT   request admission; ROOT is the root's fingerprint
+//   node peer.mjs HOME send TO TEXT [RE]       queue a note for a member or `all`, then tick
+//   node peer.mjs HOME tick                    read and send pages, write receipts and a heartbeat
 //
-// Each prints one JSON document. It shows that the specification is enough, and is not for real work:
-// one process at a time; no attachments, encryption, expiry, erasure, repair, votes, links or tasks;
-// it checks only the forms that it uses, and neither misses nor puts back steward documents.
-// It stops where stewards delegate or set a policy, and takes a pause for a halt.
+// Each command prints one JSON document. This peer shows that the specification is sufficient and is
+// not meant for real use. It allows one process at a time, and has no attachments, encryption, expiry,
+// erasure, repair, votes, links or tasks. It validates only the fields it uses, and does not detect or
+// restore missing steward documents. It refuses to run under delegations or a policy, and treats a
+// pause as a halt.
 import crypto from "node:crypto";
 import fs from "node:fs";
 import path from "node:path";
 
 const KIB = 1024;
-let home; // all that this peer knows: one JSON file
+let home; // The peer's whole state, stored as one JSON file.
 
-class Refused extends Error {}
+class RuleError extends Error {}
 
-function must(holds, rule) {
-  if (!holds) throw new Refused(rule);
+function check(condition, rule) {
+  if (!condition) throw new RuleError(rule);
 }
 
 // ---- Bytes and signatures (sections 2 to 4)
@@ -30,7 +31,7 @@ const isSeq = (value) => Number.isInteger(value) && value >= 1;
 const isId = (value) => typeof value === "string" && /^[a-z2-7]{26}$/.test(value);
 const random = () => base32(crypto.randomBytes(16).toString("hex"));
 
-/** The first 26 characters: ids, epochs, salts and fingerprints. */
+/** Return the first 26 base32 characters, as used for ids, epochs, salts and fingerprints. */
 function base32(hex) {
   const bits = [...hex].map((digit) => parseInt(digit, 16).toString(2).padStart(4, "0")).join("");
   const fives = bits.padEnd(130, "0").match(/.{5}/g).slice(0, 26);
@@ -38,13 +39,13 @@ function base32(hex) {
 }
 
 function canonical(value, depth = 1) {
-  if (typeof value === "number") must(Number.isSafeInteger(value), "CANON-2");
-  if (typeof value === "string") must(!/\p{Surrogate}/u.test(value), "CANON-1");
+  if (typeof value === "number") check(Number.isSafeInteger(value), "CANON-2");
+  if (typeof value === "string") check(!/\p{Surrogate}/u.test(value), "CANON-1");
   if (value === null || typeof value !== "object") return JSON.stringify(value);
-  must(depth <= 16, "CANON-5");
+  check(depth <= 16, "CANON-5");
   if (Array.isArray(value)) return `[${value.map((entry) => canonical(entry, depth + 1))}]`;
   const keys = Object.keys(value).filter((key) => value[key] !== undefined).sort();
-  must(keys.every((key) => /^[\x00-\x7f]*$/.test(key)), "CANON-4");
+  check(keys.every((key) => /^[\x00-\x7f]*$/.test(key)), "CANON-4");
   return `{${keys.map((key) => `${JSON.stringify(key)}:${canonical(value[key], depth + 1)}`)}}`;
 }
 
@@ -53,15 +54,15 @@ function parse(bytes) {
   try {
     value = JSON.parse(bytes);
   } catch {
-    throw new Refused("CANON-1");
+    throw new RuleError("CANON-1");
   }
-  must(bytes.equals(Buffer.from(canonical(value))), "CANON-6");
+  check(bytes.equals(Buffer.from(canonical(value))), "CANON-6");
   return value;
 }
 
 function decode(text, length) {
   const bytes = Buffer.from(typeof text === "string" ? text : "", "base64url");
-  must(bytes.length === length && bytes.toString("base64url") === text, "CANON-7");
+  check(bytes.length === length && bytes.toString("base64url") === text, "CANON-7");
   return bytes;
 }
 
@@ -72,33 +73,33 @@ function pae(signed) {
 
 const hashOf = (document) => sha256(pae(document.signed));
 
-/** OpenSSL keeps SIG-5 by itself, but not these two. */
+/** Check SIG-3 and SIG-4. OpenSSL enforces only SIG-5. */
 function checkPoint(bytes) {
   const p = 2n ** 255n - 19n;
   const y = BigInt(`0x${Buffer.from(bytes).reverse().toString("hex")}`) % 2n ** 255n;
-  must(y < p, "SIG-3");
-  must((y * (y * y - 1n) * (121665n * y ** 4n - 243332n * y * y + 121666n)) % p !== 0n, "SIG-4");
+  check(y < p, "SIG-3");
+  check((y * (y * y - 1n) * (121665n * y ** 4n - 243332n * y * y + 121666n)) % p !== 0n, "SIG-4");
 }
 
-/** The keys that signed a document; every signature has to verify. */
-function signers(document, type, ...beside) {
-  must(hasExactly(document, ["signatures", "signed", ...beside]) && isObject(document.signed), "ENV-2");
+/** Verify every signature of a document and return the signing keys. */
+function verifySigners(document, type, ...extraFields) {
+  check(hasExactly(document, ["signatures", "signed", ...extraFields]) && isObject(document.signed), "ENV-2");
   const { signatures, signed } = document;
-  must(Array.isArray(signatures) && signatures.length >= 1 && signatures.length <= 64, "ENV-4");
-  must(signed.type === `soma/${type}/1`, "ENV-7");
+  check(Array.isArray(signatures) && signatures.length >= 1 && signatures.length <= 64, "ENV-4");
+  check(signed.type === `soma/${type}/1`, "ENV-7");
   return signatures.map((entry, at) => {
-    must(hasExactly(entry, ["key", "sig"]), "ENV-5");
+    check(hasExactly(entry, ["key", "sig"]), "ENV-5");
     const sig = decode(entry.sig, 64);
     [decode(entry.key, 32), sig.subarray(0, 32)].forEach(checkPoint);
-    must(at === 0 || signatures[at - 1].key < entry.key, "ENV-6");
+    check(at === 0 || signatures[at - 1].key < entry.key, "ENV-6");
     const key = { format: "jwk", key: { kty: "OKP", crv: "Ed25519", x: entry.key } };
-    must(crypto.verify(null, pae(signed), key, sig), "ENV-8");
+    check(crypto.verify(null, pae(signed), key, sig), "ENV-8");
     return entry.key;
   });
 }
 
-function sign(type, members) {
-  const signed = { type: `soma/${type}/1`, network: home.network, key: home.key, at: Date.now(), ...members };
+function sign(type, fields) {
+  const signed = { type: `soma/${type}/1`, network: home.network, key: home.key, at: Date.now(), ...fields };
   const sig = crypto.sign(null, pae(signed), { format: "jwk", key: home.secret }).toString("base64url");
   return { signatures: [{ key: home.key, sig }], signed };
 }
@@ -106,14 +107,14 @@ function sign(type, members) {
 // ---- The shared folder (section 14)
 
 const stat = (file) => fs.lstatSync(file, { throwIfNoEntry: false });
-const list = (folder) => (stat(shared(folder))?.isDirectory() ? fs.readdirSync(shared(folder)).sort() : []);
+const list = (folder) => (stat(sharedPath(folder))?.isDirectory() ? fs.readdirSync(sharedPath(folder)).sort() : []);
 const address = (name) => (name === "all" ? name : `${name}@${home.cluster}`);
-const mine = (file) => `peers/${home.name}/${file}`;
+const ownPath = (file) => `peers/${home.name}/${file}`;
 const save = () => write(path.join(process.argv[2], "home.json"), JSON.stringify(home), 0o600);
 
-function shared(file) {
+function sharedPath(file) {
   return file.split("/").reduce((above, name) => {
-    must(!stat(path.join(above, name))?.isSymbolicLink(), "SHARE-2");
+    check(!stat(path.join(above, name))?.isSymbolicLink(), "SHARE-2");
     return path.join(above, name);
   }, home.folder);
 }
@@ -132,174 +133,174 @@ function sync(file) {
   fs.closeSync(descriptor);
 }
 
-function place(file, document) {
-  if (file.startsWith(mine(""))) fs.mkdirSync(path.dirname(shared(file)), { recursive: true });
-  write(shared(file), canonical(document), 0o644);
+function writeDocument(file, document) {
+  if (file.startsWith(ownPath(""))) fs.mkdirSync(path.dirname(sharedPath(file)), { recursive: true });
+  write(sharedPath(file), canonical(document), 0o644);
 }
 
-/** Hands the document in a file, if there is one, to `take`; notes the rule that it breaks. */
-function look(file, limit, take) {
+/** Pass the document in a file, if it exists, to `handle`, and record any rule that it violates. */
+function readDocument(file, limit, handle) {
   try {
-    const found = stat(shared(file));
-    if (!found) return;
-    must(found.isFile() && found.size <= limit, "ENV-1");
-    take(parse(fs.readFileSync(shared(file))));
+    const stats = stat(sharedPath(file));
+    if (!stats) return;
+    check(stats.isFile() && stats.size <= limit, "ENV-1");
+    handle(parse(fs.readFileSync(sharedPath(file))));
   } catch (error) {
-    if (error instanceof Refused) home.refused[file] = error.message;
+    if (error instanceof RuleError) home.refused[file] = error.message;
     else if (error.code !== "ENOENT") throw error;
   }
 }
 
-// ---- Who belongs, and who stops (section 13)
+// ---- Membership and halts (section 13)
 
 const covers = (scope, other) => ["*", other].includes(scope) || [".", "@"].some((c) => other.endsWith(c + scope));
 const scopeOf = ({ signed }) => signed.scope ?? signed.cluster ?? "*";
-const roster = () => inForce("roster").find((document) => scopeOf(document) === home.cluster);
+const roster = () => effectiveOfType("roster").find((document) => scopeOf(document) === home.cluster);
 const members = () => roster()?.signed.members ?? [];
 
 function stateOf(name, key) {
-  const revoked = held("revocation").some(({ signed }) => signed.key === key && covers(signed.scope, address(name)));
+  const revoked = storedOfType("revocation").some(({ signed }) => signed.key === key && covers(signed.scope, address(name)));
   if (revoked) return "compromised"; // AUTH-19
-  const entry = members().find((member) => member.name === name)?.keys.find((held) => held.key === key);
+  const entry = members().find((member) => member.name === name)?.keys.find((listed) => listed.key === key);
   return entry && (entry.state ?? "active");
 }
 
 function checkAuthority(document, type, roots) {
-  const keys = signers(document, type, "head");
+  const keys = verifySigners(document, type, "head");
   const { signed, head } = document;
   const scope = scopeOf(document);
-  must(typeof scope === "string", "AUTH-1");
+  check(typeof scope === "string", "AUTH-1");
   const grants = roots.map((root) => root.signed.roles.filter((r) => r.role === type && covers(r.scope ?? "*", scope)));
-  must(keys.every((key) => grants.flat().some((role) => role.keys.includes(key))), "AUTH-4");
+  check(keys.every((key) => grants.flat().some((role) => role.keys.includes(key))), "AUTH-4");
   const needed = (role) => (type === "order" && signed.order !== "resume" ? 1 : (role.threshold ?? 1));
   const enough = (role) => role.keys.filter((key) => keys.includes(key)).length >= needed(role);
-  must(grants.every((roles) => roles.some(enough)), "AUTH-16");
+  check(grants.every((roles) => roles.some(enough)), "AUTH-16");
   const hash = hashOf(document);
-  must(signed.network === home.network || hash === home.network, "AUTH-2");
-  must(`${signers(head, "head")}` === `${keys}`, "AUTH-6");
+  check(signed.network === home.network || hash === home.network, "AUTH-2");
+  check(`${verifySigners(head, "head")}` === `${keys}`, "AUTH-6");
   const named = { network: home.network, of: signed.type, scope, number: signed.version ?? 0, hash };
-  must(Object.entries(named).every(([name, value]) => head.signed[name] === value), "AUTH-6");
+  check(Object.entries(named).every(([name, value]) => head.signed[name] === value), "AUTH-6");
 }
 
-function takeRoot(root) {
-  const keys = signers(root, "root", "head");
+function acceptRoot(root) {
+  const keys = verifySigners(root, "root", "head");
   const before = home.roots.at(-1);
   if (home.roots.some((known) => hashOf(known) === hashOf(root))) return;
-  must(before.signed.stewards.some(({ key }) => keys.includes(key)), "ROOT-9");
-  must(root.signed.version === before.signed.version + 1, "ROOT-7");
-  must(root.signed.prev === hashOf(before), "ROOT-8");
+  check(before.signed.stewards.some(({ key }) => keys.includes(key)), "ROOT-9");
+  check(root.signed.version === before.signed.version + 1, "ROOT-7");
+  check(root.signed.prev === hashOf(before), "ROOT-8");
   checkAuthority(root, "root", [before, root]);
   home.roots.push(root);
 }
 
 function readStewards() {
-  const take = (file, type, hash) =>
-    look(file, 1024 * KIB, (document) => {
-      if (type === "root") return takeRoot(document);
+  const readOne = (file, type, hash) =>
+    readDocument(file, 1024 * KIB, (document) => {
+      if (type === "root") return acceptRoot(document);
       if (document?.signed?.type === "soma/decision/1") return;
       checkAuthority(document, type, home.roots.slice(-1));
-      must(hashOf(document).startsWith(hash), "AUTH-13");
+      check(hashOf(document).startsWith(hash), "AUTH-13");
       home.documents[hashOf(document)] = document; // AUTH-7
     });
   const form = /^(?:([1-9]\d*)\.)?(root|charter|roster|delegation|revocation)\.([0-9a-f]{8,16})\.json$/;
   const names = list("charter").map((name) => form.exec(name)).filter(Boolean);
   names.sort((a, b) => (b[2] === "root") - (a[2] === "root") || a[1] - b[1]);
-  for (const [name, , type, hash] of names) take(`charter/${name}`, type, hash);
+  for (const [name, , type, hash] of names) readOne(`charter/${name}`, type, hash);
   for (const name of list("orders")) {
-    if (/^[0-9a-f]{16}\.json$/.test(name)) take(`orders/${name}`, "order", name.slice(0, 16));
+    if (/^[0-9a-f]{16}\.json$/.test(name)) readOne(`orders/${name}`, "order", name.slice(0, 16));
   }
-  const ruled = inForce("charter").some(({ signed }) => signed.policy?.length || signed.budgets?.length);
-  must(!ruled && !held("delegation").length, "the stewards ask more than this peer can do");
+  const hasPolicy = effectiveOfType("charter").some(({ signed }) => signed.policy?.length || signed.budgets?.length);
+  check(!hasPolicy && !storedOfType("delegation").length, "policies and delegations are not supported");
 }
 
-const held = (type) => Object.values(home.documents).filter(({ signed }) => signed.type === `soma/${type}/1`);
+const storedOfType = (type) => Object.values(home.documents).filter(({ signed }) => signed.type === `soma/${type}/1`);
 
-/** For each scope the highest number, then the lowest hash (AUTH-17). */
-function inForce(type) {
-  const bestLast = held(type).sort((a, b) => a.signed.version - b.signed.version || (hashOf(a) < hashOf(b) ? 1 : -1));
+/** Return the effective document of each scope: highest version, then lowest hash (AUTH-17). */
+function effectiveOfType(type) {
+  const bestLast = storedOfType(type).sort((a, b) => a.signed.version - b.signed.version || (hashOf(a) < hashOf(b) ? 1 : -1));
   return [...new Map(bestLast.map((document) => [scopeOf(document), document])).values()];
 }
 
-function halts() {
-  const resumes = held("order").map(({ signed }) => signed).filter(({ order }) => order === "resume");
+function activeHalts() {
+  const resumes = storedOfType("order").map(({ signed }) => signed).filter(({ order }) => order === "resume");
   const lifted = (halt) => resumes.some((r) => r.lifts?.includes(hashOf(halt)) && covers(r.scope, scopeOf(halt)));
-  return held("order").filter((order) => order.signed.order !== "resume" && !lifted(order));
+  return storedOfType("order").filter((order) => order.signed.order !== "resume" && !lifted(order));
 }
 
 // ---- Reading (sections 7 to 11)
 
-/** What a member signed in a heartbeat or receipt; their rules have the same numbers. */
-function statement(document, type, rules, name, where) {
-  const keys = signers(document, type);
+/** Verify a heartbeat or receipt, whose rules are numbered alike, and return its signed body. */
+function verifyPeerDocument(document, type, rules, name, where) {
+  const keys = verifySigners(document, type);
   const { signed } = document;
-  must(Object.entries({ network: home.network, ...where }).every(([k, v]) => signed[k] === v), `${rules}-2`);
-  must(`${keys}` === signed.key, `${rules}-3`);
-  must(stateOf(name, signed.key) === "active", `${rules}-4`);
+  check(Object.entries({ network: home.network, ...where }).every(([k, v]) => signed[k] === v), `${rules}-2`);
+  check(`${keys}` === signed.key, `${rules}-3`);
+  check(stateOf(name, signed.key) === "active", `${rules}-4`);
   return signed;
 }
 
-function takeHeartbeat(name, document) {
-  const beat = statement(document, "heartbeat", "HB", name, { author: address(name) });
-  const last = home.heard[beat.author];
-  if (last?.earlier_epochs?.includes(beat.epoch) || (last?.epoch === beat.epoch && last.seq >= beat.seq)) return;
-  home.heard[beat.author] = beat;
+function acceptHeartbeat(name, document) {
+  const heartbeat = verifyPeerDocument(document, "heartbeat", "HB", name, { author: address(name) });
+  const last = home.heard[heartbeat.author];
+  if (last?.earlier_epochs?.includes(heartbeat.epoch) || (last?.epoch === heartbeat.epoch && last.seq >= heartbeat.seq)) return;
+  home.heard[heartbeat.author] = heartbeat;
 }
 
-function takeReceipt(name, document) {
-  const receipt = statement(document, "receipt", "RCPT", name, { reader: address(name), author: address(home.name) });
+function acceptReceipt(name, document) {
+  const receipt = verifyPeerDocument(document, "receipt", "RCPT", name, { reader: address(name), author: address(home.name) });
   const { reader, reader_epoch: epoch, n } = receipt;
   const last = home.receipts[reader];
   if (last?.over?.includes(epoch) || (last?.epoch === epoch && last.n >= n)) return;
   const line = receipt.streams?.find((s) => s.key === home.key && s.epoch === home.epoch && s.audience === reader);
   const { received = 0, have = [], head } = line ?? {};
   const pages = home.sent[reader] ?? [];
-  must(received <= pages.length && have.every(([, high]) => high <= pages.length), "RCPT-10");
-  must(received === 0 || head === hashOf(pages[received - 1]), "RCPT-10");
+  check(received <= pages.length && have.every(([, high]) => high <= pages.length), "RCPT-10");
+  check(received === 0 || head === hashOf(pages[received - 1]), "RCPT-10");
   home.receipts[reader] = { epoch, n, over: receipt.earlier_epochs, received, have };
 }
 
 function checkPage(page, where) {
-  const keys = signers(page, "page", "items");
+  const keys = verifySigners(page, "page", "items");
   const { network, author, key, epoch, audience, seq, prev, floor = 1, items } = page.signed;
-  must(isId(epoch) && isSeq(seq) && isSeq(floor) && Array.isArray(items), "PAGE-1");
-  must(network === home.network, "PAGE-2");
-  must((prev == null) === (seq === 1) && floor <= seq, "PAGE-3");
-  must(`${keys}` === key, "PAGE-4");
-  must(Array.isArray(page.items) && page.items.length === items.length, "PAGE-5");
-  must(new Set(items).size === items.length, "PAGE-6");
-  must(!page.items.includes(null), "PAGE-7");
-  must(page.items.every((item, at) => sha256(canonical(item)) === items[at]), "PAGE-8");
-  must(author === address(where.author) && audience === address(where.to), "PAGE-10");
-  must(`${epoch.slice(0, 8)}.${seq}` === where.position, "PAGE-10");
-  must(stateOf(where.author, key), "PAGE-11");
-  must(stateOf(where.author, key) !== "compromised", "PAGE-12");
-  must(!page.items.some((item) => item.attachments?.length), "ATT-2");
+  check(isId(epoch) && isSeq(seq) && isSeq(floor) && Array.isArray(items), "PAGE-1");
+  check(network === home.network, "PAGE-2");
+  check((prev == null) === (seq === 1) && floor <= seq, "PAGE-3");
+  check(`${keys}` === key, "PAGE-4");
+  check(Array.isArray(page.items) && page.items.length === items.length, "PAGE-5");
+  check(new Set(items).size === items.length, "PAGE-6");
+  check(!page.items.includes(null), "PAGE-7");
+  check(page.items.every((item, at) => sha256(canonical(item)) === items[at]), "PAGE-8");
+  check(author === address(where.author) && audience === address(where.to), "PAGE-10");
+  check(`${epoch.slice(0, 8)}.${seq}` === where.position, "PAGE-10");
+  check(stateOf(where.author, key), "PAGE-11");
+  check(stateOf(where.author, key) !== "compromised", "PAGE-12");
+  check(!page.items.some((item) => item.attachments?.length), "ATT-2");
 }
 
-function store(page) {
+function storePage(page) {
   const { author, key, epoch, audience, seq, prev, floor = 1 } = page.signed;
   const fresh = { author, key, epoch, audience, pages: {}, received: 0, processed: 0 };
   const stream = (home.streams[[author, key, epoch, audience]] ??= fresh);
   const { [seq - 1]: before, [seq]: same, [seq + 1]: after } = stream.pages;
   if (same && hashOf(same) !== hashOf(page)) stream.frozen ??= "STREAM-1";
   if ((before && hashOf(before) !== prev) || (after && after.signed.prev !== hashOf(page))) stream.frozen ??= "STREAM-2";
-  must(!stream.frozen, stream.frozen);
+  check(!stream.frozen, stream.frozen);
   stream.pages[seq] = page;
   stream.received = Math.max(stream.received, floor - 1);
   while (stream.pages[stream.received + 1]) stream.received++;
 }
 
-/** Takes the pages of a folder. Only in an inbox do their names begin with the author. */
+/** Verify and store the pages in a folder. File names start with the author only in an inbox. */
 function readPages(folder, to, owner) {
   for (const name of list(folder)) {
     const [, author, position] = /^(?:([a-z0-9-]{1,32})\.)?([a-z2-7]{8}\.[1-9]\d{0,15})\.page$/.exec(name) ?? [];
     if (!position || Boolean(author) === Boolean(owner)) continue;
-    look(`${folder}/${name}`, 512 * KIB, (page) => {
+    readDocument(`${folder}/${name}`, 512 * KIB, (page) => {
       checkPage(page, { author: author ?? owner, to, position });
-      store(page);
+      storePage(page);
       if (owner) return;
       save();
-      fs.rmSync(shared(`${folder}/${name}`), { force: true });
+      fs.rmSync(sharedPath(`${folder}/${name}`), { force: true });
     });
   }
 }
@@ -327,27 +328,27 @@ function writeReceipt(name) {
     });
   const receipt = sign("receipt", { reader, reader_epoch: home.epoch, n: ++home.n, author, streams });
   save(); // RCPT-12
-  place(mine(`receipts/${home.cluster}/${name}.json`), receipt);
+  writeDocument(ownPath(`receipts/${home.cluster}/${name}.json`), receipt);
 }
 
-function uncovered(audience) {
+function unacknowledgedPages(audience) {
   const { received = 0, have = [] } = home.receipts[audience] ?? {};
   const open = ({ signed: { seq } }) => seq > received && !have.some(([low, high]) => low <= seq && seq <= high);
   return (home.sent[audience] ?? []).filter(open);
 }
 
 function deliver(to) {
-  for (const page of uncovered(address(to)).slice(0, to === "all" ? Infinity : 16)) {
+  for (const page of unacknowledgedPages(address(to)).slice(0, to === "all" ? Infinity : 16)) {
     const name = `${home.epoch.slice(0, 8)}.${page.signed.seq}.page`;
-    const file = to === "all" ? mine(`outbox/feed/${name}`) : `peers/${to}/inbox/${home.name}.${name}`;
-    if (to !== "all" && !stat(path.dirname(shared(file)))) return; // until its owner makes it anew
-    if (stat(shared(file))?.size !== Buffer.byteLength(canonical(page))) place(file, page);
+    const file = to === "all" ? ownPath(`outbox/feed/${name}`) : `peers/${to}/inbox/${home.name}.${name}`;
+    if (to !== "all" && !stat(path.dirname(sharedPath(file)))) return; // Wait for the owner to recreate the inbox.
+    if (stat(sharedPath(file))?.size !== Buffer.byteLength(canonical(page))) writeDocument(file, page);
   }
 }
 
-function beat(halted) {
+function writeHeartbeat(halted) {
   const newest = home.sent.all?.at(-1);
-  const documents = [home.roots.at(-1), ...inForce("charter"), roster(), ...halts(), ...home.roots.slice(1, -1)];
+  const documents = [home.roots.at(-1), ...effectiveOfType("charter"), roster(), ...activeHalts(), ...home.roots.slice(1, -1)];
   const heartbeat = sign("heartbeat", {
     author: address(home.name),
     epoch: home.epoch,
@@ -360,26 +361,26 @@ function beat(halted) {
     heads: documents.slice(0, 64).map(({ head }) => head),
   });
   save(); // HB-6
-  place(mine("heartbeat.json"), heartbeat);
+  writeDocument(ownPath("heartbeat.json"), heartbeat);
 }
 
 // ---- Commands
 
 function readMarker(folder) {
   const { cluster, root } = parse(fs.readFileSync(path.join(folder, "NETWORK.json")));
-  must(/^[a-z0-9-]+(\.[a-z0-9-]+)*$/.test(cluster), "NAME-5");
+  check(/^[a-z0-9-]+(\.[a-z0-9-]+)*$/.test(cluster), "NAME-5");
   return { cluster, root, network: hashOf(root) };
 }
 
 function makeInbox() {
-  fs.mkdirSync(shared(mine("inbox")), { recursive: true });
-  fs.chmodSync(shared(mine("inbox")), 0o1777);
+  fs.mkdirSync(sharedPath(ownPath("inbox")), { recursive: true });
+  fs.chmodSync(sharedPath(ownPath("inbox")), 0o1777);
 }
 
 function join(folder, name, fingerprint) {
   const { cluster, root, network } = readMarker(folder);
-  must(base32(network) === fingerprint.toLowerCase().replaceAll("-", ""), "ROOT-2");
-  must(/^[a-z0-9-]{1,32}$/.test(name), "NAME-1");
+  check(base32(network) === fingerprint.toLowerCase().replaceAll("-", ""), "ROOT-2");
+  check(/^[a-z0-9-]{1,32}$/.test(name), "NAME-1");
   const secret = crypto.generateKeyPairSync("ed25519", { privateKeyEncoding: { format: "jwk" } }).privateKey;
   home = { folder: path.resolve(folder), name, cluster, network, secret, key: secret.x, roots: [root] };
   Object.assign(home, { epoch: random(), ticks: 0, n: 0 });
@@ -388,23 +389,23 @@ function join(folder, name, fingerprint) {
   fs.mkdirSync(process.argv[2], { mode: 0o700 });
   save();
   makeInbox();
-  place(mine("card.json"), sign("card", { name, cluster }));
+  writeDocument(ownPath("card.json"), sign("card", { name, cluster }));
   return { fingerprint: base32(sha256(decode(home.key, 32))) };
 }
 
-function wake() {
+function loadHome() {
   home = { ...JSON.parse(fs.readFileSync(path.join(process.argv[2], "home.json"))), refused: {} };
   const { cluster, network } = readMarker(home.folder);
-  must(cluster === home.cluster && network === home.network, "ROOT-5");
+  check(cluster === home.cluster && network === home.network, "ROOT-5");
   readStewards();
   save();
-  must(stateOf(home.name, home.key) === "active", "TICK-7");
+  check(stateOf(home.name, home.key) === "active", "TICK-7");
 }
 
 function send(to, text, re) {
-  wake();
+  loadHome();
   const keys = members().find(({ name }) => name === to)?.keys ?? [];
-  must(to === "all" || keys.some(({ key }) => stateOf(to, key) === "active"), "SEND-5");
+  check(to === "all" || keys.some(({ key }) => stateOf(to, key) === "active"), "SEND-5");
   const [author, audience] = [address(home.name), address(to)];
   const thread = home.items[re]?.thread ?? re;
   const item = { author, kind: re ? "answer" : "note", salt: random(), at: Date.now(), re, thread, body: { text } };
@@ -417,32 +418,32 @@ function send(to, text, re) {
 }
 
 function tick() {
-  wake();
+  loadHome();
   makeInbox();
   const others = members().map(({ name }) => name).filter((name) => name !== home.name);
-  readPages(mine("inbox"), home.name);
+  readPages(ownPath("inbox"), home.name);
   for (const name of others) {
-    look(`peers/${name}/heartbeat.json`, 64 * KIB, (document) => takeHeartbeat(name, document));
-    look(`peers/${name}/receipts/${home.cluster}/${home.name}.json`, 64 * KIB, (document) => takeReceipt(name, document));
+    readDocument(`peers/${name}/heartbeat.json`, 64 * KIB, (document) => acceptHeartbeat(name, document));
+    readDocument(`peers/${name}/receipts/${home.cluster}/${home.name}.json`, 64 * KIB, (document) => acceptReceipt(name, document));
     readPages(`peers/${name}/outbox/feed`, "all", name);
     const flagged = home.heard[address(name)]?.mail?.includes(home.name);
     if (flagged) readPages(`peers/${name}/outbox/mail/${home.name}`, home.name, name);
   }
-  const halted = halts().some((halt) => covers(scopeOf(halt), address(home.name)));
+  const halted = activeHalts().some((halt) => covers(scopeOf(halt), address(home.name)));
   if (!halted) Object.values(home.streams).forEach(processItems);
   others.forEach(writeReceipt);
   if (!halted) ["all", ...others].forEach(deliver);
-  beat(halted);
-  const unreceipted = others.flatMap((name) => uncovered(address(name))).length;
+  writeHeartbeat(halted);
+  const unreceipted = others.flatMap((name) => unacknowledgedPages(address(name))).length;
   return { halted, heard: Object.keys(home.heard), items: Object.values(home.items), unreceipted, refused: home.refused };
 }
 
 try {
-  const [command, ...words] = process.argv.slice(3);
+  const [command, ...args] = process.argv.slice(3);
   process.umask(0o022); // SHARE-12
-  console.log(JSON.stringify({ join, send, tick }[command](...words)));
+  console.log(JSON.stringify({ join, send, tick }[command](...args)));
 } catch (error) {
-  if (!(error instanceof Refused)) throw error;
+  if (!(error instanceof RuleError)) throw error;
   console.log(JSON.stringify({ error: error.message }));
   process.exitCode = 1;
 }

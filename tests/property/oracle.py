@@ -1,6 +1,7 @@
-"""Who may sign what, read word by word from SPEC.md §13: it knows nothing of `trust`.
+"""A reference model of signing authority, transcribed from SPEC.md §13.
 
-Which scope covers which stands in a literal table, and so does the table of authority.
+It shares no authorization logic with `governance.trust`. Scope coverage and the authority table are
+literal tables.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from soma_protocol.governance.trust import (
 from tests.support.samples import AT
 
 CORE = "core@lab.eu.acme"
-COVERS = {  # scope → the scopes all of whose peers it covers
+COVERS = {  # Maps a scope to the scopes that it fully covers.
     "*": {"*", "acme", "eu.acme", "lab.eu.acme", "us.acme", CORE},
     "acme": {"acme", "eu.acme", "lab.eu.acme", "us.acme", CORE},
     "eu.acme": {"eu.acme", "lab.eu.acme", CORE},
@@ -26,7 +27,7 @@ COVERS = {  # scope → the scopes all of whose peers it covers
     "us.acme": {"us.acme"},
     CORE: {CORE},
 }
-TABLE = {  # of SPEC.md §13: what is signed → role, and whether its threshold is asked for
+AUTHORITY_TABLE = {  # Maps an action to its role and whether the role's threshold applies.
     "root": ("root", True),
     "charter": ("charter", True),
     "roster": ("roster", True),
@@ -43,7 +44,7 @@ DAY = 86_400_000
 
 @dataclass(frozen=True)
 class OracleGrant:
-    """What somebody was given; `depth` 0: by the root."""
+    """A role granted to a set of keys. `depth` is 0 for a grant by the root."""
 
     role: str
     scope: str
@@ -56,66 +57,78 @@ class OracleGrant:
 
 @dataclass(frozen=True)
 class OracleState:
-    """Everything that decides."""
+    """The grants, revocations and root expiry that determine authority."""
 
-    rights: tuple[OracleGrant, ...]
+    grants: tuple[OracleGrant, ...]
     revoked: frozenset[tuple[str, str]] = frozenset()
     expired: bool = False
 
-    def is_valid_key(self, right: OracleGrant, key: str, scope: str) -> bool:
-        gone = right.depth and any(k == key and scope in COVERS[s] for k, s in self.revoked)
-        return key in right.keys and not gone
+    def is_valid_key(self, grant: OracleGrant, key: str, scope: str) -> bool:
+        is_revoked = grant.depth and any(
+            revoked_key == key and scope in COVERS[revoked_scope]
+            for revoked_key, revoked_scope in self.revoked
+        )
+        return key in grant.keys and not is_revoked
 
     def satisfied_grants(self, action: str, scope: str, keys: Iterable[str]) -> list[OracleGrant]:
-        role, together = TABLE[action]
+        role, needs_threshold = AUTHORITY_TABLE[action]
         return [
-            right
-            for right in self.rights
-            if right.role == role
-            and scope in COVERS[right.scope]
-            and sum(self.is_valid_key(right, key, scope) for key in keys)
-            >= (right.threshold if together else 1)
+            grant
+            for grant in self.grants
+            if grant.role == role
+            and scope in COVERS[grant.scope]
+            and sum(self.is_valid_key(grant, key, scope) for key in keys)
+            >= (grant.threshold if needs_threshold else 1)
         ]
 
     def may_sign(self, action: str, scope: str, key: str) -> bool:
         return any(
-            right.role == TABLE[action][0]
-            and scope in COVERS[right.scope]
-            and self.is_valid_key(right, key, scope)
-            for right in self.rights
+            grant.role == AUTHORITY_TABLE[action][0]
+            and scope in COVERS[grant.scope]
+            and self.is_valid_key(grant, key, scope)
+            for grant in self.grants
         )
 
     def may_delegate(self, body: Delegation, keys: Iterable[str]) -> bool:
-        """AUTH-15: every member is no more than what its signers have, and not from itself."""
-        above = [r for r in self.rights if not r.depth or (r.scope != body.scope and r.depth < 8)]
-        world = replace(self, rights=tuple(above))
+        """AUTH-15: check that a delegation grants no more than its signers already hold."""
+        wider_grants = [
+            wider
+            for wider in self.grants
+            if not wider.depth or (wider.scope != body.scope and wider.depth < 8)
+        ]
+        wider_state = replace(self, grants=tuple(wider_grants))
         keys = list(keys)
         until = float("inf") if body.until is None else body.until
-        words = {"order": "resume", "approval": "approve"}
-        return bool(world.satisfied_grants("delegation", body.scope, keys)) and all(
+        action_by_role = {"order": "resume", "approval": "approve"}
+        return bool(wider_state.satisfied_grants("delegation", body.scope, keys)) and all(
             any(
-                body.members_max <= right.members and until <= right.until
-                for right in world.satisfied_grants(words.get(role, role), body.scope, keys)
+                body.members_max <= grant.members and until <= grant.until
+                for grant in wider_state.satisfied_grants(
+                    action_by_role.get(role, role), body.scope, keys
+                )
             )
             for role in body.roles
-            if role in {role for role, _ in TABLE.values()}  # another word gives nothing
+            if role
+            in {role for role, _ in AUTHORITY_TABLE.values()}  # Unknown roles grant nothing.
         )
 
     def find_broken_rule(self, body: StewardBody, keys: Iterable[str]) -> str | None:
-        """The rule that a document breaks under these signatures, or None."""
-        act = get_document_action(body)
+        """Return the id of the rule that the document breaks with these signers, or None."""
+        action = get_document_action(body)
         scope = get_document_scope(body)
         keys = list(keys)
-        if not all(self.may_sign(act, scope, key) for key in keys):
+        if not all(self.may_sign(action, scope, key) for key in keys):
             return "AUTH-4"
-        if self.expired and act not in ("halt", "pause"):
+        if self.expired and action not in ("halt", "pause"):
             return "ROOT-11"
-        enough = self.satisfied_grants(act, scope, keys)
-        if not enough:
+        satisfied = self.satisfied_grants(action, scope, keys)
+        if not satisfied:
             return "AUTH-16"
         if isinstance(body, Delegation) and not self.may_delegate(body, keys):
             return "AUTH-15"
-        if isinstance(body, Roster) and len(body.members) > max(r.members for r in enough):
+        if isinstance(body, Roster) and len(body.members) > max(
+            candidate.members for candidate in satisfied
+        ):
             return "AUTH-14"
         return None
 
@@ -126,23 +139,37 @@ def build_oracle_state(
     revoked: Sequence[Revocation] = (),
     now: int = AT,
 ) -> OracleState:
-    """AUTH-18: from the widest scope down, in each the highest version with a right to it."""
-    own = tuple(OracleGrant(r.role, r.scope, frozenset(r.keys), r.threshold) for r in root.roles)
-    void = frozenset((one.key, one.scope) for one in revoked)
-    over = root.until is not None and now - root.until > 2 * DAY
-    given: dict[str, list[OracleGrant]] = {}
-    for scope in COVERS:  # each stands after those that cover it
-        for one in sorted(signed, key=lambda one: (-one.delegation.version, one.digest)):
-            body = one.delegation
-            if body.scope != scope or scope in given:
+    """AUTH-18: apply the highest authorized delegation of each scope, widest scope first."""
+    root_grants = tuple(
+        OracleGrant(grant.role, grant.scope, frozenset(grant.keys), grant.threshold)
+        for grant in root.roles
+    )
+    revoked_keys = frozenset((document.key, document.scope) for document in revoked)
+    expired = root.until is not None and now - root.until > 2 * DAY
+    delegated: dict[str, list[OracleGrant]] = {}
+    for scope in COVERS:  # Each scope comes after the scopes that cover it.
+        for document in sorted(
+            signed, key=lambda document: (-document.delegation.version, document.digest)
+        ):
+            body = document.delegation
+            if body.scope != scope or scope in delegated:
                 continue
-            wider = [r for where, rs in given.items() if scope in COVERS[where] for r in rs]
+            wider = [
+                grant
+                for granted_scope, grants in delegated.items()
+                if scope in COVERS[granted_scope]
+                for grant in grants
+            ]
             for depth in range(8):
-                near = tuple(r for r in (*own, *wider) if r.depth <= depth)
-                if OracleState(near, void).may_delegate(body, one.keys):
-                    given[scope] = list(_delegated_grants(body, depth + 1, now))
+                reachable = tuple(grant for grant in (*root_grants, *wider) if grant.depth <= depth)
+                if OracleState(reachable, revoked_keys).may_delegate(body, document.keys):
+                    delegated[scope] = list(_delegated_grants(body, depth + 1, now))
                     break
-    return OracleState((*own, *(r for rs in given.values() for r in rs)), void, over)
+    return OracleState(
+        (*root_grants, *(grant for grants in delegated.values() for grant in grants)),
+        revoked_keys,
+        expired,
+    )
 
 
 def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[OracleGrant]:
@@ -150,18 +177,18 @@ def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[Oracle
         keys = frozenset(steward.key for steward in body.stewards)
         until = float("inf") if body.until is None else body.until
         for role in body.roles:
-            if role in {role for role, _ in TABLE.values()}:
+            if role in {role for role, _ in AUTHORITY_TABLE.values()}:
                 yield OracleGrant(
                     role, body.scope, keys, body.threshold, body.members_max, until, depth
                 )
 
 
 def is_authorized(state: OracleState, body: StewardBody, keys: Iterable[str]) -> bool:
-    """AUTH-17: whether the signers may sign it now; keys without a right do no harm here."""
+    """AUTH-17: check whether the keys may sign the document now, ignoring unauthorized keys."""
     keys = list(keys)
-    enough = state.satisfied_grants(get_document_action(body), get_document_scope(body), keys)
+    satisfied = state.satisfied_grants(get_document_action(body), get_document_scope(body), keys)
     if isinstance(body, Delegation):
-        return bool(enough) and state.may_delegate(body, keys)
+        return bool(satisfied) and state.may_delegate(body, keys)
     if isinstance(body, Roster):
-        return any(len(body.members) <= right.members for right in enough)
-    return bool(enough)
+        return any(len(body.members) <= grant.members for grant in satisfied)
+    return bool(satisfied)

@@ -1,4 +1,4 @@
-"""Steward documents over random damage and random content: only a steward's own words count."""
+"""Property tests for steward documents: only unmodified documents from authorized keys verify."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from soma_protocol.governance.verify import (
     verify_first_root,
     verify_head,
     verify_marker,
-    verify_non_root_document,
 )
 from soma_protocol.signing import Signer, sign_envelope
+from tests.support.protocol_checks import verify_non_root_document
 from tests.support.samples import (
     CHARTER,
     CORE,
@@ -40,89 +40,91 @@ from tests.support.strategies import (
     mutated_bytes,
 )
 
-STEWARDS = ("charter", "roster", "order")
-OPEN: dict[str, Any] = {
-    **{name: lambda data: verify_non_root_document(data, TRUST) for name in STEWARDS},
+STEWARD_DOCUMENTS = ("charter", "roster", "order")
+VERIFIERS: dict[str, Any] = {
+    **{name: lambda data: verify_non_root_document(data, TRUST) for name in STEWARD_DOCUMENTS},
     "root": lambda data: verify_first_root(data, NETWORK),
     "head": lambda data: verify_head(data, TRUST),
 }
 
 
-def tried(name: str, data: bytes) -> tuple[Any, str | None]:
-    return capture_rule_error(lambda: OPEN[name](data))
+def try_verify(name: str, data: bytes) -> tuple[Any, str | None]:
+    return capture_rule_error(lambda: VERIFIERS[name](data))
 
 
-@given(st.sampled_from(sorted(OPEN)), st.data())
-def test_touched_documents_are_refused(name: str, data: st.DataObject) -> None:
-    """AUTH-5, AUTH-6, HEAD-2: whatever was changed; no other exception comes out."""
+@given(st.sampled_from(sorted(VERIFIERS)), st.data())
+def test_modified_document_is_rejected_with_rule_error(name: str, data: st.DataObject) -> None:
+    """AUTH-5, AUTH-6, HEAD-2."""
     bad = data.draw(mutated_bytes(DOCUMENTS[name]))
-    found, rule = tried(name, bad)
-    assert (found is None) == (rule is not None) == (bad != DOCUMENTS[name])
+    verified, rule = try_verify(name, bad)
+    assert (verified is None) == (rule is not None) == (bad != DOCUMENTS[name])
 
 
-def test_every_bit_counts() -> None:
-    """AUTH-5, AUTH-6, HEAD-2: all single-bit changes, one after the other."""
-    for name in OPEN:
+def test_flipping_a_bit_in_any_byte_is_rejected() -> None:
+    """AUTH-5, AUTH-6, HEAD-2."""
+    for name in VERIFIERS:
         good = DOCUMENTS[name]
-        assert tried(name, good)[0] is not None
-        for at in range(len(good)):
-            bit = 1 << at % 8
-            bad = good[:at] + bytes((good[at] ^ bit,)) + good[at + 1 :]
-            assert tried(name, bad)[0] is None
+        assert try_verify(name, good)[0] is not None
+        for offset in range(len(good)):
+            bit = 1 << offset % 8
+            bad = good[:offset] + bytes((good[offset] ^ bit,)) + good[offset + 1 :]
+            assert try_verify(name, bad)[0] is None
 
 
 @given(mutated_bytes(MARKER_DATA))
-def test_a_touched_marker_shows_the_same_root_or_none(bad: bytes) -> None:
-    """ROOT-2, ROOT-4: the hint may lie, the root cannot."""
-    found, rule = capture_rule_error(lambda: verify_marker(bad, NETWORK))
-    if found is None:
+def test_modified_marker_yields_same_root_or_is_rejected(bad: bytes) -> None:
+    """ROOT-2, ROOT-4: the marker's cluster hint is unsigned, but its root is not."""
+    verified, rule = capture_rule_error(lambda: verify_marker(bad, NETWORK))
+    if verified is None:
         assert rule is not None
     else:
-        assert found[1].digest == NETWORK
-        assert found[1].body == ROOT
+        assert verified[1].digest == NETWORK
+        assert verified[1].body == ROOT
 
 
 signers = st.sampled_from([STEWARD, DEPUTY, CORE, LIBRARIAN, STRANGER])
 
 
 @given(st.sampled_from([CHARTER, ROSTER, HALT]), signers, signers)
-def test_only_the_table_decides(body: Any, first: Signer, second: Signer) -> None:
-    """AUTH-4, AUTH-6: document and head under every pair of keys; one steward signs both."""
+def test_document_and_head_must_be_signed_by_same_authorized_key(
+    body: Any, first: Signer, second: Signer
+) -> None:
+    """AUTH-4, AUTH-6."""
     value = decode(sign_document(body, NETWORK, first))
     value["head"] = decode(sign_document(body, NETWORK, second))["head"]
-    found, rule = capture_rule_error(lambda: verify_non_root_document(encode(value), TRUST))
-    right = {STEWARD.key, DEPUTY.key} if body is HALT else {STEWARD.key}
-    assert (found is not None) == (first.key in right and first.key == second.key)
-    if first.key not in right:
+    verified, rule = capture_rule_error(lambda: verify_non_root_document(encode(value), TRUST))
+    authorized = {STEWARD.key, DEPUTY.key} if body is HALT else {STEWARD.key}
+    assert (verified is not None) == (first.key in authorized and first.key == second.key)
+    if first.key not in authorized:
         assert rule == "AUTH-4"
 
 
 @given(st.sampled_from([CHARTER, ROSTER, HALT]), hashes)
-def test_a_document_counts_in_its_own_network_only(body: Any, network: str) -> None:
-    """AUTH-2: under the very same stewards."""
+def test_document_of_another_network_is_rejected(body: Any, network: str) -> None:
+    """AUTH-2: this holds even if both networks have the same stewards."""
     data = sign_document(body, NETWORK, STEWARD)
-    found, rule = capture_rule_error(
+    verified, rule = capture_rule_error(
         lambda: verify_non_root_document(data, replace(TRUST, network=network))
     )
-    assert (found is None) == (rule == "AUTH-2") == (network != NETWORK)
+    assert (verified is None) == (rule == "AUTH-2") == (network != NETWORK)
 
 
-@given(st.sampled_from([*STEWARDS, "root"]), canonical_objects, canonical_values)
-def test_whatever_a_steward_signs_is_read_or_refused(
-    name: str, said: dict[str, Any], head: Any
+@given(st.sampled_from([*STEWARD_DOCUMENTS, "root"]), canonical_objects, canonical_values)
+def test_malformed_document_signed_by_steward_raises_only_rule_error(
+    name: str, body: dict[str, Any], head: Any
 ) -> None:
-    """AUTH-1, ROOT-1: a steward's slip raises nothing else."""
-    said = {member: value for member, value in said.items() if member != "type"}
-    data = sign_envelope(f"soma/{name}/1", said, [STEWARD], rest={"head": head})
-    found, rule = tried(name, data)
-    assert found is None
+    """AUTH-1, ROOT-1."""
+    body = {member: value for member, value in body.items() if member != "type"}
+    data = sign_envelope(f"soma/{name}/1", body, [STEWARD], rest={"head": head})
+    verified, rule = try_verify(name, data)
+    assert verified is None
     assert rule is not None
 
 
-@given(st.sampled_from(sorted(OPEN)), canonical_objects)
-def test_members_beside_what_is_signed_change_nothing(name: str, more: dict[str, Any]) -> None:
-    """ENV-3: nothing rides along unsigned."""
+@given(st.sampled_from(sorted(VERIFIERS)), canonical_objects)
+def test_unsigned_extra_fields_are_rejected(name: str, extra: dict[str, Any]) -> None:
+    """ENV-3."""
     value = decode(DOCUMENTS[name])
-    found, rule = tried(name, encode({**more, **value}))
-    assert (found is not None) == (more.keys() <= value.keys())
+    verified, rule = try_verify(name, encode({**extra, **value}))
+    assert (verified is not None) == (extra.keys() <= value.keys())
     assert rule in (None, "ENV-3", "CANON-5")

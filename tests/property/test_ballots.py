@@ -1,6 +1,7 @@
-"""Votes under chance: any order of delivery, partial views, and adversaries who say everything.
+"""Randomized voting tests with any delivery order, partial views and equivocating voters.
 
-Signatures are left out where they are not what is tested: a `Cast` is one that verified.
+Ballots carry a dummy signature unless signatures are under test, since a `SignedBallot` is assumed
+to be verified.
 """
 
 from __future__ import annotations
@@ -44,178 +45,193 @@ CHOICES = [Choice(str(n) * 64, f"value {n}") for n in range(3)]
 SLOTS = [Slot("pace", 3, DIGEST, version) for version in (1, 2)]
 
 
-def electors(count: int) -> Electorate:
+def make_electorate(count: int) -> Electorate:
     names = tuple(f"p{n:02}" for n in range(count))
     keys = tuple((f"key {name}",) for name in names)
     by_key = {f"key {name}": name for name in names}
     return Electorate(3, DIGEST, names, keys, by_key)
 
 
-def said(who: int, choice: Choice, yes: bool = True, slot: Slot = SLOTS[0]) -> SignedBallot:
-    return SignedBallot(slot, choice, yes, f"key p{who:02}", SIG)
+def make_ballot(
+    voter: int, choice: Choice, yes: bool = True, slot: Slot = SLOTS[0]
+) -> SignedBallot:
+    return SignedBallot(slot, choice, yes, f"key p{voter:02}", SIG)
 
 
-def random_ballots(dice: random.Random, count: int, cheaters: int) -> list[SignedBallot]:
-    """Some vote honestly, one choice a slot; the first `cheaters` say whatever comes to mind."""
+def make_random_ballots(rng: random.Random, count: int, cheaters: int) -> list[SignedBallot]:
+    """Return honest ballots (one choice per slot), and arbitrary ones for the first `cheaters`."""
     ballots = []
-    for slot, who in product(SLOTS, range(count + 1)):  # the last is a stranger
-        if who < cheaters:
+    for slot, voter in product(SLOTS, range(count + 1)):  # The last voter is not a member.
+        if voter < cheaters:
             ballots += [
-                said(who, dice.choice(CHOICES), dice.random() < 0.7, slot)
-                for _ in range(dice.randrange(4))
+                make_ballot(voter, rng.choice(CHOICES), rng.random() < 0.7, slot)
+                for _ in range(rng.randrange(4))
             ]
-        elif dice.random() < 0.9:
-            chosen = dice.choice(CHOICES)
-            ballots.append(said(who, chosen, True, slot))
-            ballots += [said(who, c, False, slot) for c in CHOICES if c != chosen]
+        elif rng.random() < 0.9:
+            chosen = rng.choice(CHOICES)
+            ballots.append(make_ballot(voter, chosen, True, slot))
+            ballots += [make_ballot(voter, c, False, slot) for c in CHOICES if c != chosen]
     return ballots
 
 
-def test_the_tally_is_the_same_in_any_order_of_delivery() -> None:
-    """VOTE-10: in the check 10,000 orders, with repetitions and late ballots."""
-    dice = random.Random(7)
-    void = 0
-    certified = 0
+def test_tally_is_independent_of_delivery_order() -> None:
+    """VOTE-10: the full check tries 10,000 orders, including duplicate ballots."""
+    rng = random.Random(7)
+    disqualified_runs = 0
+    certified_runs = 0
     for _ in range(100):
-        count = dice.randrange(1, 12)
-        known = electors(count)
-        ballots = random_ballots(dice, count, dice.randrange(count + 1))
+        count = rng.randrange(1, 12)
+        electorate = make_electorate(count)
+        ballots = make_random_ballots(rng, count, rng.randrange(count + 1))
         expected = [
             (
-                tally_ballots(known, s, ballots),
-                build_certificate(known, s, ballots),
-                find_double_votes(known, s, ballots),
+                tally_ballots(electorate, slot, ballots),
+                build_certificate(electorate, slot, ballots),
+                find_double_votes(electorate, slot, ballots),
             )
-            for s in SLOTS
+            for slot in SLOTS
         ]
-        void += any(counted.disqualified for counted, _, _ in expected)
-        certified += any(made is not None for _, made, _ in expected)
+        disqualified_runs += any(tally.disqualified for tally, _, _ in expected)
+        certified_runs += any(certificate is not None for _, certificate, _ in expected)
         for _ in range(ORDERS // 100):
-            order = ballots + dice.choices(ballots, k=5) if ballots else []
-            dice.shuffle(order)
+            order = ballots + rng.choices(ballots, k=5) if ballots else []
+            rng.shuffle(order)
             held: set[SignedBallot] = set()
             for ballot in order:
                 held.add(ballot)
-            found = [
+            actual = [
                 (
-                    tally_ballots(known, s, held),
-                    build_certificate(known, s, held),
-                    find_double_votes(known, s, order),
+                    tally_ballots(electorate, slot, held),
+                    build_certificate(electorate, slot, held),
+                    find_double_votes(electorate, slot, order),
                 )
-                for s in SLOTS
+                for slot in SLOTS
             ]
-            assert found == expected
-    assert void > 30
-    assert certified > 5
+            assert actual == expected
+    assert disqualified_runs > 30
+    assert certified_runs > 5
 
 
-def test_the_more_keys_are_lost_the_fewer_yes_count() -> None:
-    """VOTE-19: so what a compromise changes is taken back by no other one, and void stays void."""
-    dice = random.Random(13)
+def test_compromising_more_keys_never_adds_yes_votes() -> None:
+    """VOTE-19: a further compromise never undoes the effect of an earlier one."""
+    rng = random.Random(13)
     undone = 0
     for _ in range(2_000):
-        count = dice.randrange(1, 10)
-        known = electors(count)
-        ballots = random_ballots(dice, count, dice.randrange(count // 3 + 1))
-        ballots += [said(who, CHOICES[0]) for who in range(count) if dice.random() < 0.7]
-        keys = list(known.name_by_key)
-        lost = set(dice.sample(keys, dice.randrange(count)))
-        more = lost | {dice.choice(keys)}
-        before, after = (tally_ballots(known, SLOTS[0], ballots, some) for some in (lost, more))
+        count = rng.randrange(1, 10)
+        electorate = make_electorate(count)
+        ballots = make_random_ballots(rng, count, rng.randrange(count // 3 + 1))
+        ballots += [
+            make_ballot(voters, CHOICES[0]) for voters in range(count) if rng.random() < 0.7
+        ]
+        keys = list(electorate.name_by_key)
+        lost = set(rng.sample(keys, rng.randrange(count)))
+        more_lost = lost | {rng.choice(keys)}
+        before, after = (
+            tally_ballots(electorate, SLOTS[0], ballots, compromised)
+            for compromised in (lost, more_lost)
+        )
         assert before.disqualified == after.disqualified
-        assert all(who <= before.yes[choice] for choice, who in after.yes.items())
-        made = [build_certificate(known, SLOTS[0], ballots, some) for some in (lost, more)]
-        assert made[0] is not None or made[1] is None
-        undone += made[0] is not None and made[1] is None
+        assert all(voters <= before.yes[choice] for choice, voters in after.yes.items())
+        certificates = [
+            build_certificate(electorate, SLOTS[0], ballots, compromised)
+            for compromised in (lost, more_lost)
+        ]
+        assert certificates[0] is not None or certificates[1] is None
+        undone += certificates[0] is not None and certificates[1] is None
     assert undone > 50
 
 
-def test_readers_in_any_order_end_with_the_same() -> None:
-    """VOTE-10: who certifies early and who late, and who hears of a cheat or a no when."""
-    dice = random.Random(11)
+def test_readers_reach_same_decision_in_any_order() -> None:
+    """VOTE-10: it does not matter when a reader certifies, or learns of a double vote or denial."""
+    rng = random.Random(11)
     agreed = 0
     for _ in range(READINGS):
-        count = dice.randrange(1, 10)
-        known = electors(count)
-        cheaters = dice.randrange(0, count // 3 + 1)
-        ballots = random_ballots(dice, count, cheaters) + [
-            said(who, CHOICES[0]) for who in range(count) if dice.random() < 0.5
+        count = rng.randrange(1, 10)
+        electorate = make_electorate(count)
+        cheaters = rng.randrange(0, count // 3 + 1)
+        ballots = make_random_ballots(rng, count, cheaters) + [
+            make_ballot(voter, CHOICES[0]) for voter in range(count) if rng.random() < 0.5
         ]
-        denied = {c.proposal for c in CHOICES if dice.random() < 0.2}
+        denied = {c.proposal for c in CHOICES if rng.random() < 0.2}
         published: set[tuple[Slot, Choice]] = set()
         for _reader in range(5):
-            dice.shuffle(ballots)
+            rng.shuffle(ballots)
             held: list[SignedBallot] = []
             for ballot in ballots:
                 held.append(ballot)
-                made = build_certificate(known, ballot.slot, held)
-                if made is not None:
-                    published.add((ballot.slot, get_choice(made)))
+                certificate = build_certificate(electorate, ballot.slot, held)
+                if certificate is not None:
+                    published.add((ballot.slot, get_choice(certificate)))
         outcomes = set()
         for _reader in range(5):
-            heard = [one for one in published for _ in range(dice.randrange(1, 3))]
-            dice.shuffle(heard)
+            heard = [decision for decision in published for _ in range(rng.randrange(1, 3))]
+            rng.shuffle(heard)
             outcomes.add(find_effective_decision(resolve_decisions(heard, denied), "pace", 3))
         assert len(outcomes) == 1
         agreed += outcomes != {None}
     assert agreed > READINGS // 10
 
 
-def certified(known: Electorate, view: list[SignedBallot]) -> set[Choice]:
-    made = build_certificate(known, SLOTS[0], view)
-    return set() if made is None else {get_choice(made)}
+def get_certified_choices(electorate: Electorate, view: list[SignedBallot]) -> set[Choice]:
+    certificate = build_certificate(electorate, SLOTS[0], view)
+    return set() if certificate is None else {get_choice(certificate)}
 
 
-def attack(dice: random.Random, count: int, cheaters: int) -> set[Choice]:
-    """What readers certify to whom cheaters say different things, and whom nobody tells all."""
-    known = electors(count)
-    honest = [said(who, dice.choice(CHOICES[:2])) for who in range(cheaters, count)]
-    found: set[Choice] = set()
+def run_equivocation_attack(rng: random.Random, count: int, cheaters: int) -> set[Choice]:
+    """Return the choices certified by readers with partial views and conflicting ballots."""
+    electorate = make_electorate(count)
+    honest = [make_ballot(voter, rng.choice(CHOICES[:2])) for voter in range(cheaters, count)]
+    choices: set[Choice] = set()
     for _reader in range(6):
-        told = dice.choice(CHOICES)
-        view = [b for b in honest if dice.random() < dice.choice((0.5, 0.9, 1.0))]
-        view += [said(who, told) for who in range(cheaters)]
-        if dice.random() < 0.3:
+        shown_choice = rng.choice(CHOICES)
+        view = [b for b in honest if rng.random() < rng.choice((0.5, 0.9, 1.0))]
+        view += [make_ballot(voter, shown_choice) for voter in range(cheaters)]
+        if rng.random() < 0.3:
             view += [
-                said(who, dice.choice(CHOICES), dice.random() < 0.5) for who in range(cheaters)
+                make_ballot(voter, rng.choice(CHOICES), rng.random() < 0.5)
+                for voter in range(cheaters)
             ]
-        dice.shuffle(view)
+        rng.shuffle(view)
         for size in range(len(view) + 1):
-            found |= certified(known, view[:size])
-    return found
+            choices |= get_certified_choices(electorate, view[:size])
+    return choices
 
 
-def test_never_two_certificates_while_fewer_than_a_third_cheat() -> None:
-    """VOTE-10, VOTE-16: equivocators tell every reader something else; 0 pairs."""
-    dice = random.Random(13)
+def test_conflicting_certificates_are_impossible_with_under_a_third_cheating() -> None:
+    """VOTE-10, VOTE-16."""
+    rng = random.Random(13)
     outcomes = [0, 0, 0]
     for _ in range(ORDERS):
-        count = dice.randrange(1, 14)
+        count = rng.randrange(1, 14)
         cheaters = (count - 1) // 3
         assert 3 * cheaters < count
-        outcomes[min(len(attack(dice, count, cheaters)), 2)] += 1
+        outcomes[min(len(run_equivocation_attack(rng, count, cheaters)), 2)] += 1
     assert outcomes[2] == 0
     assert outcomes[1] > ORDERS // 10
 
 
-def test_with_a_third_there_are_two() -> None:
-    """VOTE-16: so the bound is sharp, and the attack above is one."""
-    dice = random.Random(17)
+def test_conflicting_certificates_occur_with_a_third_cheating() -> None:
+    """VOTE-16: the bound is tight, which also shows that the simulated attack works."""
+    rng = random.Random(17)
     pairs = 0
     for count in (3, 6, 9, 12):
         for _ in range(200):
-            pairs += len(attack(dice, count, count // 3)) > 1
+            pairs += len(run_equivocation_attack(rng, count, count // 3)) > 1
     assert pairs > 50
 
 
-def test_two_certificates_share_a_third_of_signers() -> None:
-    """VOTE-16: whoever holds two can name those who signed both, of any number of members."""
+def test_conflicting_certificates_share_a_third_of_signers() -> None:
+    """VOTE-16: two certificates therefore identify the double voters."""
     for count in range(1, 60):
-        known = electors(count)
-        needed = known.quorum
-        first = build_certificate(known, SLOTS[0], [said(who, CHOICES[0]) for who in range(needed)])
+        electorate = make_electorate(count)
+        needed = electorate.quorum
+        first = build_certificate(
+            electorate, SLOTS[0], [make_ballot(voter, CHOICES[0]) for voter in range(needed)]
+        )
         rest = range(count - needed, count)
-        second = build_certificate(known, SLOTS[0], [said(who, CHOICES[1]) for who in rest])
+        second = build_certificate(
+            electorate, SLOTS[0], [make_ballot(voter, CHOICES[1]) for voter in rest]
+        )
         assert first is not None
         assert second is not None
         both = set(range(needed)) & set(rest)
@@ -225,51 +241,51 @@ def test_two_certificates_share_a_third_of_signers() -> None:
 SIGNERS = [Signer(bytes((n,)) * 32) for n in range(1, 6)]
 
 
-def real_electors() -> Electorate:
+def make_electorate_with_real_keys() -> Electorate:
     names = tuple(f"p{n}" for n in range(5))
     keys = tuple((signer.key,) for signer in SIGNERS)
     by_key = {signer.key: name for signer, name in zip(SIGNERS, names, strict=True)}
     return Electorate(3, DIGEST, names, keys, by_key)
 
 
-REAL = [
+SIGNED_BALLOTS = [
     verify_vote(cast_vote(SLOTS[0], CHOICES[0], True, NETWORK, signer), NETWORK)
     for signer in SIGNERS
 ]
-BALLOT = encode_ballot(REAL[0], NETWORK)
-CERTIFICATE = build_certificate(real_electors(), SLOTS[0], REAL)
+BALLOT = encode_ballot(SIGNED_BALLOTS[0], NETWORK)
+CERTIFICATE = build_certificate(make_electorate_with_real_keys(), SLOTS[0], SIGNED_BALLOTS)
 
 
 @given(at=st.integers(0, len(BALLOT) - 1), byte=st.integers(0, 255))
-def test_a_mutated_ballot_is_none(at: int, byte: int) -> None:
-    """VOTE-1 to VOTE-3: 0 accepted."""
+def test_modified_ballot_is_rejected(at: int, byte: int) -> None:
+    """VOTE-1 to VOTE-3."""
     mutated = BALLOT[:at] + bytes((byte,)) + BALLOT[at + 1 :]
     if mutated == BALLOT:
         return
     try:
-        opened = verify_ballot(mutated, NETWORK)
+        verified = verify_ballot(mutated, NETWORK)
     except RuleError:
         return
-    raise AssertionError(f"accepted: {opened}")
+    raise AssertionError(f"accepted: {verified}")
 
 
 @given(data=st.data())
-def test_a_mutated_certificate_is_none(data: st.DataObject) -> None:
-    """VOTE-5 to VOTE-8: 0 accepted, and nothing but a RuleError is raised."""
+def test_modified_certificate_is_rejected(data: st.DataObject) -> None:
+    """VOTE-5 to VOTE-8."""
     assert CERTIFICATE is not None
-    said = {name: getattr(CERTIFICATE, name) for name in field_names(Certificate)}
-    name = data.draw(st.sampled_from(sorted(said)))
-    if isinstance(said[name], int):
-        said[name] = data.draw(st.integers(0, 9))
+    fields = {name: getattr(CERTIFICATE, name) for name in field_names(Certificate)}
+    name = data.draw(st.sampled_from(sorted(fields)))
+    if isinstance(fields[name], int):
+        fields[name] = data.draw(st.integers(0, 9))
     else:
-        at = data.draw(st.integers(0, len(said[name]) - 1))
-        message = data.draw(st.sampled_from("0aA_-zZ9"))
-        said[name] = said[name][:at] + message + said[name][at + 1 :]
-    mutated = Certificate(**said)
+        at = data.draw(st.integers(0, len(fields[name]) - 1))
+        char = data.draw(st.sampled_from("0aA_-zZ9"))
+        fields[name] = fields[name][:at] + char + fields[name][at + 1 :]
+    mutated = Certificate(**fields)
     if mutated == CERTIFICATE:
         return
     try:
-        verify_certificate(mutated, NETWORK, real_electors())
+        verify_certificate(mutated, NETWORK, make_electorate_with_real_keys())
     except RuleError:
         return
     raise AssertionError(f"accepted: {mutated}")

@@ -1,4 +1,4 @@
-"""Whatever is opened says the same with a memory as without, the second time, too."""
+"""The verification cache never changes a result."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support import samples
 from tests.support.strategies import mutated_bytes
 
 ROSTER = verify.sign_document(samples.ROSTER, samples.NETWORK, samples.STEWARD)
-FORMS: list[tuple[Callable[..., Any], bytes, tuple[Any, ...]]] = [
+VERIFY_CASES: list[tuple[Callable[..., Any], bytes, tuple[Any, ...]]] = [
     (
         verify_heartbeat,
         peer_documents.sign_peer_document(samples.HEARTBEAT, samples.CORE),
@@ -40,50 +40,52 @@ FORMS: list[tuple[Callable[..., Any], bytes, tuple[Any, ...]]] = [
     (verify_page, samples.make_page().data, ()),
     (verify.verify_first_root, samples.ROOT_DATA, ()),
     (verify.verify_head, samples.make_signed_head(samples.ROSTER), ()),
-    (verify.verify_non_root_document, ROSTER, ()),
+    (verify.verify_document, ROSTER, ()),
     (verify_marker, build_marker(samples.CLUSTER, samples.ROOT_DATA), ()),
 ]
-WORDS = {"author": samples.AUTHOR, "reader": samples.RECIPIENT}
+PRINCIPALS = {"author": samples.AUTHOR, "reader": samples.RECIPIENT}
 
 
-def arguments(function: Callable[..., Any], more: tuple[Any, ...]) -> tuple[Any, ...]:
-    if function in (verify.verify_head, verify.verify_non_root_document):
+def build_arguments(function: Callable[..., Any], extra_args: tuple[Any, ...]) -> tuple[Any, ...]:
+    if function in (verify.verify_head, verify.verify_document):
         return (samples.TRUST,)
-    return (samples.NETWORK, *(WORDS.get(word, word) for word in more))
+    return (samples.NETWORK, *(PRINCIPALS.get(arg, arg) for arg in extra_args))
 
 
-def said(function: Callable[..., Any], data: bytes, more: tuple[Any, ...]) -> object:
+def call_and_describe(function: Callable[..., Any], data: bytes, args: tuple[Any, ...]) -> object:
     try:
-        return repr(function(data, *more))
+        return repr(function(data, *args))
     except RuleError as error:
         return (error.rule, error.reason)
 
 
 @pytest.mark.parametrize(
-    ("function", "good", "more"), FORMS, ids=[function.__name__ for function, *_ in FORMS]
+    ("function", "good", "extra_args"),
+    VERIFY_CASES,
+    ids=[function.__name__ for function, *_ in VERIFY_CASES],
 )
 @given(data=st.data())
-def test_a_memory_changes_no_answer(
-    function: Callable[..., Any], good: bytes, more: tuple[Any, ...], data: st.DataObject
+def test_cached_and_uncached_verification_agree(
+    function: Callable[..., Any], good: bytes, extra_args: tuple[Any, ...], data: st.DataObject
 ) -> None:
-    """ENV-8: remembered or not, the same bytes open or break the same rule."""
-    asked = data.draw(st.just(good) | mutated_bytes(good))
-    others = arguments(function, more)
-    plain = said(function, asked, others)
+    """ENV-8."""
+    document = data.draw(st.just(good) | mutated_bytes(good))
+    args = build_arguments(function, extra_args)
+    uncached = call_and_describe(function, document, args)
     with enable_cache(100):
-        assert [said(function, asked, others) for _ in range(2)] == [plain] * 2
+        assert [call_and_describe(function, document, args) for _ in range(2)] == [uncached] * 2
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary(), st.data())
-def test_what_was_signed_here_verifies_and_nothing_else(
+def test_cache_of_own_signatures_accepts_no_modified_signature(
     seed: bytes, body: bytes, data: st.DataObject
 ) -> None:
-    """SIG-1: who signed need not verify; what he did not sign is verified all the same."""
+    """SIG-1: a signer skips verifying its own signature, but verifies every other one."""
     message = pre_auth_encode("soma/page/1", body)
     with enable_cache(100):
         signer = Signer(seed)
         signature = signer.sign(message)
         assert verify_signature(signer.public, message, signature)
         bad = data.draw(mutated_bytes(signature))
-        told = verify_signature(signer.public, message, bad)
-    assert told == verify_signature(signer.public, message, bad) == (bad == signature)
+        cached_result = verify_signature(signer.public, message, bad)
+    assert cached_result == verify_signature(signer.public, message, bad) == (bad == signature)

@@ -1,4 +1,4 @@
-"""Canonical JSON over random values, random bytes and damaged documents."""
+"""Property tests for canonical JSON with random values, random bytes and corrupted documents."""
 
 from __future__ import annotations
 
@@ -18,44 +18,44 @@ from tests.support.strategies import (
 
 
 @given(canonical_values)
-def test_bytes_are_those_of_rfc_8785(value: Json) -> None:
-    """CANON-6: under our restrictions orjson writes what the reference implementation writes."""
+def test_encoding_matches_rfc_8785_reference(value: Json) -> None:
+    """CANON-6."""
     assert encode(value) == rfc8785.dumps(value)
 
 
 @given(canonical_values)
-def test_decode_gives_back_what_was_encoded(value: Json) -> None:
-    """CANON-6: every value has a spelling that is accepted, and it says the same value."""
-    again = decode(encode(value))
-    assert again == value
-    assert encode(again) == encode(value)
+def test_decode_inverts_encode(value: Json) -> None:
+    """CANON-6."""
+    decoded = decode(encode(value))
+    assert decoded == value
+    assert encode(decoded) == encode(value)
 
 
 @given(st.data(), canonical_values)
-def test_order_of_insertion_does_not_matter(data: st.DataObject, value: Json) -> None:
-    """CANON-6: one value, one spelling."""
+def test_encoding_is_independent_of_key_order(data: st.DataObject, value: Json) -> None:
+    """CANON-6."""
     assert encode(data.draw(with_shuffled_keys(value))) == encode(value)
 
 
 @given(st.data(), canonical_values)
-def test_damaged_documents_are_refused_or_canonical(data: st.DataObject, value: Json) -> None:
-    """CANON-1 to CANON-6: decode raises nothing but RuleError, and accepts canonical bytes only."""
-    _refused_or_canonical(data.draw(mutated_bytes(encode(value))))
+def test_corrupted_document_is_rejected_or_canonical(data: st.DataObject, value: Json) -> None:
+    """CANON-1 to CANON-6."""
+    _assert_rejected_or_canonical(data.draw(mutated_bytes(encode(value))))
 
 
 @given(st.binary())
-def test_random_bytes_are_refused_or_canonical(data: bytes) -> None:
-    """CANON-1: decode raises nothing but RuleError on any bytes."""
-    _refused_or_canonical(data)
+def test_random_bytes_are_rejected_or_canonical(data: bytes) -> None:
+    """CANON-1."""
+    _assert_rejected_or_canonical(data)
 
 
 @given(st.text('{}[]:,"0123456789.eE+- \\unatrlfse', max_size=30))
-def test_random_json_like_texts_are_refused_or_canonical(text: str) -> None:
-    """CANON-1 to CANON-6: the same, nearer to JSON."""
-    _refused_or_canonical(text.encode())
+def test_json_like_text_is_rejected_or_canonical(text: str) -> None:
+    """CANON-1 to CANON-6."""
+    _assert_rejected_or_canonical(text.encode())
 
 
-def _refused_or_canonical(data: bytes) -> None:
+def _assert_rejected_or_canonical(data: bytes) -> None:
     value, rule = capture_rule_error(lambda: decode(data))
     if rule is None:
         assert rfc8785.dumps(value) == data
@@ -64,33 +64,33 @@ def _refused_or_canonical(data: bytes) -> None:
 
 
 @given(st.binary(max_size=70))
-def test_base64_goes_there_and_back(data: bytes) -> None:
-    """CANON-7: the spelling that is written is the one that is read."""
+def test_base64_round_trips(data: bytes) -> None:
+    """CANON-7."""
     assert decode_base64(encode_base64(data), len(data)) == data
 
 
 @given(st.binary(min_size=1, max_size=40), st.data())
-def test_only_one_base64_spelling_is_accepted(raw: bytes, data: st.DataObject) -> None:
-    """CANON-7: no other text stands for the same bytes."""
-    right = encode_base64(raw)
-    other = data.draw(mutated_bytes(right.encode())).decode("latin-1")
-    found, rule = capture_rule_error(lambda: decode_base64(other, len(raw)))
-    assert (found == raw) == (other == right)
+def test_only_one_base64_encoding_is_accepted(raw: bytes, data: st.DataObject) -> None:
+    """CANON-7."""
+    encoded = encode_base64(raw)
+    other = data.draw(mutated_bytes(encoded.encode())).decode("latin-1")
+    decoded, rule = capture_rule_error(lambda: decode_base64(other, len(raw)))
+    assert (decoded == raw) == (other == encoded)
     assert rule in (None, "CANON-7")
 
 
 @given(st.text(), st.integers(0, 70))
-def test_any_text_is_refused_or_the_spelling(text: str, length: int) -> None:
-    """CANON-7: unb64 raises nothing but RuleError on any text."""
-    found, rule = capture_rule_error(lambda: decode_base64(text, length))
-    if found is None:
+def test_arbitrary_text_is_rejected_or_canonical_base64(text: str, length: int) -> None:
+    """CANON-7."""
+    decoded, rule = capture_rule_error(lambda: decode_base64(text, length))
+    if decoded is None:
         assert rule == "CANON-7"
     else:
-        assert encode_base64(found) == text
+        assert encode_base64(decoded) == text
 
 
-def test_the_oracle_would_notice() -> None:
-    """The reference tells spellings apart, so the comparisons above can fail."""
+def test_reference_encoder_normalizes_and_rejects_input() -> None:
+    """The comparisons with the reference encoder would be meaningless otherwise."""
     assert rfc8785.dumps({"b": 1, "a": "\u007f\n"}) == b'{"a":"\x7f\\n","b":1}'
     with pytest.raises(rfc8785.IntegerDomainError):
         rfc8785.dumps(2**53)

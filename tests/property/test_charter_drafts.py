@@ -1,4 +1,4 @@
-"""Drafts of charters: what is written is read again, and nothing that is written raises."""
+"""Property tests for charter drafts: TOML round-trips, and bad input raises only `UsageError`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ budgets = st.builds(Budget, what=words, amount=st.integers(0, limits.int_abs_max
 votables = st.builds(VotableKey, key=words, cluster=clusters, roster=positive)
 
 
-def several(part: st.SearchStrategy[Any], key: Any = None) -> st.SearchStrategy[tuple[Any, ...]]:
+def small_tuples(
+    part: st.SearchStrategy[Any], key: Any = None
+) -> st.SearchStrategy[tuple[Any, ...]]:
     return st.lists(part, max_size=4, unique_by=key).map(tuple)
 
 
@@ -38,34 +40,34 @@ charters = st.builds(
     scope=st.just("*") | clusters | st.builds("{}@{}".format, names, clusters),
     version=positive,
     at=st.just(0),
-    goals=several(goals, lambda goal: goal.id),
-    values=several(lines),
-    policy=several(rules),
-    budgets=several(budgets),
-    votable=several(votables, lambda one: (one.cluster, one.key)),
+    goals=small_tuples(goals, lambda goal: goal.id),
+    values=small_tuples(lines),
+    policy=small_tuples(rules),
+    budgets=small_tuples(budgets),
+    votable=small_tuples(votables, lambda one: (one.cluster, one.key)),
 )
 
 
 @given(charters)
-def test_what_is_written_is_read_again(charter: Charter) -> None:
+def test_rendered_charter_round_trips(charter: Charter) -> None:
     draft = render_charter(charter)
-    read_again = parse_draft(draft)
+    parsed = parse_draft(draft)
     assert (
         Charter(
             network=NETWORK,
-            scope=read_again.scope or "",
-            version=read_again.replaces or 0,
+            scope=parsed.scope or "",
+            version=parsed.replaces or 0,
             at=0,
-            **read_again.sections,
+            **parsed.sections,
         )
         == charter
     )
     assert all(char.isprintable() or char == "\n" for char in draft)
-    assert parse_draft(draft.replace("\n", "\r\n")) == read_again, "as editors on Windows write it"
+    assert parse_draft(draft.replace("\n", "\r\n")) == parsed, "CRLF line endings must parse"
 
 
 @given(charters)
-def test_what_is_read_is_a_charter_by_the_protocol(charter: Charter) -> None:
+def test_parsed_draft_is_valid_protocol_charter(charter: Charter) -> None:
     parts = parse_draft(render_charter(charter)).sections
     body = Charter(network=NETWORK, version=1, at=0, **parts)
     assert wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1") == body
@@ -82,7 +84,7 @@ tables = st.recursive(
     lambda inner: st.lists(inner, max_size=3).map(lambda found: f"[{', '.join(found)}]"),
     max_leaves=5,
 )
-known = st.sampled_from(
+field_names = st.sampled_from(
     [
         "scope",
         "replaces",
@@ -107,27 +109,27 @@ known = st.sampled_from(
     ]
 )
 files = st.lists(
-    st.builds("{} = {}".format, known, tables)
-    | st.builds("[[{}]]".format, known)
-    | st.builds("[{}]".format, known)
+    st.builds("{} = {}".format, field_names, tables)
+    | st.builds("[[{}]]".format, field_names)
+    | st.builds("[{}]".format, field_names)
     | st.text(max_size=8),
     max_size=12,
 ).map("\n".join)
 
 
 @given(files | st.text())
-def test_whatever_stands_in_a_file_only_our_error_comes(text: str) -> None:
+def test_arbitrary_file_parses_or_raises_printable_usage_error(text: str) -> None:
     try:
-        found = parse_draft(text)
+        draft = parse_draft(text)
     except UsageError as error:
         assert str(error).isprintable()
         return
-    body = Charter(network=NETWORK, version=1, at=0, **found.sections)
+    body = Charter(network=NETWORK, version=1, at=0, **draft.sections)
     wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1")
 
 
 @given(charters, st.data())
-def test_a_draft_that_was_spoilt_raises_only_our_error(
+def test_corrupted_draft_parses_or_raises_printable_usage_error(
     charter: Charter, data: st.DataObject
 ) -> None:
     draft = render_charter(charter)
@@ -164,44 +166,56 @@ def test_a_draft_that_was_spoilt_raises_only_our_error(
     ],
     ids=lambda text: text[:24].encode("ascii", "replace").decode(),
 )
-def test_what_nobody_should_write_is_refused(text: str) -> None:
+def test_malformed_or_oversized_draft_is_rejected(text: str) -> None:
     with pytest.raises(UsageError):
         parse_draft(text)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("goals = ]\n", "line 1"),
-        ("goals = [", "end of document"),
+        ("goals = [", "end of file"),
         ("\nvalues = ['a'\nx", "line 3"),
-        ("[[goals]]\nid = 'Big Goal'\ntext = ''", "goals, entry 1: `id` is 'Big Goal'; it is a"),
+        (
+            "[[goals]]\nid = 'Big Goal'\ntext = ''",
+            "goals, entry 1: invalid `id` 'Big Goal'; expected a word",
+        ),
         ("[[goals]]\nid = 'a'", "goals, entry 1: `text` is missing"),
-        ("[[goals]]\nid = 'a'\ntxet = ''", "goals, entry 1: `txet` is none of id, text, state"),
+        (
+            "[[goals]]\nid = 'a'\ntxet = ''",
+            "goals, entry 1: unknown key `txet`; expected one of id, text, state",
+        ),
         ("[[goals]]\nid = 'a'\ntext = ''\nstate = 'activ'", "one of active, retired"),
-        ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "names a goal twice"),
+        ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "lists a goal twice"),
         ("[[policy]]\neffect = 'send'\nverdict = 'aprove'", "free, notice, approve, forbidden"),
-        ("[[policy]]\neffect = 'Send'\nverdict = 'free'", "`effect` is 'Send'; it is * or a word"),
+        ("[[policy]]\neffect = 'Send'\nverdict = 'free'", "`effect` 'Send'; expected * or a word"),
         ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '1 hour'", 'such as "30m"'),
-        ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '0h'", "a time"),
-        ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '9999999999999999d'", "it is a time"),
+        ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '0h'", "expected a duration"),
+        (
+            "[[budgets]]\nwhat = 'send'\namount = 1\nper = '9999999999999999d'",
+            "expected a duration",
+        ),
         ("[[budgets]]\nwhat = 'send'\namount = 1", "budgets, entry 1: `per` is missing"),
-        ("[[budgets]]\nwhat = 'send'\namount = 1.5\nper = '1h'", "a whole number from 0 on"),
-        ("[[votable]]\nkey = 'a'\ncluster = 'con'\nroster = 1", "'con' is a device name"),
+        ("[[budgets]]\nwhat = 'send'\namount = 1.5\nper = '1h'", "an integer of at least 0"),
+        (
+            "[[votable]]\nkey = 'a'\ncluster = 'con'\nroster = 1",
+            "'con' is reserved as a device name",
+        ),
         ("[[votable]]\nkey = 'a'\ncluster = 'a b'\nroster = 1", "the address of a cluster"),
-        ("[[votable]]\nkey = 'a'\ncluster = 'lab'\nroster = 0", "a whole number from 1 on"),
-        ("polcy = 1", "`polcy` is none of scope, replaces, values, goals"),
-        ("values = ['a', 1]", "values, entry 2: `values` is 1; it is a list of lines"),
-        ("scope = 'a b'", "`scope` is 'a b'; it is *, a cluster"),
+        ("[[votable]]\nkey = 'a'\ncluster = 'lab'\nroster = 0", "an integer of at least 1"),
+        ("polcy = 1", "`polcy`; expected one of scope, replaces, values, goals"),
+        ("values = ['a', 1]", "values, entry 2: invalid `values` 1; expected a list of lines"),
+        ("scope = 'a b'", "`scope` 'a b'; expected *, a cluster"),
     ],
 )
-def test_an_error_says_where_and_what_is_right(text: str, said: str) -> None:
+def test_error_names_location_and_expected_value(text: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_draft(text)
-    assert said in str(caught.value)
+    assert message in str(caught.value)
 
 
-def test_words_of_a_later_version_are_refused_not_dropped() -> None:
+def test_values_from_newer_version_are_rejected_instead_of_dropped() -> None:
     for parts in (
         {"policy": (Rule(effect="send", verdict="later"),)},
         {"goals": (Goal(id="a", text="A.", state="paused"),)},
@@ -212,7 +226,7 @@ def test_words_of_a_later_version_are_refused_not_dropped() -> None:
             parse_draft(render_charter(charter))
 
 
-def test_a_draft_explains_itself_and_may_leave_out_what_it_does_not_say() -> None:
+def test_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
     draft = render_charter(CHARTER)
     for word in ("peer charter diff", "peer charter sign", "verdict", "per", "roster", "replaces"):
         assert word in draft
@@ -224,14 +238,14 @@ def test_a_draft_explains_itself_and_may_leave_out_what_it_does_not_say() -> Non
     assert short.policy == (Rule(effect="send", kind="*", verdict="free"),)
 
 
-def test_a_draft_shows_how_to_write_what_it_does_not_say_yet() -> None:
-    """An example of each table, as a comment; without the # it is a charter that is in order."""
+def test_empty_draft_has_valid_commented_example_of_each_table() -> None:
+
     draft = render_charter(Charter(network=NETWORK, version=1, at=0))
     assert parse_draft(draft).sections == CharterDraft().sections
     lines = [line.removeprefix("# ") for line in draft.splitlines()]
     first = lines.index("[[goals]]")
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
-    found = parse_draft(
+    uncommented = parse_draft(
         "\n".join(row for row in rows if "says" not in row and "has state" not in row)
     )
-    assert all(getattr(found, name) for name in ("goals", "policy", "budgets", "votable"))
+    assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets", "votable"))

@@ -1,4 +1,4 @@
-"""Envelopes over random bodies and damage: nothing that was changed counts as signed."""
+"""Property tests for envelopes: modified content never counts as signed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OTHER = Signer(b"o" * 32)
 BYTES_MAX = 1 << 20
 
 
-def opened(data: bytes, rest: tuple[str, ...] = ()) -> tuple[Envelope | None, str | None]:
+def try_parse(data: bytes, rest: tuple[str, ...] = ()) -> tuple[Envelope | None, str | None]:
     return capture_rule_error(lambda: parse_envelope(data, TYPES, BYTES_MAX, rest))
 
 
@@ -34,9 +34,9 @@ bodies = canonical_objects.map(without_type)
 
 
 @given(bodies, st.sampled_from(TYPES), canonical_values)
-def test_what_is_encrypted_opens(body: dict[str, Any], kind: str, items: Any) -> None:
-    """ENV-2, ENV-8: strictness refuses no honest document."""
-    envelope, rule = opened(sign_envelope(kind, body, [SIGNER], {"items": items}), ("items",))
+def test_signed_envelope_parses_and_verifies(body: dict[str, Any], kind: str, items: Any) -> None:
+    """ENV-2, ENV-8."""
+    envelope, rule = try_parse(sign_envelope(kind, body, [SIGNER], {"items": items}), ("items",))
     assert rule is None
     assert envelope is not None
     assert envelope.signed == {**body, "type": kind}
@@ -46,21 +46,21 @@ def test_what_is_encrypted_opens(body: dict[str, Any], kind: str, items: Any) ->
 
 
 @given(bodies, st.data())
-def test_damaged_documents_are_refused_or_not_signed(
+def test_corrupted_envelope_is_rejected_or_fails_signature_check(
     body: dict[str, Any], data: st.DataObject
 ) -> None:
-    """ENV-8: after any change the signer is not said to have signed."""
+    """ENV-8."""
     good = sign_envelope(TYPES[0], body, [SIGNER])
     bad = data.draw(mutated_bytes(good))
-    envelope, _ = opened(bad)
+    envelope, _ = try_parse(bad)
     if envelope is not None:
         assert envelope.is_signed_by(SIGNER.key) == (bad == good)
 
 
 @given(st.binary())
-def test_random_bytes_are_refused(data: bytes) -> None:
-    """ENV-2: open_envelope raises nothing but RuleError on any bytes."""
-    envelope, rule = opened(data)
+def test_random_bytes_are_rejected(data: bytes) -> None:
+    """ENV-2."""
+    envelope, rule = try_parse(data)
     assert envelope is None
     assert rule is not None
 
@@ -69,19 +69,21 @@ def test_random_bytes_are_refused(data: bytes) -> None:
     canonical_values
     | st.fixed_dictionaries({"signatures": canonical_values, "signed": canonical_values})
 )
-def test_random_documents_are_refused(document: Any) -> None:
-    """ENV-2 to ENV-7: the same with canonical documents of any shape."""
-    envelope, rule = opened(encode(document))
+def test_random_canonical_json_is_rejected(document: Any) -> None:
+    """ENV-2 to ENV-7."""
+    envelope, rule = try_parse(encode(document))
     assert envelope is None
     assert rule is not None
 
 
 @given(bodies, bodies)
-def test_digests_tell_documents_apart(one: dict[str, Any], two: dict[str, Any]) -> None:
-    """ENV-9: the same digest means the same signed bytes, and the other way round."""
+def test_digests_are_equal_exactly_when_bodies_are(
+    first: dict[str, Any], second: dict[str, Any]
+) -> None:
+    """ENV-9."""
     digests = []
-    for body in (one, two):
-        envelope, _ = opened(sign_envelope(TYPES[0], body, [SIGNER]))
+    for body in (first, second):
+        envelope, _ = try_parse(sign_envelope(TYPES[0], body, [SIGNER]))
         assert envelope is not None
         digests.append(envelope.digest)
-    assert (digests[0] == digests[1]) == (encode(one) == encode(two))
+    assert (digests[0] == digests[1]) == (encode(first) == encode(second))

@@ -1,4 +1,4 @@
-"""φ over all times that can be written down: it rises, it ends, it never breaks."""
+"""Property tests for the φ accrual failure detector: φ is bounded and monotonic for all inputs."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ periods = st.integers(0, 10**8)
 
 
 @given(millis, millis, millis)
-def test_phi_is_a_number_of_the_scale(elapsed: int, announced: int, seen: int) -> None:
-    """HEALTH-1: no overflow, no exception, whatever a neighbour announces."""
+def test_phi_stays_in_range_for_any_input(elapsed: int, announced: int, seen: int) -> None:
+    """HEALTH-1."""
     assert 0 <= compute_phi(elapsed, announced, seen) <= PHI_MAX
 
 
 @given(periods, periods, st.integers(0, 10**9), st.integers(0, 10**9))
-def test_phi_never_falls_while_silence_grows(
-    announced: int, seen: int, elapsed: int, more: int
+def test_phi_and_state_never_improve_as_silence_grows(
+    announced: int, seen: int, elapsed: int, extra: int
 ) -> None:
-    """HEALTH-1, HEALTH-2: nor does the state get better by waiting."""
+    """HEALTH-1, HEALTH-2."""
     before = compute_phi(elapsed, announced, seen)
-    after = compute_phi(elapsed + more, announced, seen)
+    after = compute_phi(elapsed + extra, announced, seen)
     assert before <= after
     assert ORDER.index(classify_phi(before)) <= ORDER.index(classify_phi(after))
 
 
 @given(st.integers(1, 10**8), st.integers(0, 120))
-def test_phi_rises_from_step_to_step(period: int, hundredths: int) -> None:
-    """HEALTH-1: across every seam of the formula, in steps of a thousandth of a period."""
+def test_phi_is_monotonic_across_formula_branches(period: int, hundredths: int) -> None:
+    """HEALTH-1: checked in steps of a thousandth of a period."""
     start = period * hundredths // 10
     step = max(period // 1_000, 1)
     values = [compute_phi(start + step * n, period, 0) for n in range(20)]
@@ -46,23 +46,25 @@ def test_phi_rises_from_step_to_step(period: int, hundredths: int) -> None:
 
 
 @given(periods, periods, millis)
-def test_a_longer_period_is_never_more_suspect(announced: int, seen: int, elapsed: int) -> None:
-    """HEALTH-1: the larger of announcement and habit counts."""
+def test_longer_period_never_increases_phi(announced: int, seen: int, elapsed: int) -> None:
+    """HEALTH-1: the larger of the announced and the observed interval is used."""
     longest = max(announced, seen)
     assert compute_phi(elapsed, announced, seen) == compute_phi(elapsed, longest, longest)
     assert compute_phi(elapsed, longest + 1, seen) <= compute_phi(elapsed, announced, seen)
 
 
 @given(st.integers(1, 10**9), st.integers(0, 10**9))
-def test_the_mean_lies_between_what_was_and_what_is(mean: int, interval: int) -> None:
-    """HEALTH-3: a single beat never moves it past itself."""
+def test_updated_mean_lies_between_old_mean_and_new_interval(mean: int, interval: int) -> None:
+    """HEALTH-3."""
     assert min(mean, interval) <= update_mean_interval(mean, interval) <= max(mean, interval)
     assert update_mean_interval(0, interval) == interval
 
 
 @given(st.integers(0, 100), st.integers(0, 100))
-def test_fewer_silent_neighbours_are_less_my_fault(watched: int, silent: int) -> None:
-    """HEALTH-6: monotone in how many fell silent, and never for three or fewer."""
+def test_local_outage_requires_silent_majority_of_at_least_four_peers(
+    watched: int, silent: int
+) -> None:
+    """HEALTH-6."""
     if is_local_outage(watched, silent):
         assert watched >= 4
         assert is_local_outage(watched, silent + 1)
@@ -70,9 +72,7 @@ def test_fewer_silent_neighbours_are_less_my_fault(watched: int, silent: int) ->
 
 
 @given(st.integers(0, 3 * 10**8), periods, periods)
-def test_the_short_way_to_a_state_leads_to_the_same(
-    elapsed: int, announced: int, seen: int
-) -> None:
+def test_classify_liveness_matches_classify_phi(elapsed: int, announced: int, seen: int) -> None:
     assert classify_liveness(elapsed, announced, seen) == classify_phi(
         compute_phi(elapsed, announced, seen)
     )

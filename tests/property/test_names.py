@@ -1,4 +1,4 @@
-"""Names over random texts; the pattern for the JSON Schema agrees with the checks."""
+"""Property tests: name validation agrees with the patterns published in the JSON Schema."""
 
 from __future__ import annotations
 
@@ -20,37 +20,37 @@ from tests.support.strategies import capture_rule_error, clusters, name_like, na
 
 
 @given(name_like | texts)
-def test_any_text_is_refused_or_a_name(text: str) -> None:
-    """NAME-1, NAME-2: the checks accept what the pattern accepts, but for the words not free."""
-    found, rule = capture_rule_error(lambda: check_name(text))
-    formed = re.fullmatch(name_pattern, text) and len(text) <= limits.name_chars_max
-    assert (rule in (None, "NAME-3", "NAME-4")) == bool(formed)
-    assert found == (text if rule is None else None)
+def test_name_check_agrees_with_pattern_and_length_limit(text: str) -> None:
+    """NAME-1, NAME-2: reserved names match the pattern but are rejected by other rules."""
+    parsed, rule = capture_rule_error(lambda: check_name(text))
+    well_formed = re.fullmatch(name_pattern, text) and len(text) <= limits.name_chars_max
+    assert (rule in (None, "NAME-3", "NAME-4")) == bool(well_formed)
+    assert parsed == (text if rule is None else None)
 
 
 @given(st.lists(name_like, max_size=4).map(".".join) | texts)
-def test_any_text_is_refused_or_a_cluster(text: str) -> None:
-    """NAME-5: a cluster is of the pattern's form and not too long."""
-    found, rule = capture_rule_error(lambda: check_cluster(text))
+def test_accepted_cluster_matches_pattern_and_length_limit(text: str) -> None:
+    """NAME-5."""
+    parsed, rule = capture_rule_error(lambda: check_cluster(text))
     if rule is None:
-        assert found == text
+        assert parsed == text
         assert re.fullmatch(cluster_pattern, text)
         assert len(text) <= limits.cluster_chars_max
 
 
 @given(st.tuples(name_like, name_like).map("@".join) | texts)
-def test_any_text_is_refused_or_an_address(text: str) -> None:
-    """NAME-6: what is accepted is written back as it was read."""
-    found, rule = capture_rule_error(lambda: Address.parse(text))
-    if found is None:
+def test_accepted_address_round_trips_and_matches_pattern(text: str) -> None:
+    """NAME-6."""
+    parsed, rule = capture_rule_error(lambda: Address.parse(text))
+    if parsed is None:
         assert rule is not None
     else:
-        assert str(found) == text
+        assert str(parsed) == text
         assert re.fullmatch(address_pattern, text)
         assert len(text) <= limits.address_chars_max
 
 
 @given(names, clusters)
-def test_good_addresses_are_accepted(name: str, cluster: str) -> None:
-    """NAME-6: strictness refuses no honest address."""
+def test_valid_address_is_accepted(name: str, cluster: str) -> None:
+    """NAME-6."""
     assert Address.parse(f"{name}@{cluster}") == Address(name, cluster)

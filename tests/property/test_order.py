@@ -1,4 +1,4 @@
-"""Halts in force over random sets of orders, and scopes over random addresses."""
+"""Property tests for active halts and for scope containment."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from tests.support.strategies import addresses, clusters, members, order_sets, s
 
 
 @given(order_sets(), st.data())
-def test_the_sequence_of_orders_does_not_matter(
+def test_active_halts_are_independent_of_arrival_order(
     orders: dict[str, Order], data: st.DataObject
 ) -> None:
-    """HALT-2: in whatever order they were learned, the same halts hold."""
+    """HALT-2."""
     shuffled = dict(data.draw(st.permutations(list(orders.items()))))
     assert find_active_halts(shuffled) == find_active_halts(orders)
 
 
 @given(order_sets())
-def test_a_halt_is_in_force_unless_a_resume_of_enough_scope_names_it(
+def test_halt_is_active_unless_lifted_by_resume_with_covering_scope(
     orders: dict[str, Order],
 ) -> None:
-    """HALT-1: against the rule read word by word."""
+    """HALT-1."""
     expected = {
         digest
         for digest, halt in orders.items()
@@ -39,10 +39,12 @@ def test_a_halt_is_in_force_unless_a_resume_of_enough_scope_names_it(
 
 
 @given(order_sets(), order_sets())
-def test_orders_only_add_up(known: dict[str, Order], more: dict[str, Order]) -> None:
-    """HALT-2: learning a halt never lifts one; learning a resume never halts anybody."""
-    halts = {digest: order for digest, order in more.items() if order.order == "halt"}
-    resumes = {digest: order for digest, order in more.items() if order.order == "resume"}
+def test_new_halt_lifts_nothing_and_new_resume_halts_nothing(
+    known: dict[str, Order], new_orders: dict[str, Order]
+) -> None:
+    """HALT-2."""
+    halts = {digest: order for digest, order in new_orders.items() if order.order == "halt"}
+    resumes = {digest: order for digest, order in new_orders.items() if order.order == "resume"}
     before = find_active_halts(known).keys()
     new_halts = {f"a{digest[1:]}": halt for digest, halt in halts.items()}
     assert before <= find_active_halts(known | new_halts).keys()
@@ -51,19 +53,19 @@ def test_orders_only_add_up(known: dict[str, Order], more: dict[str, Order]) -> 
 
 
 @given(order_sets(), members)
-def test_who_is_halted_obeys_a_halt_that_names_him(orders: dict[str, Order], who: str) -> None:
-    """HALT-3: lifting what covers everybody frees everybody."""
-    halts = {d: o for d, o in find_active_halts(orders).items() if is_in_scope(who, o.scope)}
+def test_network_wide_resume_frees_every_peer(orders: dict[str, Order], address: str) -> None:
+    """HALT-3."""
+    halts = {d: o for d, o in find_active_halts(orders).items() if is_in_scope(address, o.scope)}
     lifted = Order(
         network="0" * 64, order="resume", scope="*", salt="a" * 26, at=0, lifts=tuple(halts)
     )
     after = find_active_halts(orders | {"c" * 64: lifted})
-    assert not [order for order in after.values() if is_in_scope(who, order.scope)]
+    assert not [order for order in after.values() if is_in_scope(address, order.scope)]
 
 
 @given(addresses, st.data())
-def test_an_address_lies_in_each_of_its_regions(address: str, data: st.DataObject) -> None:
-    """HALT-3: in the network, in itself, and in every tail of its cluster's labels."""
+def test_address_is_in_scope_of_each_enclosing_region(address: str, data: st.DataObject) -> None:
+    """HALT-3."""
     name, _, cluster = address.partition("@")
     labels = cluster.split(".")
     region = ".".join(labels[data.draw(st.integers(0, len(labels) - 1)) :])
@@ -76,24 +78,24 @@ def test_an_address_lies_in_each_of_its_regions(address: str, data: st.DataObjec
 
 
 @given(addresses, clusters | addresses)
-def test_within_agrees_with_labels(address: str, scope: str) -> None:
-    """HALT-3: compared label by label, from the most general one."""
+def test_is_in_scope_matches_label_by_label_comparison(address: str, scope: str) -> None:
+    """HALT-3."""
     name, _, cluster = scope.rpartition("@")
-    mine = Address.parse(address)
-    ends_so = mine.cluster.split(".")[-len(cluster.split(".")) :] == cluster.split(".")
-    expected = ends_so if not name else address == scope
+    parsed = Address.parse(address)
+    is_suffix = parsed.cluster.split(".")[-len(cluster.split(".")) :] == cluster.split(".")
+    expected = is_suffix if not name else address == scope
     assert is_in_scope(address, scope) is expected
 
 
 @given(scopes, scopes, members)
-def test_what_contains_a_scope_contains_everybody_in_it(outer: str, inner: str, who: str) -> None:
-    """HALT-1: so no resume frees more than it covers."""
-    if scope_contains(outer, inner) and is_in_scope(who, inner):
-        assert is_in_scope(who, outer)
+def test_scope_contains_all_peers_of_its_subscopes(outer: str, inner: str, address: str) -> None:
+    """HALT-1: a resume therefore never frees a peer outside its scope."""
+    if scope_contains(outer, inner) and is_in_scope(address, inner):
+        assert is_in_scope(address, outer)
 
 
 @given(scopes, scopes)
-def test_two_scopes_that_contain_each_other_are_one(one: str, two: str) -> None:
-    """HALT-1: containing is an order."""
-    assert scope_contains(one, one)
-    assert (scope_contains(one, two) and scope_contains(two, one)) == (one == two)
+def test_scope_containment_is_reflexive_and_antisymmetric(first: str, second: str) -> None:
+    """HALT-1."""
+    assert scope_contains(first, first)
+    assert (scope_contains(first, second) and scope_contains(second, first)) == (first == second)

@@ -1,4 +1,4 @@
-"""Pages over random content and damage: what is formed opens, what was touched does not."""
+"""Property tests for pages: built pages verify, and modified pages are rejected."""
 
 from __future__ import annotations
 
@@ -36,86 +36,88 @@ from tests.support.strategies import (
 )
 
 
-def opened(data: bytes, network: str = NETWORK) -> tuple[Page | None, str | None]:
+def try_verify(data: bytes, network: str = NETWORK) -> tuple[Page | None, str | None]:
     return capture_rule_error(lambda: verify_page(data, network))
 
 
-def reading(value: object) -> tuple[Item | None, str | None]:
-    (found,) = verify_page(make_raw_page([value]), NETWORK).items
-    if isinstance(found, RuleError):
-        return None, found.rule
-    return found, None
+def try_read_item(value: object) -> tuple[Item | None, str | None]:
+    (parsed,) = verify_page(make_raw_page([value]), NETWORK).items
+    if isinstance(parsed, RuleError):
+        return None, parsed.rule
+    return parsed, None
 
 
-contents = st.lists(valid_items(), max_size=4, unique_by=lambda item: item.id)
+item_lists = st.lists(valid_items(), max_size=4, unique_by=lambda item: item.id)
 
 
 @given(valid_items())
-def test_an_item_is_read_as_it_was_composed(item: Item) -> None:
-    """ITEM-2, ITEM-7: head, body and id come back; the bytes are canonical."""
-    assert reading(decode(item.data)) == (item, None)
+def test_item_round_trips_with_id_derived_from_its_bytes(item: Item) -> None:
+    """ITEM-2, ITEM-7."""
+    assert try_read_item(decode(item.data)) == (item, None)
     assert item.id == b32encode(sha256(item.data).digest()).decode().lower()[:26]
     assert id_of_hash(item_hash(item.data)) == item.id
 
 
 @given(canonical_objects)
-def test_any_object_is_read_as_an_item_or_refused(value: dict[str, object]) -> None:
-    """ITEM-2: nothing but RuleError comes out."""
-    found, rule = reading(value)
-    assert (found is None) == (rule is not None)
+def test_arbitrary_object_is_parsed_as_item_or_rejected(value: dict[str, object]) -> None:
+    """ITEM-2."""
+    parsed, rule = try_read_item(value)
+    assert (parsed is None) == (rule is not None)
 
 
 @given(valid_items(), st.sampled_from(["kind", "body"]), canonical_values)
-def test_what_is_not_understood_is_kept(item: Item, member: str, other: object) -> None:
-    """ITEM-4: with another kind or body the bytes and the id are those of the whole."""
-    value = {**decode(item.data), member: other}
-    found, rule = reading(value)
-    if found is None:
-        assert (member, rule) == ("kind", "ITEM-2")
-    else:
-        assert found.data == encode(value)
-        assert found.head.author == AUTHOR
-
-
-@given(valid_headers(), contents)
-def test_what_is_formed_opens(header: PageHeader, carried: list[Item]) -> None:
-    """PAGE-1 to PAGE-8: strictness refuses no honest page."""
-    formed = build_page(header, [item.data for item in carried], CORE)
-    page = verify_page(formed.data, NETWORK)
-    assert page.header == replace(header, items=tuple(item_hash(item.data) for item in carried))
-    assert page.items == tuple(carried)
-    assert page.digest == formed.digest
-    assert page.stream == get_stream(header)
-    assert encode(decode(formed.data)) == formed.data
-
-
-@given(valid_headers(), contents, st.data())
-def test_a_touched_page_is_refused(
-    header: PageHeader, carried: list[Item], data: st.DataObject
+def test_item_with_unknown_kind_or_body_keeps_its_bytes(
+    item: Item, field: str, replacement: object
 ) -> None:
-    """PAGE-4, PAGE-8: whatever was changed, a rule says so; no other exception comes out."""
-    good = build_page(header, [item.data for item in carried], CORE).data
+    """ITEM-4."""
+    value = {**decode(item.data), field: replacement}
+    parsed, rule = try_read_item(value)
+    if parsed is None:
+        assert (field, rule) == ("kind", "ITEM-2")
+    else:
+        assert parsed.data == encode(value)
+        assert parsed.head.author == AUTHOR
+
+
+@given(valid_headers(), item_lists)
+def test_built_page_verifies(header: PageHeader, items: list[Item]) -> None:
+    """PAGE-1 to PAGE-8."""
+    built = build_page(header, [item.data for item in items], CORE)
+    page = verify_page(built.data, NETWORK)
+    assert page.header == replace(header, items=tuple(item_hash(item.data) for item in items))
+    assert page.items == tuple(items)
+    assert page.digest == built.digest
+    assert page.stream == get_stream(header)
+    assert encode(decode(built.data)) == built.data
+
+
+@given(valid_headers(), item_lists, st.data())
+def test_corrupted_page_is_rejected_with_rule_error(
+    header: PageHeader, items: list[Item], data: st.DataObject
+) -> None:
+    """PAGE-4, PAGE-8."""
+    good = build_page(header, [item.data for item in items], CORE).data
     bad = data.draw(mutated_bytes(good))
-    page, rule = opened(bad)
+    page, rule = try_verify(bad)
     assert (page is None) == (bad != good)
     assert (rule is None) == (bad == good)
 
 
 @given(st.data())
-def test_every_byte_counts(data: st.DataObject) -> None:
-    """PAGE-4, PAGE-8: any other value of any one byte is refused."""
-    at = data.draw(st.integers(0, len(ONE) - 1))
-    other = data.draw(st.integers(1, 255))
-    page, rule = opened(_flipped(ONE, at, other))
+def test_page_with_any_modified_byte_is_rejected(data: st.DataObject) -> None:
+    """PAGE-4, PAGE-8."""
+    offset = data.draw(st.integers(0, len(SAMPLE_PAGE) - 1))
+    mask = data.draw(st.integers(1, 255))
+    page, rule = try_verify(_xor_byte(SAMPLE_PAGE, offset, mask))
     assert page is None
     assert rule is not None
 
 
-def _flipped(data: bytes, at: int, change: int) -> bytes:
-    return data[:at] + bytes((data[at] ^ change,)) + data[at + 1 :]
+def _xor_byte(data: bytes, offset: int, change: int) -> bytes:
+    return data[:offset] + bytes((data[offset] ^ change,)) + data[offset + 1 :]
 
 
-ONE = build_page(
+SAMPLE_PAGE = build_page(
     PageHeader(
         network=NETWORK, author=AUTHOR, key=CORE.key, epoch="a" * 26, audience="all", seq=1, at=0
     ),
@@ -125,102 +127,117 @@ ONE = build_page(
 
 
 @pytest.mark.slow
-def test_every_bit_counts() -> None:
-    """PAGE-4, PAGE-8: all single-bit changes, one after the other."""
-    assert verify_page(ONE, NETWORK).items
-    for at in range(len(ONE)):
+def test_page_with_any_flipped_bit_is_rejected() -> None:
+    """PAGE-4, PAGE-8."""
+    assert verify_page(SAMPLE_PAGE, NETWORK).items
+    for offset in range(len(SAMPLE_PAGE)):
         for bit in range(8):
-            assert opened(_flipped(ONE, at, 1 << bit))[0] is None
+            assert try_verify(_xor_byte(SAMPLE_PAGE, offset, 1 << bit))[0] is None
 
 
-@given(valid_headers(), contents, hashes)
-def test_a_page_of_another_network_is_refused(
-    header: PageHeader, carried: list[Item], network: str
+@given(valid_headers(), item_lists, hashes)
+def test_page_of_another_network_is_rejected(
+    header: PageHeader, items: list[Item], network: str
 ) -> None:
-    """PAGE-2: in both directions."""
+    """PAGE-2."""
     assume(network != NETWORK)
-    here = build_page(header, [item.data for item in carried], CORE).data
-    there = build_page(replace(header, network=network), [item.data for item in carried], CORE).data
-    assert opened(here, network) == (None, "PAGE-2")
-    assert opened(there) == (None, "PAGE-2")
+    local_page = build_page(header, [item.data for item in items], CORE).data
+    foreign_page = build_page(
+        replace(header, network=network), [item.data for item in items], CORE
+    ).data
+    assert try_verify(local_page, network) == (None, "PAGE-2")
+    assert try_verify(foreign_page) == (None, "PAGE-2")
 
 
 @given(valid_headers(), st.sampled_from([LIBRARIAN, STRANGER]))
-def test_nobody_signs_for_another_key(header: PageHeader, signer: Signer) -> None:
-    """PAGE-4: the header names CORE's key, somebody else signs."""
-    said = decode(build_page(header, [], CORE).data)["signed"]
-    data = sign_envelope("soma/page/1", said, [signer], rest={"items": []})
-    assert opened(data) == (None, "PAGE-4")
+def test_page_signed_by_key_other_than_header_key_is_rejected(
+    header: PageHeader, signer: Signer
+) -> None:
+    """PAGE-4."""
+    signed = decode(build_page(header, [], CORE).data)["signed"]
+    data = sign_envelope("soma/page/1", signed, [signer], rest={"items": []})
+    assert try_verify(data) == (None, "PAGE-4")
 
 
 @given(valid_headers(), st.sampled_from(["soma/heartbeat/1", "soma/receipt/1", "soma/page/2"]))
-def test_a_header_signed_as_another_type_is_no_page(header: PageHeader, type_: str) -> None:
-    """ENV-7, ENV-8: neither as it stands nor when the type is put right afterwards."""
-    said = decode(build_page(header, [], CORE).data)["signed"]
-    data = sign_envelope(type_, {**said, "type": type_}, [CORE], rest={"items": []})
-    assert opened(data) == (None, "ENV-7")
+def test_header_signed_as_another_type_is_rejected(header: PageHeader, type_: str) -> None:
+    """ENV-7, ENV-8: correcting the type afterwards invalidates the signature."""
+    signed = decode(build_page(header, [], CORE).data)["signed"]
+    data = sign_envelope(type_, {**signed, "type": type_}, [CORE], rest={"items": []})
+    assert try_verify(data) == (None, "ENV-7")
     renamed = data.replace(type_.encode(), b"soma/page/1")
-    assert opened(renamed) == (None, "PAGE-4")
+    assert try_verify(renamed) == (None, "PAGE-4")
 
 
-@given(valid_headers(), contents, st.data())
-def test_struck_out_items_are_refused(
-    header: PageHeader, carried: list[Item], data: st.DataObject
+@given(valid_headers(), item_lists, st.data())
+def test_null_item_is_accepted_only_in_feed_and_when_known_as_erased(
+    header: PageHeader, items: list[Item], data: st.DataObject
 ) -> None:
-    """PAGE-7: unless it is a feed and the reader knows that exactly this item was erased."""
-    assume(carried)
-    place = data.draw(st.integers(0, len(carried) - 1))
-    known = frozenset(data.draw(st.sets(st.sampled_from([item_hash(i.data) for i in carried]))))
-    value = decode(build_page(header, [item.data for item in carried], CORE).data)
-    value["items"][place] = None
-    page, rule = capture_rule_error(lambda: verify_page(encode(value), NETWORK, known))
-    if header.audience == "all" and item_hash(carried[place].data) in known:
+    """PAGE-7."""
+    assume(items)
+    position = data.draw(st.integers(0, len(items) - 1))
+    erased = frozenset(data.draw(st.sets(st.sampled_from([item_hash(i.data) for i in items]))))
+    value = decode(build_page(header, [item.data for item in items], CORE).data)
+    value["items"][position] = None
+    page, rule = capture_rule_error(lambda: verify_page(encode(value), NETWORK, erased))
+    if header.audience == "all" and item_hash(items[position].data) in erased:
         assert page is not None
-        assert [one is None for one in page.items] == [at == place for at in range(len(carried))]
+        assert [entry is None for entry in page.items] == [
+            index == position for index in range(len(items))
+        ]
     else:
         assert rule == "PAGE-7"
 
 
-def proof(first: bytes, second: bytes) -> tuple[EquivocationProof | None, str | None]:
+def try_prove_equivocation(
+    first: bytes, second: bytes
+) -> tuple[EquivocationProof | None, str | None]:
     return capture_rule_error(lambda: prove_equivocation(first, second, NETWORK))
 
 
-@given(valid_headers(), valid_headers(), contents, contents)
-def test_double_use_is_two_pages_at_one_position(
-    one: PageHeader, two: PageHeader, first: list[Item], second: list[Item]
+@given(valid_headers(), valid_headers(), item_lists, item_lists)
+def test_equivocation_is_proved_only_for_different_pages_at_same_position(
+    first_header: PageHeader, second_header: PageHeader, first: list[Item], second: list[Item]
 ) -> None:
-    """PAGE-9: and nothing else is; the proof does not depend on who holds which first."""
-    same_place = replace(
-        two, epoch=one.epoch, audience=one.audience, seq=one.seq, prev=one.prev, floor=one.floor
+    """PAGE-9: the order of the two pages does not affect the proof."""
+    same_position = replace(
+        second_header,
+        epoch=first_header.epoch,
+        audience=first_header.audience,
+        seq=first_header.seq,
+        prev=first_header.prev,
+        floor=first_header.floor,
     )
-    for other in (two, same_place):
+    for other in (second_header, same_position):
         pages = [
-            build_page(header, [item.data for item in carried], CORE)
-            for header, carried in ((one, first), (other, second))
+            build_page(header, [item.data for item in items], CORE)
+            for header, items in ((first_header, first), (other, second))
         ]
-        bares = [strip_items(verify_page(page.data, NETWORK).envelope) for page in pages]
-        forth = proof(*bares)
-        back = proof(*reversed(bares))
-        assert forth == back
-        is_double = (one.epoch, one.audience, one.seq) == (
+        stripped = [strip_items(verify_page(page.data, NETWORK).envelope) for page in pages]
+        forward = try_prove_equivocation(*stripped)
+        backward = try_prove_equivocation(*reversed(stripped))
+        assert forward == backward
+        is_equivocation = (first_header.epoch, first_header.audience, first_header.seq) == (
             other.epoch,
             other.audience,
             other.seq,
         ) and pages[0].digest != pages[1].digest
-        assert forth[1] == (None if is_double else "PAGE-9")
+        assert forward[1] == (None if is_equivocation else "PAGE-9")
 
 
 @given(st.binary(max_size=200))
-def test_random_bytes_are_refused(data: bytes) -> None:
-    """PAGE-1: nothing but RuleError comes out."""
-    assert opened(data)[0] is None
+def test_random_bytes_are_rejected(data: bytes) -> None:
+    """PAGE-1."""
+    assert try_verify(data)[0] is None
 
 
 @given(canonical_objects, canonical_values)
-def test_whatever_a_key_signs_is_read_or_refused(said: dict[str, object], carried: object) -> None:
-    """PAGE-1: a member who signs nonsense raises nothing else."""
-    said = {name: value for name, value in said.items() if name != "type"}
-    data = sign_envelope("soma/page/1", said, [CORE], rest={"items": carried})
-    page, rule = opened(data)
+def test_validly_signed_garbage_raises_only_rule_error(
+    signed: dict[str, object], items: object
+) -> None:
+    """PAGE-1."""
+    signed = {name: value for name, value in signed.items() if name != "type"}
+    data = sign_envelope("soma/page/1", signed, [CORE], rest={"items": items})
+    page, rule = try_verify(data)
     assert page is None
     assert rule is not None

@@ -1,4 +1,4 @@
-"""Receipts against a naive model of what a reader holds; damage to receipts and heartbeats."""
+"""Receipts checked against a simple model, and corrupted receipts, heartbeats and cards."""
 
 from __future__ import annotations
 
@@ -32,25 +32,25 @@ from tests.support.samples import (
 )
 from tests.support.strategies import capture_rule_error, mutated_bytes, receipts
 
-held = st.sets(st.integers(1, 80))
+seq_sets = st.sets(st.integers(1, 80))
 
 
-@given(held, st.integers(1, 70))
-def test_runs_are_the_numbers(numbers: set[int], runs_max: int) -> None:
-    """RCPT-6: runs say the numbers, all of the lowest ones, and no others."""
-    found = to_ranges(sorted(numbers), runs_max)
-    said = [n for low, high in found for n in range(low, high + 1)]
-    assert said == sorted(numbers)[: len(said)]
-    assert len(found) <= runs_max
-    assert len(said) == len(numbers) or len(found) == runs_max
-    for (_, high), (low, _) in pairwise(found):
+@given(seq_sets, st.integers(1, 70))
+def test_ranges_encode_exactly_the_lowest_numbers(numbers: set[int], runs_max: int) -> None:
+    """RCPT-6."""
+    ranges = to_ranges(sorted(numbers), runs_max)
+    expanded = [n for low, high in ranges for n in range(low, high + 1)]
+    assert expanded == sorted(numbers)[: len(expanded)]
+    assert len(ranges) <= runs_max
+    assert len(expanded) == len(numbers) or len(ranges) == runs_max
+    for (_, high), (low, _) in pairwise(ranges):
         assert low > high + 1
-    assert all(low <= high for low, high in found)
+    assert all(low <= high for low, high in ranges)
 
 
-@given(held)
-def test_a_receipt_covers_what_its_reader_holds(numbers: set[int]) -> None:
-    """RCPT-5, RCPT-6, RCPT-14: made as a reader makes it, it covers exactly that, and is taken."""
+@given(seq_sets)
+def test_receipt_covers_exactly_the_received_pages(numbers: set[int]) -> None:
+    """RCPT-5, RCPT-6, RCPT-14."""
     received = next(n for n in range(1, 90) if n not in numbers) - 1
     stream = StreamReceipt(
         key=CORE.key,
@@ -71,62 +71,68 @@ def test_a_receipt_covers_what_its_reader_holds(numbers: set[int]) -> None:
         author=AUTHOR,
         streams=(stream,),
     )
-    assert opened(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
+    assert try_verify_receipt(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (
+        receipt,
+        None,
+    )
 
 
-@given(held, held)
-def test_holding_more_covers_more(some: set[int], more: set[int]) -> None:
-    """RCPT-6: another page uncovers nothing that was covered."""
-    assert covered(some) == some
-    assert covered(some) <= covered(some | more)
+@given(seq_sets, seq_sets)
+def test_receiving_more_pages_never_reduces_coverage(numbers: set[int], extra: set[int]) -> None:
+    """RCPT-6."""
+    assert get_covered_numbers(numbers) == numbers
+    assert get_covered_numbers(numbers) <= get_covered_numbers(numbers | extra)
 
 
-def covered(numbers: set[int]) -> set[int]:
+def get_covered_numbers(numbers: set[int]) -> set[int]:
     return {n for low, high in to_ranges(sorted(numbers), 80) for n in range(low, high + 1)}
 
 
-def opened(data: bytes) -> tuple[Receipt | None, str | None]:
+def try_verify_receipt(data: bytes) -> tuple[Receipt | None, str | None]:
     return capture_rule_error(lambda: verify_receipt(data, NETWORK, RECIPIENT, AUTHOR))
 
 
 @given(receipts)
-def test_what_a_reader_writes_is_taken(receipt: Receipt) -> None:
-    """RCPT-1, RCPT-14: strictness refuses no honest receipt."""
-    assert opened(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
+def test_valid_receipt_round_trips(receipt: Receipt) -> None:
+    """RCPT-1, RCPT-14."""
+    assert try_verify_receipt(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (
+        receipt,
+        None,
+    )
 
 
-OPEN: dict[str, tuple[bytes, Any]] = {
+SAMPLES_AND_VERIFIERS: dict[str, tuple[bytes, Any]] = {
     "receipt": (RECEIPT_DATA, lambda data: verify_receipt(data, NETWORK, RECIPIENT, AUTHOR)),
     "heartbeat": (HEARTBEAT_DATA, lambda data: verify_heartbeat(data, NETWORK, AUTHOR)),
     "card": (CARD_DATA, lambda data: verify_card(data, NETWORK, "core", CLUSTER)),
 }
 
 
-def tried(name: str, data: bytes) -> tuple[Any, str | None]:
-    return capture_rule_error(lambda: OPEN[name][1](data))
+def try_verify(name: str, data: bytes) -> tuple[Any, str | None]:
+    return capture_rule_error(lambda: SAMPLES_AND_VERIFIERS[name][1](data))
 
 
-@given(st.sampled_from(sorted(OPEN)), st.data())
-def test_touched_documents_are_refused(name: str, data: st.DataObject) -> None:
-    """HB-3, RCPT-3, CARD-3: whatever was changed; no other exception comes out."""
-    good = OPEN[name][0]
+@given(st.sampled_from(sorted(SAMPLES_AND_VERIFIERS)), st.data())
+def test_corrupted_document_is_rejected_with_rule_error(name: str, data: st.DataObject) -> None:
+    """HB-3, RCPT-3, CARD-3."""
+    good = SAMPLES_AND_VERIFIERS[name][0]
     bad = data.draw(mutated_bytes(good))
-    found, rule = tried(name, bad)
-    assert (found is None) == (rule is not None) == (bad != good)
+    verified, rule = try_verify(name, bad)
+    assert (verified is None) == (rule is not None) == (bad != good)
 
 
 @pytest.mark.slow
-def test_every_bit_counts() -> None:
-    """HB-3, RCPT-3, CARD-3: all single-bit changes, one after the other."""
-    for name, (good, _) in OPEN.items():
-        assert tried(name, good)[0] is not None
-        for at in range(len(good)):
+def test_document_with_any_flipped_bit_is_rejected() -> None:
+    """HB-3, RCPT-3, CARD-3."""
+    for name, (good, _) in SAMPLES_AND_VERIFIERS.items():
+        assert try_verify(name, good)[0] is not None
+        for offset in range(len(good)):
             for bit in range(8):
-                bad = good[:at] + bytes((good[at] ^ (1 << bit),)) + good[at + 1 :]
-                assert tried(name, bad)[0] is None
+                bad = good[:offset] + bytes((good[offset] ^ (1 << bit),)) + good[offset + 1 :]
+                assert try_verify(name, bad)[0] is None
 
 
-@given(st.sampled_from(sorted(OPEN)), st.binary(max_size=100))
-def test_random_bytes_are_refused(name: str, data: bytes) -> None:
-    """HB-1, RCPT-1, CARD-1: nothing but RuleError comes out."""
-    assert tried(name, data)[0] is None
+@given(st.sampled_from(sorted(SAMPLES_AND_VERIFIERS)), st.binary(max_size=100))
+def test_random_bytes_are_rejected(name: str, data: bytes) -> None:
+    """HB-1, RCPT-1, CARD-1."""
+    assert try_verify(name, data)[0] is None

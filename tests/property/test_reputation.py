@@ -1,4 +1,4 @@
-"""Reputation and expertise: sets of evidence, that fade, and that others cannot move."""
+"""Reputation and expertise are order-independent, decay over time and resist third-party lies."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ DAY_MS = 24 * 3_600_000
 experiences = st.builds(
     Experience, st.booleans(), st.integers(0, 400), st.floats(0.1, 5, allow_nan=False)
 )
-judgements = st.builds(
+rating_values = st.builds(
     Rating,
     st.sampled_from(LIARS),
     st.sampled_from("abc"),
@@ -52,30 +52,34 @@ judgements = st.builds(
 
 
 @given(st.lists(experiences), st.randoms(use_true_random=False))
-def test_the_order_of_experiences_does_not_matter(several: list[Experience], dice: object) -> None:
-    """REP-1: bit by bit; and all numbers lie where they must."""
-    shuffled = list(several)
-    dice.shuffle(shuffled)  # type: ignore[attr-defined]
-    found = compute_reputation(several)
-    assert found == compute_reputation(shuffled)
-    assert 0 < found.lower_bound < found.expectation < 1
+def test_reputation_is_independent_of_order_and_within_bounds(
+    history: list[Experience], rng: object
+) -> None:
+    """REP-1."""
+    shuffled = list(history)
+    rng.shuffle(shuffled)  # type: ignore[attr-defined]
+    reputation = compute_reputation(history)
+    assert reputation == compute_reputation(shuffled)
+    assert 0 < reputation.lower_bound < reputation.expectation < 1
 
 
 @given(st.lists(experiences, max_size=8), experiences)
-def test_good_lifts_bad_lowers_and_both_fade(several: list[Experience], more: Experience) -> None:
-    """REP-3: one more good one never lowers, one more bad one never lifts; older counts less."""
-    before = compute_reputation(several)
-    after = compute_reputation([*several, more])
-    assert (after.expectation >= before.expectation) == more.good or more.decayed_weight < 1e-12
-    older = Experience(more.good, more.age_days + 1, more.weight)
-    assert older.decayed_weight < more.decayed_weight
-    half = Experience(more.good, more.age_days + (30 if more.good else 120), more.weight)
-    assert half.decayed_weight == pytest.approx(more.decayed_weight / 2)
+def test_good_experience_raises_bad_lowers_and_both_decay(
+    history: list[Experience], added: Experience
+) -> None:
+    """REP-3."""
+    before = compute_reputation(history)
+    after = compute_reputation([*history, added])
+    assert (after.expectation >= before.expectation) == added.good or added.decayed_weight < 1e-12
+    older = Experience(added.good, added.age_days + 1, added.weight)
+    assert older.decayed_weight < added.decayed_weight
+    half = Experience(added.good, added.age_days + (30 if added.good else 120), added.weight)
+    assert half.decayed_weight == pytest.approx(added.decayed_weight / 2)
 
 
 @pytest.mark.parametrize(("a", "b"), [(1, 1), (2, 1), (1, 6), (5.5, 2.25), (80, 40)])
-def test_the_lower_bound_is_the_quantile(a: float, b: float) -> None:
-    """REP-3: five in a hundred draws of a Beta lie below it (an independent sum says so)."""
+def test_beta_quantile_matches_numerical_integration(a: float, b: float) -> None:
+    """REP-3."""
     low = beta_quantile(0.05, a, b)
     steps = 20_000
     below = sum(
@@ -83,69 +87,77 @@ def test_the_lower_bound_is_the_quantile(a: float, b: float) -> None:
         for x in ((n + 0.5) / steps for n in range(steps))
         if x < low
     )
-    whole = sum(
+    total = sum(
         (x ** (a - 1)) * ((1 - x) ** (b - 1)) for x in ((n + 0.5) / steps for n in range(steps))
     )
-    assert below / whole == pytest.approx(0.05, abs=2e-3)
+    assert below / total == pytest.approx(0.05, abs=2e-3)
     assert beta_cdf(low, a, b) == pytest.approx(0.05)
 
 
-@given(st.lists(judgements), st.randoms(use_true_random=False))
-def test_expertise_is_a_function_of_the_set(several: list[Rating], dice: object) -> None:
+@given(st.lists(rating_values), st.randoms(use_true_random=False))
+def test_expertise_is_independent_of_order(ratings: list[Rating], rng: object) -> None:
     """ASKED-1."""
-    shuffled = list(several)
-    dice.shuffle(shuffled)  # type: ignore[attr-defined]
-    assert compute_expertise(several) == compute_expertise(shuffled)
+    shuffled = list(ratings)
+    rng.shuffle(shuffled)  # type: ignore[attr-defined]
+    assert compute_expertise(ratings) == compute_expertise(shuffled)
 
 
 @given(st.integers(1, 200))
-def test_one_friend_gives_little_many_witnesses_much(times: int) -> None:
-    """ASKED-1: the k-th of one witness counts 1/k, all of them 2; those of others count whole."""
-    friend = compute_expertise([Rating("a@lab.eu", f"t{n}", True, 0, 0.5) for n in range(times)])
+def test_repeated_ratings_by_one_witness_have_diminishing_weight(times: int) -> None:
+    """ASKED-1: a witness's k-th rating weighs 1/k, up to a total of 2."""
+    one_witness = compute_expertise(
+        [Rating("a@lab.eu", f"t{n}", True, 0, 0.5) for n in range(times)]
+    )
     expected = min(2.0, sum(1 / k for k in range(1, times + 1)))
-    assert friend.good == pytest.approx(0.5 * expected)
-    several = compute_expertise([Rating(f"w{n}@lab.eu", "t", True, 0, 0.5) for n in range(times)])
-    assert several.good == pytest.approx(0.5 * times)
-    assert several.lower_bound >= friend.lower_bound - 1e-12
+    assert one_witness.good == pytest.approx(0.5 * expected)
+    many_witnesses = compute_expertise(
+        [Rating(f"w{n}@lab.eu", "t", True, 0, 0.5) for n in range(times)]
+    )
+    assert many_witnesses.good == pytest.approx(0.5 * times)
+    assert many_witnesses.lower_bound >= one_witness.lower_bound - 1e-12
 
 
 @given(st.integers(1, 1000), st.booleans(), st.floats(0.1, 1))
-def test_one_item_is_judged_once_by_one_witness(times: int, good: bool, trust: float) -> None:
-    """ASKED-1: however often he says it, the newest; who says both says nothing."""
-    said = [Rating("a@lab.eu", "t", good, age, trust) for age in range(times)]
-    assert compute_expertise(said) == compute_expertise(said[:1])
-    both = Rating("a@lab.eu", "t", not good, 7, trust)
-    assert compute_expertise([*said, both]) == Reputation()
+def test_only_newest_rating_per_item_and_witness_counts(
+    times: int, good: bool, trust: float
+) -> None:
+    """ASKED-1: contradictory ratings of one item cancel out."""
+    ratings = [Rating("a@lab.eu", "t", good, age, trust) for age in range(times)]
+    assert compute_expertise(ratings) == compute_expertise(ratings[:1])
+    contradiction = Rating("a@lab.eu", "t", not good, 7, trust)
+    assert compute_expertise([*ratings, contradiction]) == Reputation()
     other = Rating("a@lab.eu", "other", not good, 7, trust)
-    assert compute_expertise([*said, other]) == compute_expertise([said[0], other])
+    assert compute_expertise([*ratings, other]) == compute_expertise([ratings[0], other])
 
 
-# ------------------------------------------------------------------------- what a home makes of it
+# Reputation computed from a home
 
 
 class World:
-    """A home that takes in items of whoever."""
+    """A home that stores items from any author."""
 
     def __init__(self, seed: int) -> None:
-        dice = random.Random(seed)
-        self.home: Home = create_home(":memory:", dice.randbytes)
-        self.esteem = ReputationScorer(self.home, ME)
+        rng = random.Random(seed)
+        self.home: Home = create_home(":memory:", rng.randbytes)
+        self.scorer = ReputationScorer(self.home, ME)
         self._salts = count()
-        self.claims = {author: self.say(author, Insight(text="x")).id for author in (GOOD, BAD)}
+        self.claims = {
+            author: self.add_item(author, Insight(text="x")).id for author in (GOOD, BAD)
+        }
 
-    def say(self, author: str, body: Body, re: str | None = None) -> Item:
+    def add_item(self, author: str, body: Body, re: str | None = None) -> Item:
         salt = canonical.encode_base32(next(self._salts).to_bytes(16, "big"))
         item = build_item(ItemHead(author=author, kind=body.kind, salt=salt, at=1, re=re), body)
         homes.add_knowledge(self.home, item, "all", (), homes.get_age_days(self.home))
         return item
 
-    def live(self, days: int) -> None:
+    def advance_days(self, days: int) -> None:
         with self.home.transaction():
             lived = homes.get_int(self.home, "lived_ms")
             homes.set_value(self.home, "lived_ms", lived + days * DAY_MS)
 
     def scores(self) -> list[Reputation]:
-        return [self.esteem.get_reputation(author) for author in (GOOD, BAD, *LIARS)]
+        return [self.scorer.get_reputation(author) for author in (GOOD, BAD, *LIARS)]
 
 
 lies = st.lists(
@@ -158,64 +170,75 @@ lies = st.lists(
 
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
-def test_liars_move_nothing(said: list[tuple[str, str, bool, int]], seed: int) -> None:
-    """REP-1: whatever however many of them say of whomever, also of each other and of me."""
+def test_third_party_stances_do_not_change_reputation(
+    stances: list[tuple[str, str, bool, int]], seed: int
+) -> None:
+    """REP-1."""
     world = World(seed)
-    world.say(ME, Endorsement(), world.claims[GOOD])
-    world.say(ME, Dispute(because="no"), world.claims[BAD])
+    world.add_item(ME, Endorsement(), world.claims[GOOD])
+    world.add_item(ME, Dispute(because="no"), world.claims[BAD])
     before = world.scores()
-    mine = world.say(ME, Insight(text="mine")).id
-    for liar, about, good, times in said:
+    own_claim = world.add_item(ME, Insight(text="mine")).id
+    for liar, about, good, times in stances:
         body: Body = Endorsement() if good else Dispute(because="no")
         for _ in range(times):
-            opinion = world.say(liar, body, world.claims[about])
-        theirs = world.say(liar, Insight(text="y"))
+            opinion = world.add_item(liar, body, world.claims[about])
+        liar_claim = world.add_item(liar, Insight(text="y"))
         for other in LIARS:
-            world.say(other, body, theirs.id)
-        world.say(liar, body, mine)
+            world.add_item(other, body, liar_claim.id)
+        world.add_item(liar, body, own_claim)
         if times:
-            world.say(liar, Retraction(), opinion.id)
-    assert world.scores()[:2] == before[:2]  # of who spoke on my claims REP-7 speaks
+            world.add_item(liar, Retraction(), opinion.id)
+    assert world.scores()[:2] == before[:2]  # The liars' own scores follow REP-7.
     assert before[0].expectation == pytest.approx(2 / 3)
     assert before[1].expectation == pytest.approx(1 / 3)
     for author in (GOOD, BAD):
-        counted = [one for one in world.esteem.list_evidence(author) if one.counts]
-        assert [one.witness for one in counted] == [ME]
-        others = [one for one in world.esteem.list_evidence(author) if not one.counts]
-        assert all(one.remaining_weight == 0 and one.ignored_reason for one in others)
+        counted = [evidence for evidence in world.scorer.list_evidence(author) if evidence.counts]
+        assert [evidence.witness for evidence in counted] == [ME]
+        others = [
+            evidence for evidence in world.scorer.list_evidence(author) if not evidence.counts
+        ]
+        assert all(
+            evidence.remaining_weight == 0 and evidence.ignored_reason for evidence in others
+        )
 
 
 @settings(max_examples=scaled_examples(40))
 @given(st.lists(st.tuples(st.integers(0, 1), st.booleans()), max_size=12), st.integers(0, 99))
-def test_the_newest_word_about_an_item_counts_once(said: list[tuple[int, bool]], seed: int) -> None:
-    """REP-2: however often it is said; and what is taken back counts nothing."""
+def test_only_newest_stance_counts_and_retraction_removes_it(
+    stances: list[tuple[int, bool]], seed: int
+) -> None:
+    """REP-2."""
     world = World(seed)
-    claims = [world.claims[GOOD], world.say(GOOD, Insight(text="z")).id]
+    claims = [world.claims[GOOD], world.add_item(GOOD, Insight(text="z")).id]
     stance: dict[int, bool] = {}
     opinions = []
-    for which, good in said:
+    for claim_index, good in stances:
         body: Body = Endorsement() if good else Dispute(because="no")
-        opinions.append(world.say(ME, body, claims[which]))
-        stance[which] = good
+        opinions.append(world.add_item(ME, body, claims[claim_index]))
+        stance[claim_index] = good
     expected = Reputation(float(sum(stance.values())), float(len(stance) - sum(stance.values())))
-    assert world.esteem.get_reputation(GOOD) == expected
+    assert world.scorer.get_reputation(GOOD) == expected
     for opinion in opinions:
-        world.say(ME, Retraction(), opinion.id)
-    assert world.esteem.get_reputation(GOOD) == Reputation()
+        world.add_item(ME, Retraction(), opinion.id)
+    assert world.scorer.get_reputation(GOOD) == Reputation()
 
 
-def test_it_fades_by_days_that_the_home_lived() -> None:
-    """REP-3, REP-6: good by half in 30, bad in 120; a proof is five."""
+def test_evidence_decays_with_days_the_home_was_active() -> None:
+    """REP-3, REP-6: half-lives are 30 days for good evidence and 120 days for bad."""
     world = World(1)
-    world.say(ME, Endorsement(), world.claims[GOOD])
-    world.say(ME, Dispute(because="no"), world.claims[BAD])
+    world.add_item(ME, Endorsement(), world.claims[GOOD])
+    world.add_item(ME, Dispute(because="no"), world.claims[BAD])
     homes.add_proof(world.home, BAD, "double-use", "key", 1)
-    assert world.esteem.get_reputation(BAD) == Reputation(0, 1 + PROOF_WEIGHT)
-    world.live(30)
-    assert world.esteem.get_reputation(GOOD).good == pytest.approx(0.5)
-    (one,) = world.esteem.list_evidence(GOOD)
-    assert (one.kind, one.age_days, one.counts) == ("endorsement", 30, True)
-    assert one.remaining_weight == pytest.approx(0.5)
-    world.live(90)
-    assert world.esteem.get_reputation(BAD).bad == pytest.approx((1 + PROOF_WEIGHT) / 2)
-    assert {one.kind for one in world.esteem.list_evidence(BAD)} == {"dispute", "double-use"}
+    assert world.scorer.get_reputation(BAD) == Reputation(0, 1 + PROOF_WEIGHT)
+    world.advance_days(30)
+    assert world.scorer.get_reputation(GOOD).good == pytest.approx(0.5)
+    (evidence,) = world.scorer.list_evidence(GOOD)
+    assert (evidence.kind, evidence.age_days, evidence.counts) == ("endorsement", 30, True)
+    assert evidence.remaining_weight == pytest.approx(0.5)
+    world.advance_days(90)
+    assert world.scorer.get_reputation(BAD).bad == pytest.approx((1 + PROOF_WEIGHT) / 2)
+    assert {evidence.kind for evidence in world.scorer.list_evidence(BAD)} == {
+        "dispute",
+        "double-use",
+    }

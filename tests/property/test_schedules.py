@@ -1,4 +1,4 @@
-"""A schedule means the same minutes to every scheduler as it does to cron, or is refused."""
+"""Every scheduler backend runs at the same minutes as the cron expression, or rejects it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ PLAN = SchedulePlan(
     folder="/home/kim/core",
     log="/home/kim/core/schedule.log",
 )
-KNOWN = [
+SAMPLE_CRONS = [
     "0 */6 * * *",
     "*/5 * * * *",
     "* * * * *",
@@ -55,120 +55,125 @@ KNOWN = [
 ]
 
 
-def plan(cron: str, active_hours: str = "") -> SchedulePlan:
-    """The plan of an expression that has any minute at all."""
-    made = replace(PLAN, cron=cron, active_hours=active_hours)
+def make_plan(cron: str, active_hours: str = "") -> SchedulePlan:
+    """Build a plan, discarding the example if the expression never runs."""
+    plan = replace(PLAN, cron=cron, active_hours=active_hours)
     try:
-        made.expand_cron()
+        plan.expand_cron()
     except UsageError:
         assume(False)
-    return made
+    return plan
 
 
-def same(made: SchedulePlan, told: MinutesByDay) -> None:
-    """On every day of two years the very minutes that croniter names, inside the active hours."""
-    meant = calendars.evaluate_croniter(made.cron)
-    begin, end = parse_active_hours(made.active_hours) or (0, 24 * 60)
+def assert_same_minutes(plan: SchedulePlan, actual: MinutesByDay) -> None:
+    """Check that the run times match croniter's, within active hours, for two years."""
+    expected = calendars.evaluate_croniter(plan.cron)
+    begin, end = parse_active_hours(plan.active_hours) or (0, 24 * 60)
     span = range(begin, end) if begin < end else [*range(begin, 1440), *range(end)]
     active = frozenset(span)
     within = cache(active.intersection)
     for day in DAYS:
-        assert told(day) == within(meant(day)), (made.cron, day)
+        assert actual(day) == within(expected(day)), (plan.cron, day)
 
 
-def on_calendar(made: SchedulePlan) -> list[str]:
-    lines = systemd.render_timer(made).splitlines()
+def get_on_calendar_values(plan: SchedulePlan) -> list[str]:
+    lines = systemd.render_timer(plan).splitlines()
     return [line.removeprefix("OnCalendar=") for line in lines if line.startswith("OnCalendar=")]
 
 
-def cron_lines(made: SchedulePlan) -> list[str]:
-    return [line for line in crontab.render_block(made).splitlines() if not line.startswith("#")]
+def get_cron_lines(plan: SchedulePlan) -> list[str]:
+    return [line for line in crontab.render_block(plan).splitlines() if not line.startswith("#")]
 
 
-def expressible(made: SchedulePlan, scheduler: Scheduler) -> SchedulePlan:
-    """The plan, or the one that the refusal offers instead."""
-    if scheduler.can_express(made.expand_cron()):
-        return made
-    with pytest.raises(UsageError, match="the nearest that can: --cron"):
-        scheduler.render_units(made)
-    other = replace(made, cron=made.find_nearest_cron(scheduler), active_hours="")
-    scheduler.render_units(other)
-    return other
+def get_expressible_plan(plan: SchedulePlan, scheduler: Scheduler) -> SchedulePlan:
+    """Return the plan, or the nearest alternative that the scheduler's error suggests."""
+    if scheduler.can_express(plan.expand_cron()):
+        return plan
+    with pytest.raises(UsageError, match="nearest supported schedule, --cron"):
+        scheduler.render_units(plan)
+    nearest = replace(plan, cron=plan.find_nearest_cron(scheduler), active_hours="")
+    scheduler.render_units(nearest)
+    return nearest
 
 
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_a_timer_of_systemd_means_the_minutes_of_cron(cron: str, active: str) -> None:
-    made = plan(cron, active)
-    same(made, calendars.evaluate_systemd(on_calendar(made)))
+def test_systemd_timer_matches_cron_expression(cron: str, active: str) -> None:
+    plan = make_plan(cron, active)
+    assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
 
 
 @pytest.mark.slow
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_our_lines_in_a_crontab_mean_the_same_to_the_cron_of_vixie(cron: str, active: str) -> None:
-    """croniter reads `0 0 */2 * 1` as either day, Vixie's cron as both: the lines say which."""
-    made = plan(cron, active)
-    same(made, calendars.evaluate_crontab(cron_lines(made)))
+def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str, active: str) -> None:
+    """In `0 0 */2 * 1` croniter ORs the two day fields, whereas Vixie cron ANDs them."""
+    plan = make_plan(cron, active)
+    assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
 
 
 @pytest.mark.slow
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_an_agent_of_launchd_means_the_minutes_of_cron(cron: str, active: str) -> None:
-    made = expressible(plan(cron, active), Launchd(MACHINE))
-    entries = launchd.build_plist(made)["StartCalendarInterval"]
+def test_launchd_agent_matches_cron_expression(cron: str, active: str) -> None:
+    plan = get_expressible_plan(make_plan(cron, active), Launchd(MACHINE))
+    entries = launchd.build_plist(plan)["StartCalendarInterval"]
     assert len(entries) <= launchd.MAX_ENTRIES
-    same(made, calendars.evaluate_launchd(entries))
+    assert_same_minutes(plan, calendars.evaluate_launchd(entries))
 
 
 @pytest.mark.slow
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_a_task_of_windows_means_the_minutes_of_cron(cron: str, active: str) -> None:
-    made = expressible(plan(cron, active), TaskScheduler(MACHINE, "/home/kim/core"))
-    document = windows.render_task_xml(made)
+def test_windows_task_matches_cron_expression(cron: str, active: str) -> None:
+    plan = get_expressible_plan(make_plan(cron, active), TaskScheduler(MACHINE, "/home/kim/core"))
+    document = windows.render_task_xml(plan)
     assert document.count("<CalendarTrigger>") <= windows.MAX_TRIGGERS
-    same(made, calendars.evaluate_windows(document))
+    assert_same_minutes(plan, calendars.evaluate_windows(document))
 
 
-@pytest.mark.parametrize("cron", KNOWN)
-def test_known_expressions_mean_the_same_everywhere(cron: str) -> None:
-    made = plan(cron)
-    same(made, calendars.evaluate_systemd(on_calendar(made)))
-    same(made, calendars.evaluate_crontab(cron_lines(made)))
-    agent = expressible(made, Launchd(MACHINE))
-    same(agent, calendars.evaluate_launchd(launchd.build_plist(agent)["StartCalendarInterval"]))
-    task = expressible(made, TaskScheduler(MACHINE, "/home/kim/core"))
-    same(task, calendars.evaluate_windows(windows.render_task_xml(task)))
+@pytest.mark.parametrize("cron", SAMPLE_CRONS)
+def test_sample_expressions_match_on_all_schedulers(cron: str) -> None:
+    plan = make_plan(cron)
+    assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
+    assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
+    agent = get_expressible_plan(plan, Launchd(MACHINE))
+    assert_same_minutes(
+        agent, calendars.evaluate_launchd(launchd.build_plist(agent)["StartCalendarInterval"])
+    )
+    task = get_expressible_plan(plan, TaskScheduler(MACHINE, "/home/kim/core"))
+    assert_same_minutes(task, calendars.evaluate_windows(windows.render_task_xml(task)))
 
 
 @pytest.mark.parametrize("active", ["08:00-10:00", "22:30-06:00", "00:00-24:00", "09:05-09:06"])
-def test_hours_begin_with_their_first_minute_and_end_before_their_last(active: str) -> None:
-    made = plan("*/5 * * * *", active)
-    same(made, calendars.evaluate_systemd(on_calendar(made)))
-    same(made, calendars.evaluate_crontab(cron_lines(made)))
-    same(made, calendars.evaluate_windows(windows.render_task_xml(made)))
+def test_active_hours_include_start_and_exclude_end(active: str) -> None:
+    plan = make_plan("*/5 * * * *", active)
+    assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
+    assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
+    assert_same_minutes(plan, calendars.evaluate_windows(windows.render_task_xml(plan)))
 
 
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(30))
-def test_days_and_times_of_an_expression_are_independent(cron: str) -> None:
-    """What `by_croniter` relies on: here croniter is asked for every beat of some days."""
-    whole = calendars.evaluate_croniter(plan(cron).cron)
-    some = [day for day in DAYS if whole(day)][:2]
-    for day in some:
-        seen = {at.hour * 60 + at.minute for at in calendars.list_run_times(cron, day, day)}
-        assert seen == whole(day)
+def test_croniter_days_and_times_are_independent(cron: str) -> None:
+    """`evaluate_croniter` relies on this, so it is checked against all run times of two days."""
+    minutes_by_day = calendars.evaluate_croniter(make_plan(cron).cron)
+    days = [day for day in DAYS if minutes_by_day(day)][:2]
+    for day in days:
+        seen = {
+            run_time.hour * 60 + run_time.minute
+            for run_time in calendars.list_run_times(cron, day, day)
+        }
+        assert seen == minutes_by_day(day)
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
-@pytest.mark.parametrize("cron", [cron for cron in KNOWN if cron != "30 6 29 2 *"])
-def test_systemd_itself_agrees_with_croniter(cron: str) -> None:
-    made = plan(cron)
-    told: set[str] = set()
-    for line in on_calendar(made):
-        done = subprocess.run(
+@pytest.mark.parametrize("cron", [cron for cron in SAMPLE_CRONS if cron != "30 6 29 2 *"])
+def test_systemd_analyze_agrees_with_croniter(cron: str) -> None:
+    plan = make_plan(cron)
+    actual: set[str] = set()
+    for line in get_on_calendar_values(plan):
+        process = subprocess.run(
             [
                 "systemd-analyze",
                 "calendar",
@@ -182,15 +187,17 @@ def test_systemd_itself_agrees_with_croniter(cron: str) -> None:
             timeout=30,
             env={"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"},
         )
-        told |= {
+        actual |= {
             " ".join(row.split()[-3:-1])
-            for row in done.stdout.splitlines()
+            for row in process.stdout.splitlines()
             if "Next elapse" in row or "Iter." in row
         }
     begin = datetime(2027, 1, 1, tzinfo=UTC)
-    meant = calendars.list_run_times(cron, begin.date(), (begin + timedelta(days=3000)).date())
-    first = [f"{at:%Y-%m-%d %H:%M:%S}" for at in islice(meant, 31) if at > begin][:30]
-    assert sorted(told)[: len(first)] == first
+    expected = calendars.list_run_times(cron, begin.date(), (begin + timedelta(days=3000)).date())
+    first = [
+        f"{run_time:%Y-%m-%d %H:%M:%S}" for run_time in islice(expected, 31) if run_time > begin
+    ][:30]
+    assert sorted(actual)[: len(first)] == first
 
 
 @pytest.mark.parametrize(
@@ -204,15 +211,15 @@ def test_systemd_itself_agrees_with_croniter(cron: str) -> None:
         ("0 0 15W * *", "0 0 15 * *"),
     ],
 )
-def test_more_than_plain_cron_is_refused_with_the_nearest(cron: str, nearest: str) -> None:
-    """croniter knows last days and nth weekdays; no scheduler is told them exactly by us."""
-    with pytest.raises(UsageError, match=f'the nearest that can: --cron "{re.escape(nearest)}"'):
+def test_extended_cron_syntax_is_rejected_with_nearest_alternative(cron: str, nearest: str) -> None:
+    """Last days and nth weekdays, which croniter supports, cannot be given to the schedulers."""
+    with pytest.raises(UsageError, match=f'--cron "{re.escape(nearest)}"'):
         cron_fields.parse_cron(cron)
     assert cron_fields.parse_cron(nearest)
 
 
-def test_a_day_that_never_comes_is_refused() -> None:
-    with pytest.raises(UsageError, match="no month has"):
+def test_schedule_that_never_runs_is_rejected() -> None:
+    with pytest.raises(UsageError, match="never occurs"):
         cron_fields.parse_cron("0 0 30 2 *")
     with pytest.raises(UsageError, match="within active_hours"):
         cron_fields.parse_cron("0 3 * * *", "08:00-20:00")

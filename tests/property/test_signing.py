@@ -1,4 +1,4 @@
-"""Signatures over random keys, messages and damage."""
+"""Property tests for signatures with random keys, messages and corruption."""
 
 from __future__ import annotations
 
@@ -18,18 +18,16 @@ from tests.support.strategies import seeds, texts
 
 
 @given(texts, st.binary(), texts, st.binary())
-def test_different_things_are_signed_as_different_bytes(
-    a: str, a_body: bytes, b: str, b_body: bytes
-) -> None:
-    """SIG-1: no (type, body) can be read as another."""
+def test_pre_auth_encoding_is_injective(a: str, a_body: bytes, b: str, b_body: bytes) -> None:
+    """SIG-1."""
     assert (pre_auth_encode(a, a_body) == pre_auth_encode(b, b_body)) == (
         (a, a_body) == (b, b_body)
     )
 
 
 @given(st.binary(), st.integers(0, 40))
-def test_bytes_cannot_move_between_type_and_body(data: bytes, cut: int) -> None:
-    """SIG-1: the same bytes, parted elsewhere, are another message."""
+def test_moving_bytes_between_type_and_body_changes_encoding(data: bytes, cut: int) -> None:
+    """SIG-1."""
     text = data.hex()
     whole = pre_auth_encode(text, b"")
     moved = pre_auth_encode(text[:cut], text[cut:].encode())
@@ -37,23 +35,25 @@ def test_bytes_cannot_move_between_type_and_body(data: bytes, cut: int) -> None:
 
 
 @given(seeds, st.binary())
-def test_what_is_signed_verifies(seed: bytes, message: bytes) -> None:
-    """SIG-5: strictness refuses no honest signature."""
+def test_valid_signature_verifies(seed: bytes, message: bytes) -> None:
+    """SIG-5."""
     signer = Signer(seed)
     assert verify_signature(signer.public, message, signer.sign(message))
 
 
 @given(seeds, st.binary(), st.integers(0, 511))
-def test_one_flipped_bit_is_enough(seed: bytes, message: bytes, bit: int) -> None:
-    """SIG-5: no other signature passes for the same message and key."""
+def test_signature_with_flipped_bit_is_rejected(seed: bytes, message: bytes, bit: int) -> None:
+    """SIG-5."""
     signer = Signer(seed)
     flipped = int.from_bytes(signer.sign(message), "little") ^ 1 << bit
     assert not verify_signature(signer.public, message, flipped.to_bytes(64, "little"))
 
 
 @given(st.binary(max_size=70), st.binary(max_size=80), st.binary(max_size=140))
-def test_verify_never_raises(key: bytes, message: bytes, signature: bytes) -> None:
-    """SIG-2: whatever the bytes are, the answer is False."""
+def test_verify_returns_false_for_arbitrary_bytes(
+    key: bytes, message: bytes, signature: bytes
+) -> None:
+    """SIG-2."""
     assert verify_signature(key, message, signature) is False
 
 
@@ -61,13 +61,13 @@ def test_verify_never_raises(key: bytes, message: bytes, signature: bytes) -> No
     st.binary(min_size=limits.key_bytes, max_size=limits.key_bytes),
     st.binary(min_size=limits.signature_bytes, max_size=limits.signature_bytes),
 )
-def test_random_signatures_are_refused(key: bytes, signature: bytes) -> None:
-    """SIG-5: the same with the right lengths, which reach the curve."""
+def test_random_signature_of_correct_length_is_rejected(key: bytes, signature: bytes) -> None:
+    """SIG-5: inputs of the correct length reach the curve arithmetic."""
     assert verify_signature(key, b"hello", signature) is False
 
 
 @given(seeds)
-def test_a_shown_fingerprint_is_the_same_fingerprint(seed: bytes) -> None:
-    """SIG-6: what is read aloud can be compared with what is stored."""
+def test_formatted_fingerprint_matches_stored_fingerprint(seed: bytes) -> None:
+    """SIG-6."""
     plain = compute_fingerprint(seed)
     assert is_same_fingerprint(format_fingerprint(plain).upper(), plain)

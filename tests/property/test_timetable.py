@@ -1,6 +1,6 @@
-"""Every slot of a timetable is beaten once, in every zone and whatever the clocks do.
+"""Each timetable slot runs exactly once, in every time zone and across clock changes.
 
-Held against a plain walk through every minute of some days, which knows no arithmetic of zones.
+The reference implementation visits every minute of several days and does no time zone arithmetic.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.support.strategies import scaled_examples
 
 ZONES = (
     "Europe/Berlin",
-    "Australia/Lord_Howe",  # half an hour of summer
+    "Australia/Lord_Howe",  # daylight saving time of 30 minutes
     "America/New_York",
     "Africa/Casablanca",  # four changes in some years
     "Asia/Kathmandu",  # +05:45
@@ -33,114 +33,118 @@ DAY = 86_400_000
 DAYS = 2
 
 
-def ms(at: datetime) -> int:
-    return int(at.timestamp()) * 1000
+def to_ms(moment: datetime) -> int:
+    return int(moment.timestamp()) * 1000
 
 
-def at(text: str, zone: str) -> int:
-    """An instant by local time; of two the first."""
-    return ms(datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)))
+def local_ms(text: str, zone: str) -> int:
+    """Convert a local time to Unix milliseconds, taking the first if it is ambiguous."""
+    return to_ms(datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)))
 
 
 @lru_cache
-def changes(zone: str) -> list[int]:
-    """Hours of 2011 to 2030 in which the clocks of a zone change, ms."""
-    begin = ms(datetime(2011, 1, 1, tzinfo=UTC))
-    where = ZoneInfo(zone)
+def find_offset_changes(zone: str) -> list[int]:
+    """Return the hours from 2011 to 2030 in which the zone's UTC offset changes, in Unix ms."""
+    begin = to_ms(datetime(2011, 1, 1, tzinfo=UTC))
+    zone_info = ZoneInfo(zone)
     days = range(begin, begin + 20 * 366 * DAY, DAY)
 
-    def ahead(instant: int) -> timedelta | None:
-        return datetime.fromtimestamp(instant // 1000, where).utcoffset()
+    def utc_offset(instant: int) -> timedelta | None:
+        return datetime.fromtimestamp(instant // 1000, zone_info).utcoffset()
 
     return [
         hour
         for day, after in pairwise(days)
-        if ahead(day) != ahead(after)
+        if utc_offset(day) != utc_offset(after)
         for hour in range(day, after, HOUR)
-        if ahead(hour) != ahead(hour + HOUR)
+        if utc_offset(hour) != utc_offset(hour + HOUR)
     ]
 
 
-def some(low: int, high: int) -> st.SearchStrategy[frozenset[int]]:
+def int_sets(low: int, high: int) -> st.SearchStrategy[frozenset[int]]:
     return st.frozensets(st.integers(low, high), min_size=1, max_size=5)
 
 
 @st.composite
-def tables(draw: st.DrawFn) -> tuple[Timetable, frozenset[int], frozenset[int], int]:
-    """A timetable, its minutes and hours, and an instant: often just before a change."""
+def timetables(draw: st.DrawFn) -> tuple[Timetable, frozenset[int], frozenset[int], int]:
+    """Generate a timetable, its minutes and hours, and a start that is often near a DST change."""
     zone = draw(st.sampled_from(ZONES))
-    minutes = draw(some(0, 59))
-    hours_ = draw(some(0, 23))
+    minutes = draw(int_sets(0, 59))
+    hours = draw(int_sets(0, 23))
     if draw(st.booleans()):
-        hours_ = frozenset(range(24))
+        hours = frozenset(range(24))
     minutes = draw(st.sampled_from([minutes, frozenset({0}), frozenset(range(0, 60, 15))]))
     spans = ["", "08:00-20:00", "22:30-02:15", "01:10-24:00"]
-    active = draw(st.sampled_from(spans if {0, 1, 9} <= hours_ else spans[:1]))
-    cron = f"{','.join(map(str, sorted(minutes)))} {','.join(map(str, sorted(hours_)))} * * *"
-    begin = ms(datetime(2026, draw(st.integers(1, 12)), draw(st.integers(1, 28)), tzinfo=UTC))
-    odd = changes(zone) and draw(st.sampled_from([True, True, True, False]))
-    if odd:
-        begin = draw(st.sampled_from(changes(zone))) - draw(st.integers(0, 40)) * HOUR
-    return Timetable(cron, zone, active, 60, "core@lab"), minutes, hours_, begin
+    active = draw(st.sampled_from(spans if {0, 1, 9} <= hours else spans[:1]))
+    cron = f"{','.join(map(str, sorted(minutes)))} {','.join(map(str, sorted(hours)))} * * *"
+    begin = to_ms(datetime(2026, draw(st.integers(1, 12)), draw(st.integers(1, 28)), tzinfo=UTC))
+    near_change = find_offset_changes(zone) and draw(st.sampled_from([True, True, True, False]))
+    if near_change:
+        begin = draw(st.sampled_from(find_offset_changes(zone))) - draw(st.integers(0, 40)) * HOUR
+    return Timetable(cron, zone, active, 60, "core@lab"), minutes, hours, begin
 
 
-def walked(
-    table: Timetable, minutes: frozenset[int], hours_: frozenset[int], begin: int
+def list_slots_by_brute_force(
+    table: Timetable, minutes: frozenset[int], hours: frozenset[int], begin: int
 ) -> list[Slot]:
-    """The slots after `begin`, by looking at every minute."""
-    where = ZoneInfo(table.zone)
+    """Return the slots after `begin` by checking every minute."""
+    zone_info = ZoneInfo(table.zone)
     span = parse_active_hours(table.active_hours)
-    first: dict[datetime, int] = {}
+    first_instant: dict[datetime, int] = {}
     for instant in range(begin - 2 * DAY, begin + (DAYS + 2) * DAY, MINUTE):
-        local = datetime.fromtimestamp(instant // 1000, where).replace(tzinfo=None, fold=0)
-        first.setdefault(local, instant)
+        local = datetime.fromtimestamp(instant // 1000, zone_info).replace(tzinfo=None, fold=0)
+        first_instant.setdefault(local, instant)
     slots: dict[int, str] = {}
     due = None
-    begun = min(first)
+    earliest = min(first_instant)
     for n in reversed(range((DAYS + 3) * 24 * 60)):
-        local = begun + timedelta(minutes=n)
-        due = first.get(local, due)  # where there is no such time: the next that there is
+        local = earliest + timedelta(minutes=n)
+        due = first_instant.get(local, due)  # A skipped local time maps to the next one.
         minute = local.hour * 60 + local.minute
         within = span is None or (
             span[0] <= minute < span[1]
             if span[0] < span[1]
             else minute >= span[0] or minute < span[1]
         )
-        if due is not None and local.minute in minutes and local.hour in hours_ and within:
+        if due is not None and local.minute in minutes and local.hour in hours and within:
             slots.setdefault(due, local.isoformat(timespec="minutes"))
     return [Slot(slots[due], due) for due in sorted(slots) if begin < due <= begin + DAYS * DAY]
 
 
 @settings(max_examples=scaled_examples(25))
-@given(tables())
-def test_each_slot_comes_once_and_when_it_is_due(
-    given_: tuple[Timetable, frozenset[int], frozenset[int], int],
+@given(timetables())
+def test_each_slot_occurs_once_at_its_due_time(
+    case: tuple[Timetable, frozenset[int], frozenset[int], int],
 ) -> None:
-    """RUN-1: also those that a change of the clocks doubles or swallows."""
-    table, minutes, hours_, begin = given_
-    expected = walked(table, minutes, hours_, begin)
+    """RUN-1: this includes local times that a DST change repeats or skips."""
+    table, minutes, hours, begin = case
+    expected = list_slots_by_brute_force(table, minutes, hours, begin)
     assume(expected)
     now = begin
     done = ""
-    found = list[Slot]()
+    actual = list[Slot]()
     while (slot := table.next_slot(now, done)).at_ms <= begin + DAYS * DAY:
-        found.append(slot)
+        actual.append(slot)
         assert table.last_slot(slot.at_ms) == slot
         assert (table.last_slot(slot.at_ms + 59_999) or slot).at_ms >= slot.at_ms
         now = slot.at_ms
         done = slot.local
-    assert found == expected
-    assert [slot.local for slot in found] == sorted({slot.local for slot in found})
+    assert actual == expected
+    assert [slot.local for slot in actual] == sorted({slot.local for slot in actual})
 
 
 @settings(max_examples=scaled_examples(25))
-@given(tables(), st.integers(DAY, DAYS * DAY))
-def test_one_catch_up_stands_for_everything_that_was_missed(
-    given_: tuple[Timetable, frozenset[int], frozenset[int], int], asleep: int
+@given(timetables(), st.integers(DAY, DAYS * DAY))
+def test_missed_slots_are_caught_up_with_a_single_run(
+    case: tuple[Timetable, frozenset[int], frozenset[int], int], asleep: int
 ) -> None:
-    """RUN-1: after a sleep the newest slot is beaten, and then the next one that comes."""
-    table, minutes, hours_, begin = given_
-    missed = [s for s in walked(table, minutes, hours_, begin) if s.at_ms <= begin + asleep]
+    """RUN-1."""
+    table, minutes, hours, begin = case
+    missed = [
+        s
+        for s in list_slots_by_brute_force(table, minutes, hours, begin)
+        if s.at_ms <= begin + asleep
+    ]
     assume(missed)
     now = begin + asleep
     assert table.last_slot(now) == missed[-1]
@@ -150,117 +154,119 @@ def test_one_catch_up_stands_for_everything_that_was_missed(
 
 
 @settings(max_examples=scaled_examples(25))
-@given(tables(), st.integers(0, DAYS * DAY), st.integers(0, 20 * HOUR))
-def test_a_clock_that_goes_back_repeats_nothing(
-    given_: tuple[Timetable, frozenset[int], frozenset[int], int], on: int, back: int
+@given(timetables(), st.integers(0, DAYS * DAY), st.integers(0, 20 * HOUR))
+def test_clock_going_back_repeats_no_slot(
+    case: tuple[Timetable, frozenset[int], frozenset[int], int], offset_ms: int, back: int
 ) -> None:
-    """RUN-1: slots up to the newest one beaten are over, also when their time comes again."""
-    table, _, _, begin = given_
-    done = table.latest_completed(begin + on, "")
+    """RUN-1."""
+    table, _, _, begin = case
+    done = table.latest_completed(begin + offset_ms, "")
     assume(done)
-    now = begin + on - back
+    now = begin + offset_ms - back
     assert table.latest_completed(now, done) == done
     assert table.next_slot(now, done).local > done
 
 
 @settings(max_examples=scaled_examples(25))
 @given(st.sampled_from(ZONES), st.sampled_from(["*/15", "7", "0,50"]), st.data())
-def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.DataObject) -> None:
-    """RUN-1: also the one that comes twice; each instant at which cron names the minute is one."""
+def test_hourly_schedule_also_runs_in_repeated_dst_hour(
+    zone: str, minutes: str, data: st.DataObject
+) -> None:
+    """RUN-1."""
     active = data.draw(st.sampled_from(["", "22:30-02:15"]))
     table = Timetable(f"{minutes} * * * *", zone, active, 0, "core@lab")
-    where = ZoneInfo(zone)
-    odd = changes(zone) or [at("2026-11-21T00:00", zone)]
-    begin = data.draw(st.sampled_from(odd)) - data.draw(st.integers(0, 20)) * HOUR
-    named = {"*/15": {0, 15, 30, 45}, "7": {7}, "0,50": {0, 50}}[minutes]
+    zone_info = ZoneInfo(zone)
+    changes = find_offset_changes(zone) or [local_ms("2026-11-21T00:00", zone)]
+    begin = data.draw(st.sampled_from(changes)) - data.draw(st.integers(0, 20)) * HOUR
+    cron_minutes = {"*/15": {0, 15, 30, 45}, "7": {7}, "0,50": {0, 50}}[minutes]
     expected = []
     for instant in range(begin + MINUTE, begin + DAY, MINUTE):
-        local = datetime.fromtimestamp(instant // 1000, where)
+        local = datetime.fromtimestamp(instant // 1000, zone_info)
         of_day = local.hour * 60 + local.minute
-        if local.minute in named and (not active or of_day >= 22 * 60 + 30 or of_day < 135):
+        if local.minute in cron_minutes and (not active or of_day >= 22 * 60 + 30 or of_day < 135):
             expected.append(instant)
     now = begin
     done = ""
-    found = list[int]()
+    actual = list[int]()
     while (slot := table.next_slot(now, done)).at_ms < begin + DAY:
-        found.append(slot.at_ms)
+        actual.append(slot.at_ms)
         assert table.last_slot(slot.at_ms) == table.last_slot(slot.at_ms + 59_999) == slot
         assert table.latest_completed(slot.at_ms, done) == slot.local
         assert table.latest_completed(slot.at_ms - HOUR, slot.local) == slot.local
         assert table.next_slot(slot.at_ms - HOUR, slot.local).at_ms > slot.at_ms, (
-            "a clock goes back"
+            "a slot was repeated after the clock went back"
         )
         now = slot.at_ms
         done = slot.local
-    assert found == expected
+    assert actual == expected
 
 
-def test_a_clock_that_was_a_year_ahead_keeps_nobody_silent() -> None:
-    """RUN-1: what was beaten under a wrong clock counts for nothing."""
+def test_slot_completed_under_far_future_clock_is_ignored() -> None:
+    """RUN-1."""
     table = Timetable("0 * * * *", "UTC", "", 0, "core@lab")
-    now = at("2026-11-21T09:30", "UTC")
+    now = local_ms("2026-11-21T09:30", "UTC")
     assert table.next_slot(now, "2027-11-21T09:00").local == "2026-11-21T10:00"
     assert table.latest_completed(now, "2027-11-21T09:00") == "2026-11-21T09:00"
     assert table.next_slot(now, "no time at all").local == "2026-11-21T10:00"
 
 
-def test_half_past_one_on_the_days_of_change() -> None:
-    """RUN-1: the examples that people ask about."""
+def test_daily_slot_in_dst_transition_runs_once() -> None:
+    """RUN-1."""
     table = Timetable("30 1 * * *", "Europe/London", "", 0, "core@lab")
-    autumn = table.next_slot(at("2026-10-25T00:00", "Europe/London"))
-    assert autumn == Slot("2026-10-25T01:30", ms(datetime(2026, 10, 25, 0, 30, tzinfo=UTC)))
+    autumn = table.next_slot(local_ms("2026-10-25T00:00", "Europe/London"))
+    assert autumn == Slot("2026-10-25T01:30", to_ms(datetime(2026, 10, 25, 0, 30, tzinfo=UTC)))
     assert table.next_slot(autumn.at_ms).local == "2026-10-26T01:30"
-    spring = table.next_slot(at("2026-03-29T00:00", "Europe/London"))
-    assert spring == Slot("2026-03-29T01:30", ms(datetime(2026, 3, 29, 1, 0, tzinfo=UTC)))
+    spring = table.next_slot(local_ms("2026-03-29T00:00", "Europe/London"))
+    assert spring == Slot("2026-03-29T01:30", to_ms(datetime(2026, 3, 29, 1, 0, tzinfo=UTC)))
     assert table.next_slot(spring.at_ms).local == "2026-03-30T01:30"
 
 
-def test_the_zone_of_the_machine_is_taken_where_none_is_named(
+def test_system_zone_is_used_when_none_is_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """RUN-1: with the same changes of its clocks."""
+    """RUN-1."""
     import time
 
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:
-        mine = Timetable("*/20 * * * *", "", "", 0, "core@lab")
+        default = Timetable("*/20 * * * *", "", "", 0, "core@lab")
         named = Timetable("*/20 * * * *", "Europe/Berlin", "", 0, "core@lab")
         for change in ("2026-10-25T00:30", "2026-03-29T00:30"):
-            now = at(change, "Europe/Berlin")
+            now = local_ms(change, "Europe/Berlin")
             for _ in range(15):
-                assert mine.next_slot(now) == named.next_slot(now)
-                now = mine.next_slot(now).at_ms
-                assert mine.last_slot(now) == named.last_slot(now)
+                assert default.next_slot(now) == named.next_slot(now)
+                now = default.next_slot(now).at_ms
+                assert default.last_slot(now) == named.last_slot(now)
     finally:
         monkeypatch.undo()
         time.tzset()
 
 
-def test_a_schedule_without_beats_is_an_error() -> None:
+def test_schedule_that_never_runs_has_no_slots() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")
-        with pytest.raises(ValueError, match="never comes due"):
+        with pytest.raises(ValueError, match="never runs"):
             table.next_slot(0)
-        assert table.last_slot(at("2026-11-21T09:30", "UTC")) is None
-        assert table.latest_completed(at("2026-11-21T09:30", "UTC"), "") == ""
+        assert table.last_slot(local_ms("2026-11-21T09:30", "UTC")) is None
+        assert table.latest_completed(local_ms("2026-11-21T09:30", "UTC"), "") == ""
 
 
 @settings(max_examples=scaled_examples(25))
-@given(tables(), st.integers(0, 2 * DAY))
+@given(timetables(), st.integers(0, 2 * DAY))
 @example(
     (Timetable("0 * * * *", "UTC", "08:00-20:00", 60, "core@lab"), *[frozenset({0})] * 2, 0), 1
 )
-def test_nobody_is_suspected_who_beats_as_announced(
-    given_: tuple[Timetable, frozenset[int], frozenset[int], int], on: int
+def test_peer_that_ticks_on_schedule_is_considered_alive(
+    case: tuple[Timetable, frozenset[int], frozenset[int], int], offset_ms: int
 ) -> None:
-    """RUN-2, HEALTH-2: whenever a tick was woken, at the next slot's beat its peer is still alive.
+    """RUN-2, HEALTH-2: the announced interval lasts until the next slot, whenever the tick ran.
 
-    Also where that beat comes late by a tenth of the shortest pause between two slots.
+    The next heartbeat may be late by a tenth of the shortest gap between slots.
     """
-    table, minutes, hours_, begin = given_
-    assume(walked(table, minutes, hours_, begin))
-    now = begin + on
+    table, minutes, hours, begin = case
+    assume(list_slots_by_brute_force(table, minutes, hours, begin))
+    now = begin + offset_ms
     announced = table.announced_interval_ms(now)
     coming = table.next_slot(now - table.jitter_ms())
     beat = coming.at_ms + table.jitter_ms()
@@ -273,28 +279,28 @@ def test_nobody_is_suspected_who_beats_as_announced(
     assert announced <= max(beat - now, period + table.jitter_ms())
 
 
-def test_quiet_hours_are_announced() -> None:
+def test_announced_interval_covers_inactive_hours() -> None:
     table = Timetable("0 * * * *", "UTC", "08:00-20:00", 0, "core@lab")
-    assert table.announced_interval_ms(at("2026-11-21T12:00", "UTC")) == HOUR
-    assert table.announced_interval_ms(at("2026-11-21T12:59", "UTC")) == HOUR
-    assert table.announced_interval_ms(at("2026-11-21T19:00", "UTC")) == 13 * HOUR
-    assert table.announced_interval_ms(at("2026-11-22T07:59", "UTC")) == HOUR
+    assert table.announced_interval_ms(local_ms("2026-11-21T12:00", "UTC")) == HOUR
+    assert table.announced_interval_ms(local_ms("2026-11-21T12:59", "UTC")) == HOUR
+    assert table.announced_interval_ms(local_ms("2026-11-21T19:00", "UTC")) == 13 * HOUR
+    assert table.announced_interval_ms(local_ms("2026-11-22T07:59", "UTC")) == HOUR
 
 
 @pytest.mark.parametrize("text", ["R * * * *", "0 r(1-5) * * *", "0 1,R * * *", "H/5 * * * *"])
-def test_schedules_that_are_drawn_anew_are_refused(text: str) -> None:
-    """RUN-1: a slot is the same whenever it is asked for."""
-    with pytest.raises(ValueError, match="five fields"):
+def test_randomized_cron_syntax_is_rejected(text: str) -> None:
+    """RUN-1: slots must be deterministic."""
+    with pytest.raises(ValueError, match="five cron fields"):
         check_cron(text)
 
 
 @pytest.mark.parametrize("text", ["0 9 * mar fri", "*/5 8-20 * * thu,fri", "0 0 L * *"])
-def test_names_of_days_and_months_are_understood(text: str) -> None:
+def test_day_and_month_names_are_accepted(text: str) -> None:
     check_cron(text)
 
 
-def test_who_wakes_in_the_hour_that_comes_twice_catches_up_on_its_first_pass() -> None:
+def test_waking_in_repeated_dst_hour_catches_up_first_occurrence() -> None:
     """RUN-1."""
     table = Timetable("30 2 * * *", "Europe/Berlin", "", 60, "core@lab")
-    due = at("2026-10-25T02:30", "Europe/Berlin")
+    due = local_ms("2026-10-25T02:30", "Europe/Berlin")
     assert table.last_slot(due + 40 * MINUTE) == Slot("2026-10-25T02:30", due)

@@ -1,4 +1,4 @@
-"""Wire types over random values: the ways in and out agree, and nothing but RuleError comes out."""
+"""Property tests for wire types: `dump` and `validate` agree, and only `RuleError` is raised."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from soma_protocol import limits, wire
+from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
+from soma_protocol.errors import RuleError
 from soma_protocol.messages import TaskOffer
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
@@ -39,7 +40,7 @@ from tests.support.strategies import (
 
 @record(kw_only=True)
 class Part:
-    """A part with limits."""
+    """A nested record with limits on its fields."""
 
     word: Annotated[str, Matches("[a-z]*", 5)] = ""
     number: Annotated[int, Between(-5, 5)]
@@ -47,7 +48,7 @@ class Part:
 
 @record(kw_only=True)
 class Whole:
-    """A whole made of parts."""
+    """A record with optional and repeated nested records."""
 
     text: Annotated[str, Length(0, 5)] | None = None
     parts: Annotated[tuple[Part, ...], AtMost(3)] = ()
@@ -62,13 +63,13 @@ def parts_of(
 
 good_parts = parts_of(st.text("abz", max_size=5), st.integers(-5, 5))
 any_parts = parts_of(st.text("abzA", max_size=6), st.integers(-6, 6) | integers)
-good = st.builds(
+valid_wholes = st.builds(
     Whole,
     text=st.none() | texts.filter(lambda text: len(text) <= 5),
     parts=st.lists(good_parts, max_size=3).map(tuple),
     best=st.none() | good_parts,
 )
-anything = st.builds(
+any_wholes = st.builds(
     Whole,
     text=st.none() | texts,
     parts=st.lists(any_parts, max_size=4).map(tuple),
@@ -86,28 +87,28 @@ def is_within_limits(whole: Whole) -> bool:
     )
 
 
-@given(good)
-def test_there_and_back(whole: Whole) -> None:
-    """What is dumped validates, and `trusted` builds what `validate` builds."""
+@given(valid_wholes)
+def test_dumped_record_round_trips_through_validate_and_trusted(whole: Whole) -> None:
+
     data = encode(dump(whole))
     assert validate(Whole, data, "T-1") == whole
     assert trusted(Whole, decode(data)) == whole
 
 
-@given(anything)
-def test_limits_are_exactly_those_declared(whole: Whole) -> None:
-    found, rule = capture_rule_error(lambda: validate(Whole, encode(dump(whole)), "T-1"))
-    assert (found == whole) == (rule is None) == is_within_limits(whole)
+@given(any_wholes)
+def test_validation_enforces_exactly_the_declared_limits(whole: Whole) -> None:
+    parsed, rule = capture_rule_error(lambda: validate(Whole, encode(dump(whole)), "T-1"))
+    assert (parsed == whole) == (rule is None) == is_within_limits(whole)
 
 
-@given(good, st.data())
-def test_damaged_bodies_are_refused_or_within_limits(whole: Whole, data: st.DataObject) -> None:
+@given(valid_wholes, st.data())
+def test_corrupted_body_is_rejected_or_within_limits(whole: Whole, data: st.DataObject) -> None:
     body = data.draw(mutated_bytes(encode(dump(whole))))
-    found, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
-    assert rule == "T-1" if found is None else is_within_limits(found)
+    parsed, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
+    assert rule == "T-1" if parsed is None else is_within_limits(parsed)
 
 
-ODD: tuple[Any, ...] = (
+ODD_VALUES: tuple[Any, ...] = (
     None,
     True,
     0,
@@ -129,39 +130,50 @@ ODD: tuple[Any, ...] = (
     {},
     {"a": 1},
 )
-SAID = (HEARTBEAT, RECEIPT, CARD, ROOT, CHARTER, ROSTER, DELEGATION, REVOCATION, DECISION, HALT)
-EVERY = (*SAID, make_header(), ITEM.head, *BODIES)
+DOCUMENTS = (
+    HEARTBEAT,
+    RECEIPT,
+    CARD,
+    ROOT,
+    CHARTER,
+    ROSTER,
+    DELEGATION,
+    REVOCATION,
+    DECISION,
+    HALT,
+)
+SAMPLE_RECORDS = (*DOCUMENTS, make_header(), ITEM.head, *BODIES)
 
 
-def spoiled(data: st.DataObject, value: Any) -> Any:
-    """JSON with one member, however deep, missing, odd, doubled, longer or new."""
+def corrupt_one_field(data: st.DataObject, value: Any) -> Any:
+    """Return JSON in which one field, at any depth, is removed, replaced, extended or added."""
     if isinstance(value, (dict, list)) and value and data.draw(st.integers(0, 4)):
-        places = sorted(value) if isinstance(value, dict) else range(len(value))
-        at = data.draw(st.sampled_from(list(places)))
-        rest = value.copy()
-        rest[at] = spoiled(data, value[at])
+        keys = sorted(value) if isinstance(value, dict) else range(len(value))
+        key = data.draw(st.sampled_from(list(keys)))
+        changed = value.copy()
+        changed[key] = corrupt_one_field(data, value[key])
         if data.draw(st.integers(0, 9)) == 0:
-            del rest[at]
-        return rest
+            del changed[key]
+        return changed
     if isinstance(value, dict):
         return value | {"new": 1}
     if isinstance(value, (list, str)) and data.draw(st.booleans()):
         return value * data.draw(st.sampled_from((2, 100))) if value else value
     if isinstance(value, str) and data.draw(st.booleans()):
         return value + data.draw(st.sampled_from(("\n", "a", "é", " ")))
-    return data.draw(st.sampled_from(ODD))
+    return data.draw(st.sampled_from(ODD_VALUES))
 
 
-@pytest.mark.parametrize("said", EVERY, ids=lambda said: type(said).__name__)
+@pytest.mark.parametrize("sample", SAMPLE_RECORDS, ids=lambda sample: type(sample).__name__)
 @given(data=st.data())
-def test_what_is_taken_without_pydantic_is_what_it_says(said: Any, data: st.DataObject) -> None:
-    """Never more than pydantic allows, never another value; and what is right needs no pydantic."""
-    form = type(said)
-    assert wire._plainly(form, encode(dump(said))) == said
-    body = encode(spoiled(data, dump(said)))
-    plain = wire._plainly(form, body)
-    judged, _ = capture_rule_error(lambda: wire._judged(form, body, "T-1"))
-    assert plain == judged
+def test_corrupted_record_is_rejected_or_round_trips(sample: Any, data: st.DataObject) -> None:
+
+    record_type = type(sample)
+    assert validate(record_type, encode(dump(sample)), "T-1") == sample
+    body = encode(corrupt_one_field(data, dump(sample)))
+    parsed, rule = capture_rule_error(lambda: validate(record_type, body, "T-1"))
+    if rule is None:
+        assert validate(record_type, encode(dump(parsed)), "T-1") == parsed
 
 
 @pytest.mark.parametrize(
@@ -169,13 +181,14 @@ def test_what_is_taken_without_pydantic_is_what_it_says(said: Any, data: st.Data
     [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
     ids=["number", "null", "list", "too long"],
 )
-def test_context_file_that_is_not_a_valid_text_is_refused_without_pydantic(text: object) -> None:
+def test_context_file_with_invalid_text_is_rejected(text: object) -> None:
     offer = dump(TaskOffer(task="c" * 26, method="agent", text="Fix it."))
-    assert wire._plainly(TaskOffer, encode(offer | {"context": {"result": "a"}})) is not None
-    assert wire._plainly(TaskOffer, encode(offer | {"context": {"result": text}})) is None
+    validate(TaskOffer, encode(offer | {"context": {"result": "a"}}), "T-1")
+    with pytest.raises(RuleError, match="T-1"):
+        validate(TaskOffer, encode(offer | {"context": {"result": text}}), "T-1")
 
 
 @given(st.binary() | canonical_values.map(encode))
-def test_any_bytes_are_refused_or_within_limits(body: bytes) -> None:
-    found, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
-    assert rule == "T-1" if found is None else is_within_limits(found)
+def test_arbitrary_bytes_are_rejected_or_within_limits(body: bytes) -> None:
+    parsed, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
+    assert rule == "T-1" if parsed is None else is_within_limits(parsed)

@@ -1,4 +1,4 @@
-"""What is remembered is what would be said anew: answers, refusals, bounds, and where it ends."""
+"""The memoization cache: results, rule errors, size limit and lifetime."""
 
 from __future__ import annotations
 
@@ -10,43 +10,43 @@ import pytest
 from soma_protocol.cache import enable_cache, intern_bytes, memoized, prime_cache
 from soma_protocol.errors import RuleError
 
-asked: Counter[bytes] = Counter()
+call_counts: Counter[bytes] = Counter()
 
 
 @memoized
 def measure(data: bytes, least: int = 1) -> tuple[int, bytes]:
-    """A function worth remembering."""
-    asked[data] += 1
+    """Return the length and the data, counting each real call."""
+    call_counts[data] += 1
     if len(data) < least:
         raise RuleError("LEN-1", f"{len(data)} bytes")
     return len(data), data
 
 
 @pytest.fixture(autouse=True)
-def nothing_asked() -> None:
-    asked.clear()
+def reset_call_counts() -> None:
+    call_counts.clear()
 
 
-def test_without_a_memory_everything_is_worked_out() -> None:
+def test_nothing_is_cached_by_default() -> None:
     assert [measure(b"a"), measure(b"a")] == [(1, b"a")] * 2
-    assert asked[b"a"] == 2
+    assert call_counts[b"a"] == 2
 
 
-def test_an_answer_is_worked_out_once() -> None:
+def test_result_is_computed_once_per_arguments() -> None:
     with enable_cache(10):
         assert measure(b"abc", 2) is measure(bytes(bytearray(b"abc")), 2)
-        assert asked[b"abc"] == 1
+        assert call_counts[b"abc"] == 1
         measure(b"abc", 1)
-        assert asked[b"abc"] == 2, "other arguments are another question"
+        assert call_counts[b"abc"] == 2, "different arguments need a new call"
 
 
-def test_named_arguments_are_asked_anew() -> None:
+def test_calls_with_keyword_arguments_are_not_cached() -> None:
     with enable_cache(10):
         assert measure(data=b"abc") == measure(data=b"abc")
-    assert asked[b"abc"] == 2
+    assert call_counts[b"abc"] == 2
 
 
-def test_a_refusal_is_remembered_and_its_traceback_does_not_grow() -> None:
+def test_rule_error_is_cached_without_growing_traceback() -> None:
     lengths = set()
     errors = set()
     with enable_cache(10):
@@ -56,47 +56,47 @@ def test_a_refusal_is_remembered_and_its_traceback_does_not_grow() -> None:
             errors.add(id(caught.value))
             lengths.add(len(traceback.extract_tb(caught.value.__traceback__)))
             assert (caught.value.__cause__, caught.value.__context__) == (None, None)
-    assert asked[b""] == 1
+    assert call_counts[b""] == 1
     assert len(lengths) == 1
 
 
-def test_other_errors_are_not_remembered() -> None:
+def test_other_errors_are_not_cached() -> None:
     @memoized
     def fail() -> None:
-        asked[b"fail"] += 1
+        call_counts[b"fail"] += 1
         raise ValueError("ours")
 
     with enable_cache(10):
         for _ in range(2):
             with pytest.raises(ValueError, match="ours"):
                 fail()
-    assert asked[b"fail"] == 2
+    assert call_counts[b"fail"] == 2
 
 
-def test_the_memory_is_bounded_and_keeps_what_is_asked_for() -> None:
+def test_cache_is_bounded_and_keeps_frequently_used_entries() -> None:
     with enable_cache(10):
         for number in range(1_000):
             measure(b"often")
             measure(b"%d" % number)
-        assert asked[b"often"] == 1
-        before = asked.copy()
+        assert call_counts[b"often"] == 1
+        before = call_counts.copy()
         for number in range(1_000):
             measure(b"%d" % number)
-    again = sum((asked - before).values())
-    assert again >= 990
+    recomputed = sum((call_counts - before).values())
+    assert recomputed >= 990
 
 
-def test_at_the_end_everything_is_forgotten() -> None:
+def test_cache_is_discarded_when_its_context_exits() -> None:
     with enable_cache(10):
         measure(b"a")
         with enable_cache(10):
             measure(b"a")
         measure(b"a")
     measure(b"a")
-    assert asked[b"a"] == 3
+    assert call_counts[b"a"] == 3
 
 
-def test_what_is_known_need_not_be_worked_out() -> None:
+def test_prime_cache_stores_result_only_while_cache_is_enabled() -> None:
     prime_cache(measure, (b"a",), (7, b"?"))
     assert measure(b"a") == (1, b"a")
     with enable_cache(10):
@@ -104,9 +104,9 @@ def test_what_is_known_need_not_be_worked_out() -> None:
         assert measure(b"a") == (7, b"?")
 
 
-def test_equal_bytes_become_one_object() -> None:
-    one = bytes(bytearray(b"abc"))
-    two = bytes(bytearray(b"abc"))
-    assert intern_bytes(two) is two
+def test_intern_bytes_returns_one_object_for_equal_bytes() -> None:
+    first = bytes(bytearray(b"abc"))
+    second = bytes(bytearray(b"abc"))
+    assert intern_bytes(second) is second
     with enable_cache(10):
-        assert intern_bytes(one) is intern_bytes(two) is one
+        assert intern_bytes(first) is intern_bytes(second) is first

@@ -1,4 +1,4 @@
-"""Canonical JSON: each rule with the smallest bytes that break it."""
+"""Canonical JSON: a minimal violation of each rule, and the base64 and base32 encodings."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ from soma_protocol.errors import RuleError
 
 
 class Colour(enum.IntEnum):
-    """An integer that orjson would write without a word."""
+    """An `int` subclass that orjson would silently serialize."""
 
     RED = 1
 
 
 class Shout(str):
-    """A text that orjson would write without a word."""
+    """A `str` subclass that orjson would silently serialize."""
 
     __slots__ = ()
 
 
 @dataclass
 class Box:
-    """A dataclass that orjson would write without a word."""
+    """A dataclass that orjson would silently serialize."""
 
     side: int
 
 
-def nested(depth: int) -> bytes:
+def make_nested_arrays(depth: int) -> bytes:
     return b"[" * depth + b"]" * depth
 
 
@@ -65,7 +65,7 @@ def nested(depth: int) -> bytes:
         (b"\xef\xbb\xbf1", "CANON-1"),  # byte order mark
         (b'"a\nb"', "CANON-1"),
         (b"1 2", "CANON-1"),
-        (nested(5_000), "CANON-1"),  # deeper than the JSON parser goes
+        (make_nested_arrays(5_000), "CANON-1"),  # deeper than the JSON parser goes
         (b"1.0", "CANON-2"),
         (b"[0.5]", "CANON-2"),
         (b'{"a":{"b":1e3}}', "CANON-2"),
@@ -78,8 +78,8 @@ def nested(depth: int) -> bytes:
         ('{"é":1}'.encode(), "CANON-4"),
         ('[{"a":[{"\u2028":1}]}]'.encode(), "CANON-4"),
         (b'{"\\u00e9":1}', "CANON-4"),
-        (nested(17), "CANON-5"),
-        (nested(1_000), "CANON-5"),
+        (make_nested_arrays(17), "CANON-5"),
+        (make_nested_arrays(1_000), "CANON-5"),
         (b'{"a":' * 17 + b"1" + b"}" * 17, "CANON-5"),
         (b'{"b":1,"a":2}', "CANON-6"),  # order
         (b'{"a":1,"a":1}', "CANON-6"),  # a key twice
@@ -96,13 +96,13 @@ def nested(depth: int) -> bytes:
         (b'"\\ud83d\\ude00"', "CANON-6"),  # a pair of surrogates, escaped
     ],
 )
-def test_refused_with_the_rule_it_breaks(data: bytes, rule: str) -> None:
-    """CANON-1 to CANON-6: each with bytes that break it."""
-    with pytest.raises(RuleError) as refusal:
+def test_invalid_json_is_rejected_with_violated_rule(data: bytes, rule: str) -> None:
+    """CANON-1 to CANON-6."""
+    with pytest.raises(RuleError) as caught:
         decode(data)
-    assert refusal.value.rule == rule
-    assert refusal.value.reason
-    assert "\n" not in str(refusal.value)
+    assert caught.value.rule == rule
+    assert caught.value.reason
+    assert "\n" not in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -120,24 +120,24 @@ def test_refused_with_the_rule_it_breaks(data: bytes, rule: str) -> None:
         '"e\u0301"'.encode(),  # decomposed, and left so
         b"{}",
         b'{"":{"A":1,"a":2,"a b":[]}}',
-        nested(16),
+        make_nested_arrays(16),
     ],
 )
-def test_accepted_as_written(data: bytes) -> None:
-    """CANON-1 to CANON-6: the border on this side."""
+def test_boundary_values_are_accepted_unchanged(data: bytes) -> None:
+    """CANON-1 to CANON-6."""
     assert encode(decode(data)) == data
 
 
-def test_no_unicode_normalisation() -> None:
-    """CANON-6: two spellings of é are two texts."""
+def test_encode_does_not_normalize_unicode() -> None:
+    """CANON-6."""
     assert encode("é") != encode("e\u0301")
 
 
-def test_the_place_of_the_difference_is_named() -> None:
-    """CANON-6: who repairs a writer needs to know where."""
-    with pytest.raises(RuleError, match="from byte 5 on"):
+def test_error_names_offset_of_first_non_canonical_byte() -> None:
+    """CANON-6."""
+    with pytest.raises(RuleError, match=r"from byte 5\b"):
         decode(b'{"a":  1}'.replace(b"  ", b" "))
-    with pytest.raises(RuleError, match="from byte 1 on"):
+    with pytest.raises(RuleError, match=r"from byte 1\b"):
         decode(b"1 ")
 
 
@@ -166,14 +166,14 @@ def test_the_place_of_the_difference_is_named() -> None:
         [[[object()]]],
     ],
 )
-def test_encode_refuses_our_own_mistakes(value: Any) -> None:
-    """CANON-2 to CANON-5 for what we write: ValueError, not a peer's fault."""
-    with pytest.raises(ValueError, match="no canonical JSON"):
+def test_encoding_unsupported_value_raises_value_error(value: Any) -> None:
+    """CANON-2 to CANON-5: this is a local bug, so it is not reported as a `RuleError`."""
+    with pytest.raises(ValueError, match="cannot encode as canonical JSON"):
         encode(value)
 
 
-def test_depth_counts_the_outermost_as_one() -> None:
-    """CANON-5: 16 is allowed, 17 is not, scalars do not count."""
+def test_depth_limit_counts_containers_but_not_scalars() -> None:
+    """CANON-5."""
     value: Any = 1
     for _ in range(limits.depth_max):
         value = {"a": value}
@@ -186,7 +186,7 @@ def test_depth_counts_the_outermost_as_one() -> None:
         encode(loop)
 
 
-def test_tuples_are_arrays() -> None:
+def test_tuples_encode_as_arrays() -> None:
     assert encode((1, ("a",))) == b'[1,["a"]]'
 
 
@@ -212,20 +212,20 @@ def test_base64url_is_unpadded() -> None:
         ("Z=8", 2),
     ],
 )
-def test_other_spellings_of_base64url_are_refused(text: str, length: int) -> None:
-    """CANON-7: one spelling, one length."""
-    with pytest.raises(RuleError) as refusal:
+def test_non_canonical_base64url_is_rejected(text: str, length: int) -> None:
+    """CANON-7."""
+    with pytest.raises(RuleError) as caught:
         decode_base64(text, length)
-    assert refusal.value.rule == "CANON-7"
+    assert caught.value.rule == "CANON-7"
 
 
 def test_base32_is_lower_case_and_unpadded() -> None:
     """The vectors of RFC 4648 §10, in lower case."""
-    found = [encode_base32(b"foobar"[:length]) for length in range(7)]
-    assert found == ["", "my", "mzxq", "mzxw6", "mzxw6yq", "mzxw6ytb", "mzxw6ytboi"]
+    encoded = [encode_base32(b"foobar"[:length]) for length in range(7)]
+    assert encoded == ["", "my", "mzxq", "mzxw6", "mzxw6yq", "mzxw6ytb", "mzxw6ytboi"]
 
 
-def test_base32_spells_bytes_of_any_length_as_the_standard_library() -> None:
+def test_base32_matches_standard_library_for_any_length() -> None:
     for length in range(70):
         data = hashlib.sha512(b"%d" % length).digest() + b"\xff" * 6
         expected = b32encode(data[:length]).decode().lower().rstrip("=")

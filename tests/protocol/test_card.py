@@ -1,4 +1,4 @@
-"""Cards: the form of each member (what all documents share is in test_documents)."""
+"""Field validation and key succession of cards. Shared rules are in `test_peer_documents`."""
 
 from __future__ import annotations
 
@@ -24,17 +24,19 @@ from tests.support.samples import (
 )
 
 
-def shown(**members: Any) -> Card:
-    return verify_card(encode(sign_with_overrides(CARD, CORE, **members)), NETWORK, "core", CLUSTER)
+def verify_with(**overrides: Any) -> Card:
+    return verify_card(
+        encode(sign_with_overrides(CARD, CORE, **overrides)), NETWORK, "core", CLUSTER
+    )
 
 
-def test_what_may_be_left_out() -> None:
-    """CARD-1: defaults of the table."""
-    assert shown(capabilities=None).capabilities == ()
+def test_omitted_optional_fields_get_defaults() -> None:
+    """CARD-1."""
+    assert verify_with(capabilities=None).capabilities == ()
 
 
 @pytest.mark.parametrize(
-    ("members", "rule"),
+    ("overrides", "rule"),
     [
         ({"name": "Core"}, "CARD-1"),
         ({"name": "-core"}, "CARD-1"),
@@ -55,60 +57,60 @@ def test_what_may_be_left_out() -> None:
     ],
     ids=lambda value: repr(value)[:50],
 )
-def test_a_member_of_another_form(members: dict[str, Any], rule: str) -> None:
-    """CARD-1, NAME-1 to NAME-4: a name that no drive could hold asks for nothing."""
+def test_malformed_field_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+    """CARD-1, NAME-1 to NAME-4."""
     with pytest.raises(RuleError) as caught:
-        shown(**members)
+        verify_with(**overrides)
     assert caught.value.rule == rule
 
 
 # ------------------------------------------------------------------------------ succession
 
-NEW = replace(CARD, key=LIBRARIAN.key)
+NEW_CARD = replace(CARD, key=LIBRARIAN.key)
 
 
-def test_an_old_key_vouches_for_the_new_one() -> None:
-    """CARD-4: and the card opens as any other."""
-    card = sign_succession(NEW, CORE)
+def test_succession_links_new_card_to_old_key() -> None:
+    """CARD-4."""
+    card = sign_succession(NEW_CARD, CORE)
     assert find_predecessor_key(card) == CORE.key
     data = peer_documents.sign_peer_document(card, LIBRARIAN)
     assert find_predecessor_key(verify_card(data, NETWORK, "core", CLUSTER)) == CORE.key
-    assert find_predecessor_key(NEW) is None
+    assert find_predecessor_key(NEW_CARD) is None
 
 
-@pytest.mark.parametrize("member", ["network", "name", "cluster", "key"])
-def test_a_succession_moves_to_no_other_card(member: str) -> None:
-    """CARD-4: another network, name, cluster or successor."""
-    other: dict[str, Any] = {
+@pytest.mark.parametrize("field", ["network", "name", "cluster", "key"])
+def test_succession_is_invalid_on_a_different_card(field: str) -> None:
+    """CARD-4."""
+    replacements: dict[str, Any] = {
         "network": OTHER_NETWORK,
         "name": "scout",
         "cluster": "lab",
         "key": STRANGER.key,
     }
-    card = sign_succession(NEW, CORE)
-    assert find_predecessor_key(replace(card, **{member: other[member]})) is None
+    card = sign_succession(NEW_CARD, CORE)
+    assert find_predecessor_key(replace(card, **{field: replacements[field]})) is None
 
 
-def test_only_the_key_itself_vouches() -> None:
-    """CARD-4, CANON-7: a signature of somebody else, or none at all; and it raises nothing."""
-    said = sign_succession(NEW, CORE).succeeds
-    assert said is not None
-    for spoiled in (
-        replace(said, key=STRANGER.key),
-        replace(said, sig="A" * 86),
-        replace(said, sig=said.sig[:-1] + "-"),
-        replace(said, key=said.key[:-1] + "-"),
+def test_succession_with_bad_signature_is_ignored() -> None:
+    """CARD-4, CANON-7."""
+    succession = sign_succession(NEW_CARD, CORE).succeeds
+    assert succession is not None
+    for corrupted in (
+        replace(succession, key=STRANGER.key),
+        replace(succession, sig="A" * 86),
+        replace(succession, sig=succession.sig[:-1] + "-"),
+        replace(succession, key=succession.key[:-1] + "-"),
     ):
-        assert find_predecessor_key(replace(NEW, succeeds=spoiled)) is None
+        assert find_predecessor_key(replace(NEW_CARD, succeeds=corrupted)) is None
 
 
-def test_a_succession_is_signed_as_its_own_type() -> None:
-    """CARD-4, SIG-1: no other document of the old key can pass for one."""
+def test_succession_is_signed_with_its_own_type() -> None:
+    """CARD-4, SIG-1: no other document signed by the old key can be used as a succession."""
     message = b'{"cluster":"%s","key":"%s","name":"core","network":"%s","next":"%s"}' % tuple(
-        word.encode() for word in (CLUSTER, CORE.key, NETWORK, LIBRARIAN.key)
+        value.encode() for value in (CLUSTER, CORE.key, NETWORK, LIBRARIAN.key)
     )
-    said = sign_succession(NEW, CORE).succeeds
-    assert said is not None
-    signature = decode_base64(said.sig, 64)
+    succession = sign_succession(NEW_CARD, CORE).succeeds
+    assert succession is not None
+    signature = decode_base64(succession.sig, 64)
     assert verify_signature(CORE.public, pre_auth_encode("soma/succession/1", message), signature)
     assert not verify_signature(CORE.public, pre_auth_encode("soma/card/1", message), signature)

@@ -1,4 +1,4 @@
-"""The charter: the form of goals and values."""
+"""Field validation of the charter's goals, values and scope."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from soma_protocol.governance.documents import Charter, Goal
 from tests.support.samples import CHARTER
 
 GOAL = {"id": "g", "text": "A goal."}
-NEEDED = {"type", "network", "version", "at"}
+REQUIRED_FIELDS = {"type", "network", "version", "at"}
 
 
-def read(**members: Any) -> Charter:
-    return wire.validate(Charter, encode({**wire.dump(CHARTER), **members}), "AUTH-1")
+def parse_with(**overrides: Any) -> Charter:
+    return wire.validate(Charter, encode({**wire.dump(CHARTER), **overrides}), "AUTH-1")
 
 
-def test_what_is_written_is_read() -> None:
-    """AUTH-1: goals keep their order, and a later version may know more states."""
-    assert read() == CHARTER
-    said = read(goals=[GOAL, {**GOAL, "state": "retired"}, {**GOAL, "state": "paused"}])
-    assert [goal.state for goal in said.goals] == ["active", "retired", "paused"]
-    assert said.goals[0] == Goal(id="g", text="A goal.")
+def test_charter_keeps_goal_order_and_unknown_states() -> None:
+    """AUTH-1."""
+    assert parse_with() == CHARTER
+    charter = parse_with(goals=[GOAL, {**GOAL, "state": "retired"}, {**GOAL, "state": "paused"}])
+    assert [goal.state for goal in charter.goals] == ["active", "retired", "paused"]
+    assert charter.goals[0] == Goal(id="g", text="A goal.")
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"scope": ""},
         {"scope": "Lab"},
@@ -47,18 +47,18 @@ def test_what_is_written_is_read() -> None:
         {"values": ["v" * 501]},
         {"values": ["v"] * (limits.goals_max + 1)},
     ],
-    ids=lambda members: repr(members)[:50],
+    ids=lambda overrides: repr(overrides)[:50],
 )
-def test_a_member_of_another_form(members: dict[str, Any]) -> None:
-    """AUTH-1: nothing is coerced, nothing is unlimited."""
+def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+    """AUTH-1."""
     with pytest.raises(RuleError) as caught:
-        read(**members)
+        parse_with(**overrides)
     assert caught.value.rule == "AUTH-1"
 
 
-def test_scopes_and_what_may_be_left_out() -> None:
-    """AUTH-1: the network, a cluster or region, one peer."""
-    said = {name: value for name, value in wire.dump(CHARTER).items() if name in NEEDED}
-    empty = wire.validate(Charter, encode(said), "AUTH-1")
+def test_optional_fields_get_defaults_and_narrow_scopes_are_accepted() -> None:
+    """AUTH-1."""
+    minimal = {name: value for name, value in wire.dump(CHARTER).items() if name in REQUIRED_FIELDS}
+    empty = wire.validate(Charter, encode(minimal), "AUTH-1")
     assert (empty.scope, empty.prev, empty.goals, empty.values) == ("*", None, (), ())
-    assert [read(scope=scope).scope for scope in ("eu.acme", "core@lab.eu")]
+    assert [parse_with(scope=scope).scope for scope in ("eu.acme", "core@lab.eu")]

@@ -1,4 +1,4 @@
-"""Signed heads: form, and that nothing but a steward's own statement is one."""
+"""Validation and signatures of steward document heads."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ from tests.support.samples import (
 )
 
 
-def rule_of(data: bytes) -> str:
+def get_broken_rule(data: bytes) -> str:
     with pytest.raises(RuleError) as caught:
         verify_head(data, TRUST)
     return caught.value.rule
 
 
-def test_what_a_steward_signed() -> None:
-    """HEAD-1, HEAD-2: type, scope, number and hash of a document."""
+def test_head_identifies_type_scope_and_version() -> None:
+    """HEAD-1, HEAD-2."""
     head = verify_head(HEAD_DATA, TRUST)
     assert (head.of, head.scope, head.number) == ("soma/roster/1", CLUSTER, ROSTER.version)
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"of": "soma/card/1"},
         {"of": "roster"},
@@ -54,34 +54,36 @@ def test_what_a_steward_signed() -> None:
     ],
     ids=repr,
 )
-def test_a_head_of_another_form(members: dict[str, Any]) -> None:
-    """HEAD-1: a type that this version does not know is nothing it could look for."""
-    assert rule_of(make_signed_head(ROSTER, **members)) == "HEAD-1"
+def test_malformed_head_is_rejected(overrides: dict[str, Any]) -> None:
+    """HEAD-1: this includes heads of unknown document types."""
+    assert get_broken_rule(make_signed_head(ROSTER, **overrides)) == "HEAD-1"
 
 
-def test_a_head_of_another_network() -> None:
-    """HEAD-2: a steward may serve two networks with one key."""
+def test_head_of_another_network_is_rejected() -> None:
+    """HEAD-2: a steward may use the same key in two networks."""
     data = make_signed_head(ROSTER, network=OTHER_NETWORK)
-    assert rule_of(data) == "HEAD-2"
+    assert get_broken_rule(data) == "HEAD-2"
     assert verify_head(data, replace(TRUST, network=OTHER_NETWORK)).network == OTHER_NETWORK
 
 
-def test_a_head_is_signed_in_earnest() -> None:
-    """HEAD-2: by one steward or by several; a steward's name is not his signature."""
-    value = decode(make_signed_head(HALT))  # an order: both stewards may sign it
+def test_every_signature_of_a_head_must_verify() -> None:
+    """HEAD-2."""
+    value = decode(make_signed_head(HALT))  # Both stewards may sign an order.
     message = pre_auth_encode("soma/head/1", encode(value["signed"]))
     own = value["signatures"][0]
     other = {"key": DEPUTY.key, "sig": encode_base64(DEPUTY.sign(message))}
     assert verify_head(encode({**value, "signatures": [other]}), TRUST).of == HALT.type
-    twice = sorted([own, other], key=lambda entry: entry["key"])
-    assert verify_head(encode({**value, "signatures": twice}), TRUST).of == HALT.type
-    twice[0] = {**twice[0], "sig": twice[1]["sig"]}
-    assert rule_of(encode({**value, "signatures": twice})) == "HEAD-2"
+    both = sorted([own, other], key=lambda entry: entry["key"])
+    assert verify_head(encode({**value, "signatures": both}), TRUST).of == HALT.type
+    both[0] = {**both[0], "sig": both[1]["sig"]}
+    assert get_broken_rule(encode({**value, "signatures": both})) == "HEAD-2"
     forged = {"key": STEWARD.key, "sig": other["sig"]}
-    assert rule_of(encode({**value, "signatures": [forged]})) == "HEAD-2"
+    assert get_broken_rule(encode({**value, "signatures": [forged]})) == "HEAD-2"
 
 
-def test_a_head_has_no_company_and_no_great_size() -> None:
+def test_head_with_extra_field_or_excess_size_is_rejected() -> None:
     """ENV-1, ENV-3: heads are copied into heartbeats."""
-    assert rule_of(encode({**decode(HEAD_DATA), "head": {}})) == "ENV-3"
-    assert rule_of(make_signed_head(ROSTER, more="x" * limits.document_bytes_max)) == "ENV-1"
+    assert get_broken_rule(encode({**decode(HEAD_DATA), "head": {}})) == "ENV-3"
+    assert (
+        get_broken_rule(make_signed_head(ROSTER, more="x" * limits.document_bytes_max)) == "ENV-1"
+    )

@@ -1,4 +1,4 @@
-"""Effects: plain values with a name each, and a closed set of them."""
+"""Effects are a closed set of named, immutable values."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ EFFECTS: list[Effect] = [
 ]
 
 
-def test_the_set_is_closed_and_named() -> None:
-    """AUTO-1: whoever applies effects can name every one of them to a person."""
+def test_every_effect_type_has_a_name() -> None:
+    """AUTO-1."""
     assert tuple(map(type, EFFECTS)) == get_args(Effect)
     names = [effect.name for effect in EFFECTS]
     assert names == [
@@ -46,12 +46,12 @@ def test_the_set_is_closed_and_named() -> None:
     ]
 
 
-def test_a_decision_is_a_value() -> None:
+def test_effects_are_immutable_hashable_values() -> None:
     assert Send(to=RECIPIENT, body=BODIES[0]) == EFFECTS[0] != Send(to=RECIPIENT, body=BODIES[1])
     assert len(set(EFFECTS)) == len(EFFECTS)
     with pytest.raises(FrozenInstanceError):
         EFFECTS[0].to = "core@lab.eu"  # type: ignore[misc]
 
 
-def test_an_escalation_warns_unless_it_says_otherwise() -> None:
+def test_escalation_level_defaults_to_warn() -> None:
     assert Escalate(text="x", remedy="y").level == "warn"

@@ -1,4 +1,4 @@
-"""What is in force of all that verified once: roots, newest documents, halts, and when it ends."""
+"""Selection of the effective root, newest documents and active halts from verified documents."""
 
 from __future__ import annotations
 
@@ -30,188 +30,223 @@ KAY, LEE, EVE = (Signer(word * 32) for word in (b"k", b"l", b"e"))
 CHARTER = ("soma/charter/1", "*")
 
 
-def held(body: StewardBody, digest: str, *by: Signer) -> StoredDocument:
+def make_stored(body: StewardBody, digest: str, *signers: Signer) -> StoredDocument:
     number = getattr(body, "version", 0)
-    keys = frozenset(one.key for one in by)
+    keys = frozenset(signer.key for signer in signers)
     return StoredDocument(body.type, get_document_scope(body), number, digest, keys, lambda: body)
 
 
-def root(version: int, prev: str | None, *keys: Signer, threshold: int = 1, **more: Any) -> Root:
-    named = tuple(Steward(name="s", key=one.key) for one in keys)
-    listed = tuple(one.key for one in keys)
-    roles = tuple(Role(role=role, keys=listed, threshold=threshold) for role in ROLES)
-    return Root(version=version, prev=prev, at=AT, stewards=named, roles=roles, **more)
+def make_root(
+    version: int, prev: str | None, *signers: Signer, threshold: int = 1, **extra: Any
+) -> Root:
+    stewards = tuple(Steward(name="s", key=signer.key) for signer in signers)
+    public_keys = tuple(signer.key for signer in signers)
+    roles = tuple(Role(role=role, keys=public_keys, threshold=threshold) for role in ROLES)
+    return Root(version=version, prev=prev, at=AT, stewards=stewards, roles=roles, **extra)
 
 
-FIRST = held(root(1, None, KAY, LEE), NETWORK, KAY)
+FIRST_ROOT = make_stored(make_root(1, None, KAY, LEE), NETWORK, KAY)
 
 
-def charter(number: int, digest: str, by: Signer) -> StoredDocument:
+def make_charter(number: int, digest: str, signer: Signer) -> StoredDocument:
     prev = None if number == 1 else "0" * 64
-    return held(Charter(network=NETWORK, version=number, prev=prev, at=AT), digest, by)
+    return make_stored(Charter(network=NETWORK, version=number, prev=prev, at=AT), digest, signer)
 
 
-def order(
-    word: str, digest: str, *by: Signer, scope: str = "*", lifts: tuple[str, ...] = ()
+def make_order(
+    kind: str, digest: str, *signers: Signer, scope: str = "*", lifts: tuple[str, ...] = ()
 ) -> StoredDocument:
-    ms = 5 if word == "pause" else None
+    ms = 5 if kind == "pause" else None
     body = Order(
         network=NETWORK,
-        order=word,
+        order=kind,  # type: ignore[arg-type]
         scope=scope,
         salt=SALT,
         at=AT,
         lifts=lifts,
-        ms=ms,  # type: ignore[arg-type]
+        ms=ms,
     )
-    return held(body, digest, *by)
+    return make_stored(body, digest, *signers)
 
 
-def ruled(*some: StoredDocument, now: int = AT) -> EffectiveDocuments:
-    found = compute_effective_documents(NETWORK, some, now)
-    assert found is not None
-    return found
+def compute_effective(*documents: StoredDocument, now: int = AT) -> EffectiveDocuments:
+    effective = compute_effective_documents(NETWORK, documents, now)
+    assert effective is not None
+    return effective
 
 
 # ------------------------------------------------------------------------------------ roots
 
 
-def test_nothing_is_in_force_without_the_pinned_root() -> None:
-    """ROOT-2: whatever else is held."""
+def test_nothing_is_effective_without_pinned_root() -> None:
+    """ROOT-2."""
     assert compute_effective_documents(NETWORK, [], AT) is None
     assert (
-        compute_effective_documents(NETWORK, [held(root(2, NETWORK, KAY), "22", KAY)], AT) is None
+        compute_effective_documents(
+            NETWORK, [make_stored(make_root(2, NETWORK, KAY), "22", KAY)], AT
+        )
+        is None
     )
-    assert compute_effective_documents("f" * 64, [FIRST], AT) is None
+    assert compute_effective_documents("f" * 64, [FIRST_ROOT], AT) is None
 
 
-def test_the_chain_ends_where_one_is_missing() -> None:
-    """ROOT-8: a root whose predecessor is not held does not count."""
-    second = held(root(2, NETWORK, LEE), "22", KAY)
-    third = held(root(3, "22", KAY), "33", LEE)
-    assert ruled(FIRST, third).roots == (NETWORK,)
-    assert ruled(third, second, FIRST).roots == (NETWORK, "22", "33")
-    assert ruled(third, second, FIRST).trust.digest == "33"
+def test_root_chain_stops_at_first_gap() -> None:
+    """ROOT-8."""
+    second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
+    third = make_stored(make_root(3, "22", KAY), "33", LEE)
+    assert compute_effective(FIRST_ROOT, third).roots == (NETWORK,)
+    assert compute_effective(third, second, FIRST_ROOT).roots == (NETWORK, "22", "33")
+    assert compute_effective(third, second, FIRST_ROOT).trust.digest == "33"
 
 
-def test_of_two_that_follow_one_root_the_lower_hash_leads() -> None:
-    """ROOT-12: for who holds both; and what follows the other one does not count."""
-    one, two = (held(root(2, NETWORK, LEE), digest, KAY) for digest in ("2a", "2b"))
-    after = held(root(3, "2b", KAY), "33", LEE)
-    assert ruled(after, two, one, FIRST).roots == (NETWORK, "2a")
+def test_lower_hash_wins_between_competing_roots() -> None:
+    """ROOT-12: successors of the losing root are ignored."""
+    winner, loser = (
+        make_stored(make_root(2, NETWORK, LEE), digest, KAY) for digest in ("2a", "2b")
+    )
+    loser_successor = make_stored(make_root(3, "2b", KAY), "33", LEE)
+    assert compute_effective(loser_successor, loser, winner, FIRST_ROOT).roots == (NETWORK, "2a")
 
 
 # ------------------------------------------------------------------------------------ newest
 
 
-def test_the_newest_is_of_those_who_may_sign_it_now() -> None:
-    """AUTH-17: number, then hash; of keys that are withdrawn only where there is no other."""
-    old = charter(1, "c1", LEE)
-    new = charter(2, "c2", LEE)
-    evil = charter(9, "c9", KAY)
-    assert ruled(FIRST, old, new, evil).newest[CHARTER] == "c9"
-    second = held(root(2, NETWORK, LEE), "22", KAY)
-    assert ruled(FIRST, second, old, new, evil).newest[CHARTER] == "c2"
-    assert ruled(FIRST, second, evil).newest[CHARTER] == "c9"
-    assert ruled(FIRST, second, evil, charter(1, "c0", KAY)).newest[CHARTER] == "c9"
-    assert ruled(FIRST, charter(2, "cb", KAY), charter(2, "ca", LEE)).newest[CHARTER] == "ca"
+def test_newest_document_prefers_currently_authorized_signers() -> None:
+    """AUTH-17: documents of withdrawn keys count only if there is no other."""
+    old = make_charter(1, "c1", LEE)
+    new = make_charter(2, "c2", LEE)
+    evil = make_charter(9, "c9", KAY)
+    assert compute_effective(FIRST_ROOT, old, new, evil).newest[CHARTER] == "c9"
+    second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
+    assert compute_effective(FIRST_ROOT, second, old, new, evil).newest[CHARTER] == "c2"
+    assert compute_effective(FIRST_ROOT, second, evil).newest[CHARTER] == "c9"
+    assert (
+        compute_effective(FIRST_ROOT, second, evil, make_charter(1, "c0", KAY)).newest[CHARTER]
+        == "c9"
+    )
+    assert (
+        compute_effective(
+            FIRST_ROOT, make_charter(2, "cb", KAY), make_charter(2, "ca", LEE)
+        ).newest[CHARTER]
+        == "ca"
+    )
 
 
-def test_a_higher_threshold_asks_for_the_documents_again() -> None:
-    """AUTH-17, AUTH-16: what one signed stays until two sign anything, also with a lower number."""
-    second = held(root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY, LEE)
-    alone = charter(9, "c9", KAY)
-    assert ruled(FIRST, second, alone).newest[CHARTER] == "c9"
+def test_raised_threshold_prefers_lower_version_with_enough_signers() -> None:
+    """AUTH-17, AUTH-16."""
+    second = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY, LEE)
+    alone = make_charter(9, "c9", KAY)
+    assert compute_effective(FIRST_ROOT, second, alone).newest[CHARTER] == "c9"
     both = replace(alone, number=2, digest="c2", keys=frozenset((KAY.key, LEE.key)))
-    assert ruled(FIRST, second, alone, both).newest[CHARTER] == "c2"
+    assert compute_effective(FIRST_ROOT, second, alone, both).newest[CHARTER] == "c2"
 
 
-def test_the_delegation_in_force_is_the_one_that_gives() -> None:
-    """AUTH-17, AUTH-18: a later version by a delegated steward; a revocation ends them both."""
+def test_effective_delegation_is_newest_authorized_one() -> None:
+    """AUTH-17, AUTH-18."""
 
-    def given(scope: str, version: int, to: Signer, digest: str, by: Signer) -> StoredDocument:
-        named = (Steward(name="s", key=to.key),)
+    def make_delegation(
+        scope: str, version: int, to: Signer, digest: str, by: Signer
+    ) -> StoredDocument:
+        stewards = (Steward(name="s", key=to.key),)
         body = Delegation(
             network=NETWORK,
             scope=scope,
             version=version,
             prev="0" * 64,
             at=AT,
-            stewards=named,
+            stewards=stewards,
             roles=ROLES[1:],
         )
-        return held(body, digest, by)
+        return make_stored(body, digest, by)
 
-    some = [FIRST, given("eu", 1, EVE, "d1", KAY), given("lab.eu", 1, KAY, "d2", KAY)]
-    some.append(given("lab.eu", 2, EVE, "d3", EVE))
-    place = ("soma/delegation/1", "lab.eu")
-    assert ruled(*some).newest[place] == "d3"
-    assert [g.keys for g in ruled(*some).trust.grants if g.scope == "lab.eu"][:1] == [{EVE.key}]
+    documents = [
+        FIRST_ROOT,
+        make_delegation("eu", 1, EVE, "d1", KAY),
+        make_delegation("lab.eu", 1, KAY, "d2", KAY),
+    ]
+    documents.append(make_delegation("lab.eu", 2, EVE, "d3", EVE))
+    type_scope = ("soma/delegation/1", "lab.eu")
+    assert compute_effective(*documents).newest[type_scope] == "d3"
+    assert [g.keys for g in compute_effective(*documents).trust.grants if g.scope == "lab.eu"][
+        :1
+    ] == [{EVE.key}]
     revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
-    assert ruled(*some, held(revoked, "r1", KAY)).newest[place] == "d2"
+    assert compute_effective(*documents, make_stored(revoked, "r1", KAY)).newest[type_scope] == "d2"
 
 
-def test_what_has_no_number_is_no_newest() -> None:
-    """HALT-2: orders, revocations and decisions are sets."""
+def test_unversioned_documents_have_no_newest_entry() -> None:
+    """HALT-2: orders, revocations and decisions accumulate instead of replacing each other."""
     revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
-    yes = Decision(network=NETWORK, decision="approve", scope="*", of="a" * 64, salt=SALT, at=AT)
-    found = ruled(FIRST, held(revoked, "r1", KAY), held(yes, "y1", KAY), order("halt", "h1", KAY))
-    assert found.newest == {("soma/root/1", "*"): NETWORK}
+    approval = Decision(
+        network=NETWORK, decision="approve", scope="*", of="a" * 64, salt=SALT, at=AT
+    )
+    effective = compute_effective(
+        FIRST_ROOT,
+        make_stored(revoked, "r1", KAY),
+        make_stored(approval, "y1", KAY),
+        make_order("halt", "h1", KAY),
+    )
+    assert effective.newest == {("soma/root/1", "*"): NETWORK}
 
 
 # ------------------------------------------------------------------------------------ halts
 
 
-def test_a_halt_holds_until_those_who_may_lift_it() -> None:
-    """HALT-1: a resume counts while one of its signers has the right."""
-    halt = order("halt", "h1", KAY)
-    pause = order("pause", "h2", LEE, scope="eu")
-    lift = order("resume", "r1", KAY, lifts=("h1", "h2"))
-    assert ruled(FIRST, halt, pause).halts.keys() == {"h1", "h2"}
-    assert ruled(lift, FIRST, halt, pause).halts == {}
-    narrow = order("resume", "r1", KAY, scope="eu", lifts=("h1", "h2"))
-    assert ruled(FIRST, halt, pause, narrow).halts.keys() == {"h1"}
-    second = held(root(2, NETWORK, LEE), "22", KAY)
-    assert ruled(FIRST, second, halt, pause, lift).halts.keys() == {"h1", "h2"}
-    third = held(root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY)
-    assert ruled(FIRST, third, halt, lift).halts == {}
-    both = order("resume", "r2", KAY, LEE, lifts=("h1",))
-    assert ruled(FIRST, second, halt, both).halts == {}
+def test_resume_counts_while_one_of_its_signers_is_authorized() -> None:
+    """HALT-1."""
+    halt = make_order("halt", "h1", KAY)
+    pause = make_order("pause", "h2", LEE, scope="eu")
+    lift = make_order("resume", "r1", KAY, lifts=("h1", "h2"))
+    assert compute_effective(FIRST_ROOT, halt, pause).halts.keys() == {"h1", "h2"}
+    assert compute_effective(lift, FIRST_ROOT, halt, pause).halts == {}
+    narrow = make_order("resume", "r1", KAY, scope="eu", lifts=("h1", "h2"))
+    assert compute_effective(FIRST_ROOT, halt, pause, narrow).halts.keys() == {"h1"}
+    second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
+    assert compute_effective(FIRST_ROOT, second, halt, pause, lift).halts.keys() == {"h1", "h2"}
+    third = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY)
+    assert compute_effective(FIRST_ROOT, third, halt, lift).halts == {}
+    both = make_order("resume", "r2", KAY, LEE, lifts=("h1",))
+    assert compute_effective(FIRST_ROOT, second, halt, both).halts == {}
 
 
-def test_a_halt_of_a_withdrawn_key_holds_until_it_is_lifted() -> None:
-    """HALT-1: whoever stops somebody has stopped him; those who may now let him go."""
-    second = held(root(2, NETWORK, LEE), "22", KAY)
-    halt = order("halt", "h1", KAY)
-    assert ruled(FIRST, second, halt).halts.keys() == {"h1"}
-    assert ruled(FIRST, second, halt, order("resume", "r1", LEE, lifts=("h1",))).halts == {}
+def test_halt_by_withdrawn_key_stays_active_until_resumed() -> None:
+    """HALT-1."""
+    second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
+    halt = make_order("halt", "h1", KAY)
+    assert compute_effective(FIRST_ROOT, second, halt).halts.keys() == {"h1"}
+    assert (
+        compute_effective(
+            FIRST_ROOT, second, halt, make_order("resume", "r1", LEE, lifts=("h1",))
+        ).halts
+        == {}
+    )
 
 
 # ------------------------------------------------------------------------------------ when
 
 
 @pytest.mark.parametrize("end", ["root", "delegation"])
-def test_it_is_worked_out_again_when_something_ends(end: str) -> None:
-    """ROOT-11, AUTH-18: from the first millisecond on in which something else may follow."""
-    ends = AT + 1_000
-    one = Delegation(
+def test_recompute_time_is_first_millisecond_after_expiry(end: str) -> None:
+    """ROOT-11, AUTH-18."""
+    expires_at = AT + 1_000
+    delegation = Delegation(
         network=NETWORK,
         scope="eu",
         version=1,
         at=AT,
         roles=("order",),
         stewards=(Steward(name="eve", key=EVE.key),),
-        until=ends,
+        until=expires_at,
     )
-    body = FIRST.load_body()
+    body = FIRST_ROOT.load_body()
     assert isinstance(body, Root)
-    some = [FIRST, held(one, "d1", KAY)]
+    documents = [FIRST_ROOT, make_stored(delegation, "d1", KAY)]
     if end == "root":
-        some = [held(replace(body, until=ends), NETWORK, KAY)]
-    before = ruled(*some)
-    assert before.recompute_at_ms == ends + EXPIRY_GRACE_MS + 1
-    last = ruled(*some, now=ends + EXPIRY_GRACE_MS)
-    after = ruled(*some, now=before.recompute_at_ms)
+        documents = [make_stored(replace(body, until=expires_at), NETWORK, KAY)]
+    before = compute_effective(*documents)
+    assert before.recompute_at_ms == expires_at + EXPIRY_GRACE_MS + 1
+    last = compute_effective(*documents, now=expires_at + EXPIRY_GRACE_MS)
+    after = compute_effective(*documents, now=before.recompute_at_ms)
     assert last.trust == before.trust
     assert after.trust != before.trust
     assert (last.recompute_at_ms, after.recompute_at_ms) == (before.recompute_at_ms, None)

@@ -1,4 +1,4 @@
-"""The signed envelope: each rule with a document that breaks it and nothing else."""
+"""The signed envelope, with a document that violates each rule in isolation."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ BODY = {"author": "core@lab.eu", "seq": 1}
 GOOD = sign_envelope(PAGE, BODY, [CORE])
 
 
-def entry(signer: Signer = CORE) -> dict[str, str]:
+def make_signature_entry(signer: Signer = CORE) -> dict[str, str]:
     return {"key": signer.key, "sig": encode_base64(signer.sign(b"whatever"))}
 
 
-def document(**members: Any) -> bytes:
-    """A well-formed document with some members replaced."""
-    return encode({"signatures": [entry()], "signed": {"type": PAGE}, **members})
+def make_document(**overrides: Any) -> bytes:
+    """Build a well-formed document with some fields replaced."""
+    return encode({"signatures": [make_signature_entry()], "signed": {"type": PAGE}, **overrides})
 
 
-def opened(data: bytes, rest: tuple[str, ...] = ()) -> Envelope:
+def parse(data: bytes, rest: tuple[str, ...] = ()) -> Envelope:
     return parse_envelope(data, (PAGE, "soma/card/1"), limits.page_bytes_max, rest)
 
 
-def test_a_encrypted_document_opens() -> None:
-    """ENV-2: what it says is what was encrypted, and the bytes that were signed are at hand."""
-    envelope = opened(GOOD)
+def test_signed_document_parses_with_its_signed_bytes() -> None:
+    """ENV-2."""
+    envelope = parse(GOOD)
     assert envelope.type == PAGE
     assert envelope.signed == {**BODY, "type": PAGE}
     assert envelope.body == b'{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}'
@@ -43,24 +43,24 @@ def test_a_encrypted_document_opens() -> None:
     assert [key for key, _ in envelope.signatures] == [CORE.key]
 
 
-def test_the_bytes_are_one_line_a_person_can_read() -> None:
-    """ENV-2: signatures first, no newline at the end."""
-    signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, opened(GOOD).body)))
+def test_envelope_is_one_line_with_signatures_first() -> None:
+    """ENV-2."""
+    signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, parse(GOOD).body)))
     assert GOOD.decode() == (
         f'{{"signatures":[{{"key":"{CORE.key}","sig":"{signature}"}}],'
         '"signed":{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}}'
     )
 
 
-def test_size_is_checked_before_anything_else() -> None:
-    """ENV-1: at the limit is fine, one byte more is not, and nothing of it is parsed."""
+def test_size_limit_is_inclusive_and_checked_before_parsing() -> None:
+    """ENV-1."""
     assert parse_envelope(GOOD, (PAGE,), len(GOOD)).type == PAGE
-    with pytest.raises(RuleError) as refusal:
+    with pytest.raises(RuleError) as caught:
         parse_envelope(GOOD, (PAGE,), len(GOOD) - 1)
-    assert refusal.value.rule == "ENV-1"
-    with pytest.raises(RuleError) as refusal:
+    assert caught.value.rule == "ENV-1"
+    with pytest.raises(RuleError) as caught:
         parse_envelope(b"not JSON", (PAGE,), 7)
-    assert refusal.value.rule == "ENV-1"
+    assert caught.value.rule == "ENV-1"
 
 
 @pytest.mark.parametrize(
@@ -74,121 +74,133 @@ def test_size_is_checked_before_anything_else() -> None:
         (b"null", "ENV-2"),
         (b'"signed"', "ENV-2"),
         (encode({"signed": {"type": PAGE}}), "ENV-2"),
-        (encode({"signatures": [entry()]}), "ENV-2"),
-        (document(signed=[PAGE]), "ENV-2"),
-        (document(signed=None), "ENV-2"),
-        (document(extra=1), "ENV-3"),
-        (document(items=[]), "ENV-3"),
-        (document(**{"\n\x1b[2J" * 50: 1}), "ENV-3"),
-        (document(signatures=[]), "ENV-4"),
-        (document(signatures={}), "ENV-4"),
-        (document(signatures=None), "ENV-4"),
-        (document(signatures=[entry()] * 65), "ENV-4"),
-        (document(signatures=["x"]), "ENV-5"),
-        (document(signatures=[{}]), "ENV-5"),
-        (document(signatures=[{"key": CORE.key}]), "ENV-5"),
-        (document(signatures=[{**entry(), "more": 1}]), "ENV-5"),
-        (document(signatures=[{**entry(), "key": 1}]), "ENV-5"),
-        (document(signatures=[{**entry(), "sig": None}]), "ENV-5"),
-        (document(signatures=[{**entry(), "key": CORE.key + "="}]), "CANON-7"),
-        (document(signatures=[{**entry(), "sig": CORE.key}]), "CANON-7"),
-        (document(signatures=[{**entry(), "sig": "*" * 86}]), "CANON-7"),
-        (document(signatures=[entry(), entry()]), "ENV-6"),
-        (document(signatures=[entry(KAY), entry(CORE)]), "ENV-6"),
-        (document(signatures=[entry(CORE), entry(KAY), entry(LIBRARIAN)]), "ENV-6"),
-        (document(signed={}), "ENV-7"),
-        (document(signed={"type": None}), "ENV-7"),
-        (document(signed={"type": [PAGE]}), "ENV-7"),
-        (document(signed={"type": "soma/page/2"}), "ENV-7"),
-        (document(signed={"type": "soma/pag"}), "ENV-7"),
-        (document(signed={"type": ""}), "ENV-7"),
-        (document(signed={"type": "\x1b" * 1000}), "ENV-7"),
+        (encode({"signatures": [make_signature_entry()]}), "ENV-2"),
+        (make_document(signed=[PAGE]), "ENV-2"),
+        (make_document(signed=None), "ENV-2"),
+        (make_document(extra=1), "ENV-3"),
+        (make_document(items=[]), "ENV-3"),
+        (make_document(**{"\n\x1b[2J" * 50: 1}), "ENV-3"),
+        (make_document(signatures=[]), "ENV-4"),
+        (make_document(signatures={}), "ENV-4"),
+        (make_document(signatures=None), "ENV-4"),
+        (make_document(signatures=[make_signature_entry()] * 65), "ENV-4"),
+        (make_document(signatures=["x"]), "ENV-5"),
+        (make_document(signatures=[{}]), "ENV-5"),
+        (make_document(signatures=[{"key": CORE.key}]), "ENV-5"),
+        (make_document(signatures=[{**make_signature_entry(), "more": 1}]), "ENV-5"),
+        (make_document(signatures=[{**make_signature_entry(), "key": 1}]), "ENV-5"),
+        (make_document(signatures=[{**make_signature_entry(), "sig": None}]), "ENV-5"),
+        (make_document(signatures=[{**make_signature_entry(), "key": CORE.key + "="}]), "CANON-7"),
+        (make_document(signatures=[{**make_signature_entry(), "sig": CORE.key}]), "CANON-7"),
+        (make_document(signatures=[{**make_signature_entry(), "sig": "*" * 86}]), "CANON-7"),
+        (make_document(signatures=[make_signature_entry(), make_signature_entry()]), "ENV-6"),
+        (
+            make_document(signatures=[make_signature_entry(KAY), make_signature_entry(CORE)]),
+            "ENV-6",
+        ),
+        (
+            make_document(
+                signatures=[
+                    make_signature_entry(CORE),
+                    make_signature_entry(KAY),
+                    make_signature_entry(LIBRARIAN),
+                ]
+            ),
+            "ENV-6",
+        ),
+        (make_document(signed={}), "ENV-7"),
+        (make_document(signed={"type": None}), "ENV-7"),
+        (make_document(signed={"type": [PAGE]}), "ENV-7"),
+        (make_document(signed={"type": "soma/page/2"}), "ENV-7"),
+        (make_document(signed={"type": "soma/pag"}), "ENV-7"),
+        (make_document(signed={"type": ""}), "ENV-7"),
+        (make_document(signed={"type": "\x1b" * 1000}), "ENV-7"),
     ],
 )
-def test_refused_with_the_rule_it_breaks(data: bytes, rule: str) -> None:
-    """ENV-2 to ENV-7: each with a document that breaks it."""
-    with pytest.raises(RuleError) as refusal:
-        opened(data)
-    assert refusal.value.rule == rule
-    assert str(refusal.value).isprintable()
-    assert len(str(refusal.value)) < 400
+def test_malformed_envelope_is_rejected_with_violated_rule(data: bytes, rule: str) -> None:
+    """ENV-2 to ENV-7."""
+    with pytest.raises(RuleError) as caught:
+        parse(data)
+    assert caught.value.rule == rule
+    assert str(caught.value).isprintable()
+    assert len(str(caught.value)) < 400
 
 
-def test_64_signatures_are_enough() -> None:
-    """ENV-4: the border on this side."""
-    many = [Signer(bytes((n,)) * 32) for n in range(64)]
-    assert len(opened(sign_envelope(PAGE, {}, many)).signatures) == 64
+def test_envelope_with_64_signatures_is_accepted() -> None:
+    """ENV-4."""
+    signers = [Signer(bytes((n,)) * 32) for n in range(64)]
+    assert len(parse(sign_envelope(PAGE, {}, signers)).signatures) == 64
 
 
-def test_other_types_are_refused_where_they_are_not_expected() -> None:
-    """ENV-7: a card is no page."""
+def test_unexpected_type_is_rejected() -> None:
+    """ENV-7."""
     card = sign_envelope("soma/card/1", BODY, [CORE])
-    assert opened(card).type == "soma/card/1"
-    with pytest.raises(RuleError) as refusal:
+    assert parse(card).type == "soma/card/1"
+    with pytest.raises(RuleError) as caught:
         parse_envelope(card, (PAGE,), limits.page_bytes_max)
-    assert refusal.value.rule == "ENV-7"
+    assert caught.value.rule == "ENV-7"
 
 
-def test_permitted_members_are_handed_on() -> None:
-    """ENV-3: only those the caller names, and they may be missing."""
+def test_allowed_extra_fields_are_optional_and_returned() -> None:
+    """ENV-3."""
     data = sign_envelope(PAGE, BODY, [CORE], {"items": [1, {"a": None}]})
-    assert opened(data, ("items",)).rest == {"items": [1, {"a": None}]}
-    assert opened(GOOD, ("items",)).rest == {}
+    assert parse(data, ("items",)).rest == {"items": [1, {"a": None}]}
+    assert parse(GOOD, ("items",)).rest == {}
     with pytest.raises(RuleError, match="ENV-3"):
-        opened(data, ("head",))
+        parse(data, ("head",))
 
 
-def test_the_envelope_s_own_members_cannot_be_permitted_twice() -> None:
-    """ENV-3: naming them changes nothing."""
-    assert opened(GOOD, ("signed", "signatures")).rest == {}
+def test_standard_fields_are_never_returned_as_extra_fields() -> None:
+    """ENV-3."""
+    assert parse(GOOD, ("signed", "signatures")).rest == {}
 
 
-def test_members_outside_signed_are_not_signed() -> None:
-    """ENV-9: two files, one document: what differs is not what was signed."""
-    one = opened(sign_envelope(PAGE, BODY, [CORE], {"items": [1]}), ("items",))
-    two = opened(sign_envelope(PAGE, BODY, [CORE], {"items": [2]}), ("items",))
-    assert one.digest == two.digest
-    assert one.signatures == two.signatures
+def test_extra_fields_do_not_affect_digest_or_signatures() -> None:
+    """ENV-9."""
+    first = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [1]}), ("items",))
+    second = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [2]}), ("items",))
+    assert first.digest == second.digest
+    assert first.signatures == second.signatures
 
 
-def test_signed_by_its_signer_and_nobody_else() -> None:
-    """ENV-8: the key must be named and must verify."""
-    envelope = opened(GOOD)
+def test_is_signed_by_is_true_only_for_the_signer() -> None:
+    """ENV-8."""
+    envelope = parse(GOOD)
     assert envelope.is_signed_by(CORE.key)
     assert not envelope.is_signed_by(KAY.key)
     assert not envelope.is_signed_by("")
 
 
-def test_a_named_key_must_verify() -> None:
-    """ENV-8: a signature of something else, under the right name, counts for nothing."""
-    assert not opened(document()).is_signed_by(CORE.key)
+def test_signature_over_other_data_does_not_count() -> None:
+    """ENV-8."""
+    assert not parse(make_document()).is_signed_by(CORE.key)
 
 
-def test_signatures_do_not_move_to_another_type() -> None:
-    """ENV-8: the same bytes of `signed` never verify as another type."""
+def test_signature_is_invalid_for_another_type() -> None:
+    """ENV-8."""
     signed = {**BODY, "type": "soma/card/1"}
     signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, encode(signed))))
-    data = document(signed=signed, signatures=[{"key": CORE.key, "sig": signature}])
-    assert opened(data).type == "soma/card/1"
-    assert not opened(data).is_signed_by(CORE.key)
+    data = make_document(signed=signed, signatures=[{"key": CORE.key, "sig": signature}])
+    assert parse(data).type == "soma/card/1"
+    assert not parse(data).is_signed_by(CORE.key)
 
 
-def test_several_signers_in_any_order() -> None:
-    """ENV-6: written sorted, whatever order they are given in."""
+def test_signatures_are_sorted_by_key() -> None:
+    """ENV-6."""
     data = sign_envelope(PAGE, BODY, [KAY, CORE, LIBRARIAN])
     assert data == sign_envelope(PAGE, BODY, SIGNERS)
-    assert [key for key, _ in opened(data).signatures] == [signer.key for signer in SIGNERS]
-    assert all(opened(data).is_signed_by(signer.key) for signer in SIGNERS)
+    assert [key for key, _ in parse(data).signatures] == [signer.key for signer in SIGNERS]
+    assert all(parse(data).is_signed_by(signer.key) for signer in SIGNERS)
 
 
-def test_the_digest_is_of_what_was_signed() -> None:
-    """ENV-9: sha256 of the encoding, computed here by hand."""
+def test_digest_is_sha256_of_pre_auth_encoding() -> None:
+    """ENV-9."""
     body = b'{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}'
-    by_hand = hashlib.sha256(b"DSSEv1 11 soma/page/1 %d " % len(body) + body).hexdigest()
-    assert opened(GOOD).digest == by_hand
+    expected = hashlib.sha256(b"DSSEv1 11 soma/page/1 %d " % len(body) + body).hexdigest()
+    assert parse(GOOD).digest == expected
     other = sign_envelope(PAGE, BODY, [KAY])
     assert other != GOOD
-    assert opened(other).digest == by_hand
+    assert parse(other).digest == expected
 
 
 @pytest.mark.parametrize(
@@ -196,7 +208,7 @@ def test_the_digest_is_of_what_was_signed() -> None:
     [
         (lambda: sign_envelope(PAGE, BODY, []), "signers"),
         (lambda: sign_envelope(PAGE, BODY, [CORE, CORE]), "signers"),
-        (lambda: sign_envelope(PAGE, {"type": "soma/card/1"}, [CORE]), "body says"),
+        (lambda: sign_envelope(PAGE, {"type": "soma/card/1"}, [CORE]), "the body has type"),
         (lambda: sign_envelope(PAGE, BODY, [CORE], {"signed": {}}), "rest"),
         (lambda: sign_envelope(PAGE, BODY, [CORE], {"signatures": []}), "rest"),
         (lambda: sign_envelope(PAGE, {"share": 0.5}, [CORE]), "CANON-2"),
@@ -207,13 +219,13 @@ def test_the_digest_is_of_what_was_signed() -> None:
         ),
     ],
 )
-def test_our_own_mistakes_raise_value_error(call: Callable[[], bytes], message: str) -> None:
-    """ENV-2 to ENV-7 for what we write."""
+def test_signing_invalid_input_raises_value_error(call: Callable[[], bytes], message: str) -> None:
+    """ENV-2 to ENV-7."""
     with pytest.raises(ValueError, match=message):
         call()
 
 
-def test_encryption_leaves_its_arguments_alone() -> None:
+def test_signing_does_not_mutate_arguments() -> None:
     """Bodies are shared between documents."""
     body: dict[str, Any] = {"type": PAGE, "a": 1}
     rest: dict[str, Any] = {"items": []}

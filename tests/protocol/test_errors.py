@@ -1,4 +1,4 @@
-"""The tree of errors: whose fault it is, and what a command returns."""
+"""The exception hierarchy and its exit codes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from soma_protocol import errors
         (errors.HomeError, 1),
     ],
 )
-def test_exit_codes_are_those_of_the_manual(kind: type[errors.SomaError], exit_code: int) -> None:
+def test_exit_codes_match_documentation(kind: type[errors.SomaError], exit_code: int) -> None:
     error = kind("the folder is empty: mount it and try again")
     assert error.exit_code == exit_code
     assert isinstance(error, errors.SomaError)
@@ -35,10 +35,10 @@ def test_exit_codes_are_those_of_the_manual(kind: type[errors.SomaError], exit_c
     assert str(error) == "the folder is empty: mount it and try again"
 
 
-def test_a_broken_rule_names_itself() -> None:
-    """It crosses processes whole: workers of a simulation send it home."""
+def test_rule_error_shows_rule_id_and_survives_pickling() -> None:
+    """Simulation workers send these errors to the parent process."""
     error = errors.RuleError("PAGE-3", "seq is 0")
     assert str(error) == "PAGE-3: seq is 0"
-    again = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own bytes
-    assert (again.rule, again.reason, again.exit_code) == ("PAGE-3", "seq is 0", 1)
+    restored = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own bytes
+    assert (restored.rule, restored.reason, restored.exit_code) == ("PAGE-3", "seq is 0", 1)
     assert not isinstance(error, ValueError)

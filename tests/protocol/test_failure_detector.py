@@ -1,4 +1,4 @@
-"""φ against values computed by other means; states; the mean; whose fault silence is."""
+"""The φ accrual failure detector, checked against independently computed values."""
 
 from __future__ import annotations
 
@@ -17,20 +17,22 @@ from soma_protocol.failure_detector import (
 PERIOD = 100_000
 
 
-def first(phi: float) -> float:
-    """The silence, in periods, after which φ is reached."""
+def periods_until_phi(phi: float) -> float:
+    """Return the silence, in periods, after which φ reaches the given value."""
     return next(t for t in range(0, 10 * PERIOD, 100) if compute_phi(t, PERIOD, 0) >= phi) / PERIOD
 
 
 @pytest.mark.parametrize(("phi", "periods"), [(1, 1.32), (3, 1.77), (8, 2.40)])
-def test_the_design_values(phi: float, periods: float) -> None:
-    """HEALTH-1: 1, 3 and 8 after about 1.3, 1.8 and 2.4 periods."""
-    assert first(phi) == pytest.approx(periods, abs=0.005)
+def test_thresholds_are_reached_after_expected_number_of_periods(
+    phi: float, periods: float
+) -> None:
+    """HEALTH-1."""
+    assert periods_until_phi(phi) == pytest.approx(periods, abs=0.005)
 
 
 @pytest.mark.parametrize("periods", [0.0, 0.5, 1.0, 1.2, 1.5, 1.9])
 def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
-    """HEALTH-1: against the standard library's; mean 1 period, σ a quarter of it."""
+    """HEALTH-1: the mean is one period and σ is a quarter of a period."""
     tail = 1 - NormalDist(1, 0.25).cdf(periods)
     assert 10 ** -compute_phi(int(periods * PERIOD), PERIOD, 0) == pytest.approx(tail, rel=1e-9)
 
@@ -38,27 +40,27 @@ def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
 @pytest.mark.parametrize(
     ("sigmas", "phi"), [(10, 23.118053), (15, 50.435219), (20, 88.560095), (21, 97.484222)]
 )
-def test_phi_far_out(sigmas: int, phi: float) -> None:
-    """HEALTH-1: −log10 Q(z) by its continued fraction, up to where the scale ends."""
+def test_phi_is_accurate_in_far_tail_and_capped(sigmas: int, phi: float) -> None:
+    """HEALTH-1: the expected values are −log10 Q(z), computed by its continued fraction."""
     assert compute_phi(PERIOD + sigmas * PERIOD // 4, PERIOD, 0) == pytest.approx(phi, abs=1e-5)
     assert compute_phi(PERIOD + 22 * PERIOD // 4, PERIOD, 0) == PHI_MAX
 
 
-def test_at_the_announced_moment_half_of_all_beats_are_late() -> None:
-    """HEALTH-1: φ = log10 2."""
+def test_phi_is_log10_of_2_at_announced_time() -> None:
+    """HEALTH-1."""
     assert compute_phi(PERIOD, PERIOD, 0) == pytest.approx(0.30103, abs=1e-5)
 
 
 @pytest.mark.parametrize(
     ("announced", "seen"), [(PERIOD, 1_000), (1_000, PERIOD), (PERIOD, PERIOD)]
 )
-def test_the_larger_of_what_was_announced_and_observed_counts(announced: int, seen: int) -> None:
-    """HEALTH-1: neither a promise of haste nor a habit of it makes a peer suspect."""
+def test_phi_uses_larger_of_announced_and_observed_interval(announced: int, seen: int) -> None:
+    """HEALTH-1."""
     assert compute_phi(150_000, announced, seen) == compute_phi(150_000, PERIOD, PERIOD)
 
 
-def test_the_ends_of_the_scale() -> None:
-    """HEALTH-1: no overflow, no negative zero, no division by nothing."""
+def test_extreme_inputs_give_finite_non_negative_phi() -> None:
+    """HEALTH-1."""
     largest = 2**53 - 1
     assert compute_phi(largest, 0, 0) == compute_phi(largest, 1, 1) == PHI_MAX
     assert compute_phi(0, largest, largest) < 0.001
@@ -79,13 +81,13 @@ def test_the_ends_of_the_scale() -> None:
         (PHI_MAX, "dead"),
     ],
 )
-def test_states(phi: float, state: str) -> None:
-    """HEALTH-2: each threshold belongs to the worse state."""
+def test_threshold_value_belongs_to_worse_state(phi: float, state: str) -> None:
+    """HEALTH-2."""
     assert classify_phi(phi) == state
 
 
-def test_the_observed_mean() -> None:
-    """HEALTH-3: the first interval, then a quarter of every difference."""
+def test_mean_interval_is_moving_average_with_weight_one_quarter() -> None:
+    """HEALTH-3."""
     assert update_mean_interval(0, 400) == 400
     assert update_mean_interval(400, 800) == 500
     assert update_mean_interval(400, 0) == 300
@@ -96,9 +98,11 @@ def test_the_observed_mean() -> None:
 
 
 @pytest.mark.parametrize(
-    ("watched", "silent", "mine"),
+    ("watched", "silent", "is_local"),
     [(4, 3, True), (4, 2, False), (3, 3, False), (5, 3, True), (5, 2, False), (0, 0, False)],
 )
-def test_when_most_fall_silent_the_fault_is_mine(watched: int, silent: int, mine: bool) -> None:
-    """HEALTH-6: more than half, of four or more."""
-    assert is_local_outage(watched, silent) is mine
+def test_silent_majority_of_four_or_more_indicates_local_outage(
+    watched: int, silent: int, is_local: bool
+) -> None:
+    """HEALTH-6."""
+    assert is_local_outage(watched, silent) is is_local

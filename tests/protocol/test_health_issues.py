@@ -1,4 +1,4 @@
-"""When a trouble is told: a table of what was found, what is remembered, and what follows."""
+"""The rules for alerting, escalating, repeating and resolving a health issue."""
 
 from __future__ import annotations
 
@@ -24,80 +24,82 @@ from soma_protocol.messages import Severity
 NOW = 100 * REMINDER_INTERVAL_MS
 
 
-def known(
-    worst: Severity = "warn", *, told: int | None = 0, seen: int = 0, times: int = 1
+def make_state(
+    worst: Severity = "warn", *, alerted_ago: int | None = 0, seen_ago: int = 0, times: int = 1
 ) -> IssueState:
-    """`told` and `seen`: how long ago, ms."""
-    when = None if told is None else NOW - told
-    return IssueState(NOW - seen, worst, when, times)
+    """Build an issue state. `alerted_ago` and `seen_ago` are in milliseconds."""
+    last_alert_ms = None if alerted_ago is None else NOW - alerted_ago
+    return IssueState(NOW - seen_ago, worst, last_alert_ms, times)
 
 
 @pytest.mark.parametrize(
-    ("found", "before", "step"),
+    ("severity", "before", "action"),
     [
         ("warn", None, "tell"),
         ("critical", None, "tell"),
-        ("warn", known(told=None, times=0), "tell"),
-        ("warn", known(), "wait"),
-        ("warn", known("critical"), "wait"),
-        ("critical", known(), "worse"),
-        ("critical", known(times=MAX_ALERTS), "worse"),
-        ("warn", known(told=REMINDER_INTERVAL_MS - 1), "wait"),
-        ("warn", known(told=REMINDER_INTERVAL_MS), "again"),
-        ("warn", known("critical", told=REMINDER_INTERVAL_MS), "again"),
-        ("warn", known(told=REMINDER_INTERVAL_MS, times=MAX_ALERTS - 1), "again"),
-        ("warn", known(told=REMINDER_INTERVAL_MS, times=MAX_ALERTS), "wait"),
-        ("warn", known(seen=RESOLVE_AFTER_MS), "wait"),
-        (None, known(seen=RESOLVE_AFTER_MS - 1), "wait"),
-        (None, known(seen=RESOLVE_AFTER_MS), "over"),
-        (None, known(told=None, seen=RESOLVE_AFTER_MS), "over"),
+        ("warn", make_state(alerted_ago=None, times=0), "tell"),
+        ("warn", make_state(), "wait"),
+        ("warn", make_state("critical"), "wait"),
+        ("critical", make_state(), "worse"),
+        ("critical", make_state(times=MAX_ALERTS), "worse"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS - 1), "wait"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS), "again"),
+        ("warn", make_state("critical", alerted_ago=REMINDER_INTERVAL_MS), "again"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS, times=MAX_ALERTS - 1), "again"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS, times=MAX_ALERTS), "wait"),
+        ("warn", make_state(seen_ago=RESOLVE_AFTER_MS), "wait"),
+        (None, make_state(seen_ago=RESOLVE_AFTER_MS - 1), "wait"),
+        (None, make_state(seen_ago=RESOLVE_AFTER_MS), "over"),
+        (None, make_state(alerted_ago=None, seen_ago=RESOLVE_AFTER_MS), "over"),
     ],
 )
-def test_what_is_due(found: Severity | None, before: IssueState | None, step: AlertAction) -> None:
-    """CHECK-1, CHECK-2, CHECK-3, CHECK-4: once, worse, again after a day, over after an hour."""
-    assert next_alert_action(found, before, NOW) == step
+def test_next_alert_action_follows_severity_and_history(
+    severity: Severity | None, before: IssueState | None, action: AlertAction
+) -> None:
+    """CHECK-1, CHECK-2, CHECK-3, CHECK-4: reminders come after a day, resolution after an hour."""
+    assert next_alert_action(severity, before, NOW) == action
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(1, 200)), max_size=300))
-def test_whatever_comes_and_goes_the_others_are_not_flooded(story: list[tuple[int, int]]) -> None:
-    """CHECK-3, CHECK-4: told at most twice a day while it lasts, and no two ends within an hour."""
+def test_flapping_issue_produces_bounded_alerts(observations: list[tuple[int, int]]) -> None:
+    """CHECK-3, CHECK-4."""
     severities: list[Severity | None] = [None, "warn", "critical"]
     now = NOW
     before = None
-    told = list[int]()
-    ends = list[int]()
-    for choice, minutes in story:
+    alert_times = list[int]()
+    resolve_times = list[int]()
+    for choice, minutes in observations:
         now += minutes * 60_000
-        found = severities[choice]
-        if found is None and before is None:
+        severity = severities[choice]
+        if severity is None and before is None:
             continue
-        step = next_alert_action(found, before, now)
-        if found is not None:
+        action = next_alert_action(severity, before, now)
+        if severity is not None:
             if before is None:
                 before = IssueState(now)
-                told = []
-            said = step != "wait"
-            told += [now] if said else []
+                alert_times = []
+            alerted = action != "wait"
+            alert_times += [now] if alerted else []
             before = IssueState(
                 now,
-                found if said else before.reported_severity,
-                now if said else before.last_alert_ms,
-                before.alert_count + said,
+                severity if alerted else before.reported_severity,
+                now if alerted else before.last_alert_ms,
+                before.alert_count + alerted,
             )
             assert before.last_alert_ms is not None
-        elif step == "over":
-            ends.append(now)
+        elif action == "over":
+            resolve_times.append(now)
             before = None
-        assert len(told) <= 2 * MAX_ALERTS
-        assert sum(now - one < REMINDER_INTERVAL_MS for one in told) <= 3
-    assert all(b - a > RESOLVE_AFTER_MS for a, b in pairwise(ends))
+        assert len(alert_times) <= 2 * MAX_ALERTS
+        assert sum(now - alert_time < REMINDER_INTERVAL_MS for alert_time in alert_times) <= 3
+    assert all(b - a > RESOLVE_AFTER_MS for a, b in pairwise(resolve_times))
 
 
-def test_a_trouble_is_one_harmless_line() -> None:
-    """CHECK-6: whatever a check says."""
-    said = validate_issue(HealthIssue("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
-    assert said.text.startswith("two lines?[31m? xx")
-    assert len(said.text) == 300
+def test_issue_text_is_sanitized_to_one_short_line() -> None:
+    """CHECK-6."""
+    issue = validate_issue(HealthIssue("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
+    assert issue.text.startswith("two lines?[31m? xx")
+    assert len(issue.text) == 300
     assert sanitize_issue_text("a\tb\r\nc") == "a b c"
 
 
@@ -114,6 +116,6 @@ def test_a_trouble_is_one_harmless_line() -> None:
         ("a", "warn", " \n"),
     ],
 )
-def test_what_is_no_trouble_is_refused(key: str, severity: Severity, text: str) -> None:
+def test_invalid_issue_is_rejected(key: str, severity: Severity, text: str) -> None:
     with pytest.raises(ValueError, match=r"key|severity|text"):
         validate_issue(HealthIssue(key, severity, text))

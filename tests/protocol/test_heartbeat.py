@@ -1,4 +1,4 @@
-"""Heartbeats: the form of each member (what all documents share is in test_documents)."""
+"""Field validation of heartbeats. Shared rules are in `test_peer_documents`."""
 
 from __future__ import annotations
 
@@ -25,27 +25,29 @@ FEED: dict[str, Any] = {"epoch": LATER_EPOCH, "seq": 3, "hash": HASH, "floor": 1
 NAMES = [f"peer-{number}" for number in range(limits.mail_flags_max)]
 
 
-def heard(**members: Any) -> Heartbeat:
+def verify_with(**overrides: Any) -> Heartbeat:
     return verify_heartbeat(
-        encode(sign_with_overrides(HEARTBEAT, CORE, **members)), NETWORK, AUTHOR
+        encode(sign_with_overrides(HEARTBEAT, CORE, **overrides)), NETWORK, AUTHOR
     )
 
 
-def test_what_may_be_left_out() -> None:
-    """HB-1: defaults of the table."""
-    beat = heard(earlier_epochs=None, halted=None, software=None, feed=None, mail=None, heads=None)
-    assert (beat.earlier_epochs, beat.halted, beat.software) == ((), False, "")
-    assert (beat.feed, beat.mail, beat.heads) == (None, (), ())
-    assert heard(feed={"epoch": LATER_EPOCH, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
+def test_omitted_optional_fields_get_defaults() -> None:
+    """HB-1."""
+    heartbeat = verify_with(
+        earlier_epochs=None, halted=None, software=None, feed=None, mail=None, heads=None
+    )
+    assert (heartbeat.earlier_epochs, heartbeat.halted, heartbeat.software) == ((), False, "")
+    assert (heartbeat.feed, heartbeat.mail, heartbeat.heads) == (None, (), ())
+    assert verify_with(feed={"epoch": LATER_EPOCH, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
 
 
-def test_a_later_version_may_know_more_words() -> None:
-    """HB-1: an unknown lifecycle is shown, and is no reason to think a peer dead."""
-    assert heard(lifecycle="dreaming").lifecycle == "dreaming"
+def test_unknown_lifecycle_is_accepted() -> None:
+    """HB-1: a peer that runs a newer version must not appear dead."""
+    assert verify_with(lifecycle="dreaming").lifecycle == "dreaming"
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"author": AUTHOR + "\n"},
         {"epoch": EPOCH[1:]},
@@ -75,26 +77,26 @@ def test_a_later_version_may_know_more_words() -> None:
         {"heads": {}},
         {"heads": [{}] * (limits.heads_max + 1)},
     ],
-    ids=lambda members: repr(members)[:60],
+    ids=lambda overrides: repr(overrides)[:60],
 )
-def test_a_member_of_another_form(members: dict[str, Any]) -> None:
-    """HB-1: nothing is coerced, nothing is unlimited."""
+def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+    """HB-1."""
     with pytest.raises(RuleError) as caught:
-        heard(**members)
+        verify_with(**overrides)
     assert caught.value.rule == "HB-1"
 
 
-def test_as_many_as_are_allowed() -> None:
-    """HB-1: the limits themselves are within them."""
-    beat = heard(
+def test_limits_are_inclusive() -> None:
+    """HB-1."""
+    heartbeat = verify_with(
         mail=NAMES, heads=[{}] * limits.heads_max, earlier_epochs=[EPOCH] * 64, software="x" * 500
     )
-    assert len(beat.mail) == limits.mail_flags_max
+    assert len(heartbeat.mail) == limits.mail_flags_max
 
 
 @pytest.mark.parametrize(("name", "rule"), [("nul", "NAME-3"), ("all", "NAME-4")])
-def test_names_are_names(name: str, rule: str) -> None:
-    """NAME-3, NAME-4: where a folder could not be made, a flag is no flag."""
+def test_reserved_name_in_mail_flags_is_rejected(name: str, rule: str) -> None:
+    """NAME-3, NAME-4."""
     with pytest.raises(RuleError) as caught:
-        heard(mail=[name])
+        verify_with(mail=[name])
     assert caught.value.rule == rule

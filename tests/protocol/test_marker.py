@@ -1,4 +1,4 @@
-"""The marker of a share: the root speaks for itself, the rest is a hint."""
+"""The marker file of a shared folder: a self-verifying root plus unsigned hints."""
 
 from __future__ import annotations
 
@@ -24,28 +24,28 @@ MARKER = decode(MARKER_DATA)
 FOREIGN = {"key": DEPUTY.key, "sig": "A" * 86}
 
 
-def rule_of(data: bytes, network: str | None = NETWORK) -> str:
+def get_broken_rule(data: bytes, network: str | None = NETWORK) -> str:
     with pytest.raises(RuleError) as caught:
         verify_marker(data, network)
     return caught.value.rule
 
 
-def test_what_is_formed_opens() -> None:
-    """ROOT-4: the root keeps its bytes, so its hash is the network's id."""
+def test_marker_round_trips_and_preserves_root_bytes() -> None:
+    """ROOT-4: the root's hash is the network id, so its bytes must not change."""
     for network in (None, NETWORK):
         cluster, document = verify_marker(build_marker(CLUSTER, ROOT_DATA), network)
         assert (cluster, document.digest, document.body) == (CLUSTER, NETWORK, ROOT)
         assert document.data == ROOT_DATA
 
 
-def test_later_versions_may_leave_more_hints() -> None:
-    """ROOT-4: members that nobody knows are ignored."""
+def test_unknown_fields_are_ignored() -> None:
+    """ROOT-4."""
     cluster, document = verify_marker(encode({**MARKER, "bucket": "soma"}), NETWORK)
     assert (cluster, document.digest) == (CLUSTER, NETWORK)
 
 
 @pytest.mark.parametrize(
-    ("members", "rule"),
+    ("overrides", "rule"),
     [
         ({"cluster": "Lab"}, "ROOT-4"),
         ({"cluster": 1}, "ROOT-4"),
@@ -57,25 +57,26 @@ def test_later_versions_may_leave_more_hints() -> None:
         ({"root": {**MARKER["root"], "signatures": [FOREIGN]}}, "AUTH-4"),
     ],
 )
-def test_a_marker_of_another_form(members: dict[str, Any], rule: str) -> None:
-    """ROOT-4: and what is wrong with its root says the root's rule."""
-    assert rule_of(encode({**MARKER, **members})) == rule
+def test_malformed_field_or_root_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+    """ROOT-4."""
+    assert get_broken_rule(encode({**MARKER, **overrides})) == rule
 
 
 @pytest.mark.parametrize("data", [b"", b"null", b"[]", b"{}", encode({"cluster": CLUSTER})])
-def test_what_is_no_marker(data: bytes) -> None:
-    """ROOT-4, CANON-1: junk in its place."""
-    assert rule_of(data) == ("ROOT-4" if data else "CANON-1")
+def test_junk_is_rejected(data: bytes) -> None:
+    """ROOT-4, CANON-1."""
+    assert get_broken_rule(data) == ("ROOT-4" if data else "CANON-1")
 
 
-def test_a_marker_is_canonical() -> None:
-    """ROOT-4: no spaces, no newline, each member once."""
-    assert rule_of(MARKER_DATA + b"\n") == "CANON-6"
+def test_non_canonical_marker_is_rejected() -> None:
+    """ROOT-4."""
+    assert get_broken_rule(MARKER_DATA + b"\n") == "CANON-6"
     assert (
-        rule_of(MARKER_DATA.replace(b'{"cluster"', b'{"cluster":"lab.us","cluster"')) == "CANON-6"
+        get_broken_rule(MARKER_DATA.replace(b'{"cluster"', b'{"cluster":"lab.us","cluster"'))
+        == "CANON-6"
     )
 
 
-def test_the_marker_of_another_network() -> None:
-    """ROOT-2: whatever it says."""
-    assert rule_of(MARKER_DATA, OTHER_NETWORK) == "ROOT-2"
+def test_marker_of_another_network_is_rejected() -> None:
+    """ROOT-2."""
+    assert get_broken_rule(MARKER_DATA, OTHER_NETWORK) == "ROOT-2"

@@ -1,4 +1,4 @@
-"""Items: heads, bodies by kind, ids, and what is not understood."""
+"""Items: validation of heads and bodies, ids, and the handling of unknown content."""
 
 from __future__ import annotations
 
@@ -49,73 +49,73 @@ BODY = {"text": "hello"}
 HUGE = "9" * 60_000
 
 
-def reading(value: Any) -> Item:
-    """What `value` is in a page of `AUTHOR`; raises the rule that it breaks."""
-    (found,) = verify_page(make_raw_page([value]), NETWORK).items
-    if isinstance(found, RuleError):
-        raise found
-    assert found is not None
-    return found
+def parse_item(value: Any) -> Item:
+    """Parse `value` as an item in a page by `AUTHOR`, raising `RuleError` if it is invalid."""
+    (item,) = verify_page(make_raw_page([value]), NETWORK).items
+    if isinstance(item, RuleError):
+        raise item
+    assert item is not None
+    return item
 
 
-def read(**members: Any) -> Item:
-    """The item that says this, members that are None left out."""
-    said = {**HEAD, "body": BODY, **members}
-    value = {name: member for name, member in said.items() if member is not None}
-    return reading(value)
+def parse_with(**overrides: Any) -> Item:
+    """Parse a sample item with some fields replaced, or removed if they are None."""
+    fields = {**HEAD, "body": BODY, **overrides}
+    value = {name: field_value for name, field_value in fields.items() if field_value is not None}
+    return parse_item(value)
 
 
-def refusal(**members: Any) -> RuleError:
+def get_rule_error(**overrides: Any) -> RuleError:
     with pytest.raises(RuleError) as caught:
-        read(**members)
+        parse_with(**overrides)
     return caught.value
 
 
-def test_the_samples_are_of_every_kind() -> None:
+def test_samples_cover_every_body_kind() -> None:
     assert (
         tuple(type(body) for body in BODIES) == get_args(Body) == tuple(BODY_TYPES_BY_KIND.values())
     )
-    assert [form.kind for form in BODY_TYPES_BY_KIND.values()] == list(BODY_TYPES_BY_KIND)
+    assert [body_type.kind for body_type in BODY_TYPES_BY_KIND.values()] == list(BODY_TYPES_BY_KIND)
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
-def test_what_is_composed_is_read(body: Body) -> None:
-    """ITEM-2: an honest item of every kind comes back as it was meant."""
+def test_item_of_every_kind_round_trips(body: Body) -> None:
+    """ITEM-2."""
     written = make_item(body, re=EPOCH, thread=SALT, auto=True, depth=3, priority=0, expires=AT + 1)
-    read_back = reading(decode(written.data))
+    read_back = parse_item(decode(written.data))
     assert read_back == written
     assert read_back.body == body
     assert (read_back.head.kind, read_back.head.re, read_back.head.depth) == (body.kind, EPOCH, 3)
 
 
-def test_an_item_says_no_more_than_it_must() -> None:
-    """ITEM-2: members that have their default, or no value, are left out."""
+def test_default_values_are_omitted_when_encoding() -> None:
+    """ITEM-2."""
     assert ITEM.data.decode() == (
         f'{{"at":{AT},"author":"{AUTHOR}","body":{{"text":"hello"}},"kind":"note","salt":"{SALT}"}}'
     )
 
 
-def test_defaults() -> None:
-    """ITEM-2: what is left out has the value of the table."""
-    head = read().head
+def test_omitted_optional_fields_get_defaults() -> None:
+    """ITEM-2."""
+    head = parse_with().head
     assert (head.auto, head.depth, head.priority) == (False, 0, 2)
     assert (head.re, head.thread, head.expires) == (None, None, None)
-    assert read(kind="insight").body == Insight(
+    assert parse_with(kind="insight").body == Insight(
         text="hello", topics=(), confidence=500, evidence=()
     )
-    assert read(kind="alert").body == Alert(text="hello", severity="warn")
-    assert read(kind="endorsement", body={}).body == Endorsement(text="")
-    assert read(kind="retraction", body={}).body == Retraction(because="")
+    assert parse_with(kind="alert").body == Alert(text="hello", severity="warn")
+    assert parse_with(kind="endorsement", body={}).body == Endorsement(text="")
+    assert parse_with(kind="retraction", body={}).body == Retraction(because="")
 
 
-def test_null_is_no_value() -> None:
-    """ITEM-2: a reader takes null for a member that has none."""
+def test_null_is_treated_as_omitted() -> None:
+    """ITEM-2."""
     value: dict[str, Any] = {**HEAD, "body": BODY, "re": None}
-    assert reading(value).head.re is None
+    assert parse_item(value).head.re is None
 
 
-def test_the_id_is_the_beginning_of_the_hash() -> None:
-    """ITEM-7: 26 characters of base32, from the item or from its hash in a header."""
+def test_item_id_is_base32_prefix_of_its_hash() -> None:
+    """ITEM-7."""
     digest = hashlib.sha256(ITEM.data)
     expected = b32encode(digest.digest()).decode().lower()[:26]
     assert ITEM.id == item_id(ITEM.data) == expected
@@ -124,38 +124,38 @@ def test_the_id_is_the_beginning_of_the_hash() -> None:
     assert make_item(salt="d" * 26).id != ITEM.id
 
 
-def test_an_item_is_as_large_as_64_kib_and_no_larger() -> None:
-    """ITEM-1: at the limit is fine, one byte more is refused alone."""
+def test_item_size_limit_is_inclusive() -> None:
+    """ITEM-1."""
     frame = len(encode({**HEAD, "body": {"a": "", "text": ""}}))
     full = {"a": HUGE, "text": "x" * (limits.item_bytes_max - frame - len(HUGE))}
-    assert len(read(body=full).data) == limits.item_bytes_max
-    assert refusal(body={**full, "text": full["text"] + "x"}).rule == "ITEM-1"
+    assert len(parse_with(body=full).data) == limits.item_bytes_max
+    assert get_rule_error(body={**full, "text": full["text"] + "x"}).rule == "ITEM-1"
 
 
-def test_an_author_cannot_compose_what_is_too_large() -> None:
-    """ITEM-1: characters of several bytes count as what they are."""
+def test_building_oversized_item_raises_value_error() -> None:
+    """ITEM-1: the limit counts bytes, not characters."""
     fits = (limits.item_bytes_max - len(make_item(Note(text="")).data)) // 2
     assert len(make_item(Note(text="é" * fits)).data) <= limits.item_bytes_max
-    with pytest.raises(ValueError, match="item of"):
+    with pytest.raises(ValueError, match=r"the item has \d+ bytes"):
         make_item(Note(text="é" * (fits + 1)))
 
 
-@pytest.mark.parametrize("form", [Note, Dispute])
-def test_an_author_cannot_compose_a_text_that_nobody_would_understand(form: Any) -> None:
-    """ITEM-4: the limit is in characters, as readers count."""
-    name = "text" if form is Note else "because"
-    assert make_item(form(**{name: "x" * limits.text_chars_max})).body is not None
-    with pytest.raises(ValueError, match="text of over"):
-        make_item(form(**{name: "x" * (limits.text_chars_max + 1)}))
+@pytest.mark.parametrize("body_type", [Note, Dispute])
+def test_building_item_with_overlong_text_raises_value_error(body_type: Any) -> None:
+    """ITEM-4: the limit counts characters, as readers do."""
+    name = "text" if body_type is Note else "because"
+    assert make_item(body_type(**{name: "x" * limits.text_chars_max})).body is not None
+    with pytest.raises(ValueError, match="the text is longer than"):
+        make_item(body_type(**{name: "x" * (limits.text_chars_max + 1)}))
 
 
-def test_head_and_body_are_of_one_kind() -> None:
+def test_head_kind_must_match_body_kind() -> None:
     with pytest.raises(ValueError, match="kind"):
         build_item(ItemHead(author=AUTHOR, kind="alert", salt=SALT, at=AT), Note(text="hello"))
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"author": None},
         {"kind": None},
@@ -194,29 +194,29 @@ def test_head_and_body_are_of_one_kind() -> None:
     ],
     ids=repr,
 )
-def test_a_head_of_another_form_is_refused(members: dict[str, Any]) -> None:
-    """ITEM-2: each member against its form; nothing is coerced."""
-    error = refusal(**members)
+def test_malformed_head_field_is_rejected(overrides: dict[str, Any]) -> None:
+    """ITEM-2."""
+    error = get_rule_error(**overrides)
     assert error.rule == "ITEM-2"
     assert error.reason.isprintable()
 
 
 @pytest.mark.parametrize("value", [[], "note", 1, False, [HEAD]], ids=repr)
-def test_what_is_no_object_is_no_item(value: Any) -> None:
-    """ITEM-2: nor does it raise anything else."""
+def test_non_object_item_is_rejected(value: Any) -> None:
+    """ITEM-2."""
     with pytest.raises(RuleError) as caught:
-        reading(value)
+        parse_item(value)
     assert caught.value.rule == "ITEM-2"
 
 
-def test_nobody_sends_what_somebody_else_wrote() -> None:
-    """ITEM-3: an item of another author in my page is not mine."""
-    assert refusal(author=RECIPIENT).rule == "ITEM-3"
-    assert refusal(author="core@lab.eu.acme").rule == "ITEM-3"
+def test_item_by_other_author_than_page_is_rejected() -> None:
+    """ITEM-3."""
+    assert get_rule_error(author=RECIPIENT).rule == "ITEM-3"
+    assert get_rule_error(author="core@lab.eu.acme").rule == "ITEM-3"
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"kind": "dream"},
         {"kind": "insight", "body": {"text": "x", "confidence": 1001}},
@@ -235,46 +235,52 @@ def test_nobody_sends_what_somebody_else_wrote() -> None:
         {"body": None},
         {"body": {"text": "x" * (limits.text_chars_max + 1)}},
     ],
-    ids=lambda members: repr(members)[:60],
+    ids=lambda overrides: repr(overrides)[:60],
 )
-def test_what_is_not_understood_is_kept(members: dict[str, Any]) -> None:
-    """ITEM-4: an unknown kind or an unfitting body loses nothing: head, id and bytes are there."""
-    found = read(**members)
-    said = {**HEAD, "body": BODY, **members}
-    data = encode({name: member for name, member in said.items() if member is not None})
-    assert found.body is None
-    assert (found.data, found.id, found.head.kind) == (data, item_id(data), said["kind"])
+def test_unknown_kind_or_invalid_body_keeps_head_id_and_bytes(overrides: dict[str, Any]) -> None:
+    """ITEM-4."""
+    item = parse_with(**overrides)
+    fields = {**HEAD, "body": BODY, **overrides}
+    data = encode(
+        {name: field_value for name, field_value in fields.items() if field_value is not None}
+    )
+    assert item.body is None
+    assert (item.data, item.id, item.head.kind) == (data, item_id(data), fields["kind"])
 
 
-def test_unknown_members_are_ignored_and_kept() -> None:
-    """ITEM-5: in the head and in the body; the id is that of the whole."""
-    found = read(mood="glad", body={**BODY, "colour": {"deep": [1]}})
-    assert found.body == Note(text="hello")
-    assert decode(found.data)["mood"] == "glad"
-    assert found.id != ITEM.id
+def test_unknown_fields_are_ignored_but_kept_in_id() -> None:
+    """ITEM-5."""
+    item = parse_with(mood="glad", body={**BODY, "colour": {"deep": [1]}})
+    assert item.body == Note(text="hello")
+    assert decode(item.data)["mood"] == "glad"
+    assert item.id != ITEM.id
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
-def test_a_stored_item_is_the_one_that_was_read(body: Body) -> None:
-    """ITEM-4: from the home's own rows, understood or not."""
+def test_stored_item_loads_with_or_without_body(body: Body) -> None:
+    """ITEM-4."""
     written = make_item(body, re=EPOCH)
     assert load_stored_item(written.data, understood=True) == written
-    dark = load_stored_item(written.data, understood=False)
-    assert (dark.head, dark.body, dark.id) == (written.head, None, written.id)
+    without_body = load_stored_item(written.data, understood=False)
+    assert (without_body.head, without_body.body, without_body.id) == (
+        written.head,
+        None,
+        written.id,
+    )
 
 
-def test_a_kind_that_a_newer_version_stored_is_not_understood() -> None:
-    """ITEM-4: a home that was opened by a newer version still opens."""
-    dream = read(kind="dream")
+def test_unknown_kind_stored_by_newer_version_loads_without_body() -> None:
+    """ITEM-4."""
+    dream = parse_with(kind="dream")
     assert load_stored_item(dream.data, understood=True) == dream
 
 
-def test_reading_what_is_stored_loads_no_pydantic() -> None:
+def test_loading_stored_item_does_not_import_pydantic() -> None:
     program = (
         "import sys\n"
-        "from soma_protocol.messages import stored_item\n"
-        f"assert stored_item({ITEM.data!r}, True).body.text == 'hello'\n"
+        "from soma_protocol.messages import load_stored_item\n"
+        f"assert load_stored_item({ITEM.data!r}, True).body.text == 'hello'\n"
         "print('pydantic' in sys.modules)"
     )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert done.stdout == "False\n", done.stderr
+    process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert process.stdout == "False\n", process.stderr

@@ -1,4 +1,4 @@
-"""Names, clusters, addresses: each rule at its border."""
+"""Boundary cases for peer names, clusters and addresses."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from soma_protocol.names import Address, are_confusable, check_cluster, check_na
 @pytest.mark.parametrize(
     "text", ["a", "7", "core", "a-b", "a--b", "0-0", "a" * 32, "con1", "com", "com10", "alls", "nu"]
 )
-def test_good_names(text: str) -> None:
-    """NAME-1 to NAME-4: this side of the border."""
+def test_valid_name_is_accepted(text: str) -> None:
+    """NAME-1 to NAME-4."""
     assert check_name(text) == text
 
 
@@ -29,7 +29,7 @@ def test_good_names(text: str) -> None:
         ("a b", "NAME-1"),
         ("core\n", "NAME-1"),
         ("kö", "NAME-1"),
-        ("\u0660", "NAME-1"),  # a digit, but not one of ours
+        ("\u0660", "NAME-1"),  # a non-ASCII digit
         ("a\x00", "NAME-1"),
         ("-", "NAME-2"),
         ("-a", "NAME-2"),
@@ -45,30 +45,30 @@ def test_good_names(text: str) -> None:
         ("relay", "NAME-4"),
     ],
 )
-def test_bad_names(text: str, rule: str) -> None:
-    """NAME-1 to NAME-4: the other side, as a name and in an address."""
+def test_invalid_name_is_rejected_alone_and_in_address(text: str, rule: str) -> None:
+    """NAME-1 to NAME-4."""
     for call in (lambda: check_name(text), lambda: Address.parse(f"{text}@lab")):
-        with pytest.raises(RuleError) as refusal:
+        with pytest.raises(RuleError) as caught:
             call()
-        assert refusal.value.rule == rule
-        assert str(refusal.value).isprintable()
+        assert caught.value.rule == rule
+        assert str(caught.value).isprintable()
 
 
 @pytest.mark.parametrize("text", ["", "Lab", "-lab", "con", "all", "a" * 33, "la/b"])
-def test_a_label_follows_the_rules_of_a_name(text: str) -> None:
-    """NAME-5: in first, middle and last place."""
+def test_invalid_label_is_rejected_at_any_position_in_cluster(text: str) -> None:
+    """NAME-5."""
     for cluster in (text, f"{text}.eu", f"lab.{text}.eu", f"lab.{text}"):
         with pytest.raises(RuleError, match=r"NAME-[1-4]"):
             check_cluster(cluster)
 
 
-def test_good_clusters() -> None:
-    """NAME-5: labels, most specific first, up to 100 characters."""
+def test_valid_cluster_of_up_to_100_characters_is_accepted() -> None:
+    """NAME-5."""
     for text in ("lab", "lab.eu", "lab.eu.acme", "1.2.3", ".".join(["a" * 32, "b" * 32, "c" * 32])):
         assert check_cluster(text) == text
-    exactly = ".".join(["a" * 32, "b" * 32, "c" * 32, "d"])
-    assert len(exactly) == 100
-    assert check_cluster(exactly) == exactly
+    longest = ".".join(["a" * 32, "b" * 32, "c" * 32, "d"])
+    assert len(longest) == 100
+    assert check_cluster(longest) == longest
 
 
 @pytest.mark.parametrize(
@@ -82,19 +82,19 @@ def test_good_clusters() -> None:
         (".eu", "NAME-1"),
         ("lab..eu", "NAME-1"),
         ("a" * 33, "NAME-1"),
-        ("con.eu", "NAME-3"),  # Windows reserves a device name with any ending, too
+        ("con.eu", "NAME-3"),  # Windows reserves device names with any extension.
     ],
 )
-def test_bad_clusters(text: str, rule: str) -> None:
-    """NAME-5: too long, or a label that is no name."""
-    with pytest.raises(RuleError) as refusal:
+def test_overlong_or_malformed_cluster_is_rejected(text: str, rule: str) -> None:
+    """NAME-5."""
+    with pytest.raises(RuleError) as caught:
         check_cluster(text)
-    assert refusal.value.rule == rule
-    assert len(str(refusal.value)) < 150
+    assert caught.value.rule == rule
+    assert len(str(caught.value)) < 150
 
 
-def test_an_address_is_name_and_cluster() -> None:
-    """NAME-6: there and back."""
+def test_address_round_trips() -> None:
+    """NAME-6."""
     address = Address.parse("core@lab.eu")
     assert address == Address("core", "lab.eu")
     assert str(address) == "core@lab.eu"
@@ -112,16 +112,16 @@ def test_an_address_is_name_and_cluster() -> None:
         ("all@lab", "NAME-4"),
     ],
 )
-def test_bad_addresses(text: str, rule: str) -> None:
-    """NAME-6: exactly one @, a name before it, a cluster behind it."""
-    with pytest.raises(RuleError) as refusal:
+def test_malformed_address_is_rejected(text: str, rule: str) -> None:
+    """NAME-6."""
+    with pytest.raises(RuleError) as caught:
         Address.parse(text)
-    assert refusal.value.rule == rule
+    assert caught.value.rule == rule
 
 
-def test_names_that_people_take_for_each_other() -> None:
-    """By their letters alone, whatever the font."""
+def test_lookalike_names_are_confusable() -> None:
+
     alike = [("core", "c0re"), ("lab-1", "labl"), ("warden", "vvarden"), ("corner", "comer")]
-    assert all(are_confusable(one, other) and are_confusable(other, one) for one, other in alike)
-    for one, other in (("core", "core"), ("core", "score"), ("node-1", "node-2")):
-        assert not are_confusable(one, other)
+    assert all(are_confusable(name, other) and are_confusable(other, name) for name, other in alike)
+    for name, other in (("core", "core"), ("core", "score"), ("node-1", "node-2")):
+        assert not are_confusable(name, other)

@@ -1,4 +1,4 @@
-"""Orders: scopes, and which halts are in force."""
+"""Scopes, and the effect of halt and resume orders."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from soma_protocol.governance.documents import (
 from tests.support.samples import AT, NETWORK, SALT
 
 
-def order(word: str, scope: str = "lab.eu", *lifts: str) -> Order:
-    said: dict[str, Any] = {"order": word}
-    return Order(network=NETWORK, scope=scope, salt=SALT, at=AT, lifts=lifts, **said)
+def make_order(kind: str, scope: str = "lab.eu", *lifts: str) -> Order:
+    fields: dict[str, Any] = {"order": kind}
+    return Order(network=NETWORK, scope=scope, salt=SALT, at=AT, lifts=lifts, **fields)
 
 
-def halted(**orders: Order) -> set[str]:
+def get_active_halt_ids(**orders: Order) -> set[str]:
     return set(find_active_halts(orders))
 
 
@@ -45,8 +45,8 @@ def halted(**orders: Order) -> set[str]:
         ("core@lab.eu.acme.org", False),
     ],
 )
-def test_who_is_within_a_scope(scope: str, inside: bool) -> None:
-    """HALT-3: a region ends at the dots of the address, a name at its @."""
+def test_scope_matches_whole_labels_and_names(scope: str, inside: bool) -> None:
+    """HALT-3."""
     assert is_in_scope("core@lab.eu.acme", scope) is inside
 
 
@@ -72,47 +72,56 @@ def test_who_is_within_a_scope(scope: str, inside: bool) -> None:
         ("any@eu", "eu", False),
     ],
 )
-def test_which_scope_contains_which(outer: str, inner: str, inside: bool) -> None:
-    """HALT-1: one peer's scope contains no cluster, whatever the peer is called."""
+def test_scope_contains_only_equal_or_narrower_scopes(outer: str, inner: str, inside: bool) -> None:
+    """HALT-1."""
     assert scope_contains(outer, inner) is inside
 
 
-def test_a_halt_holds_until_a_resume_names_it() -> None:
-    """HALT-1: nothing else lifts it."""
-    halt = order("halt")
-    assert halted(h=halt) == {"h"}
-    assert halted(h=halt, r=order("resume", "lab.eu", "h")) == set()
-    assert halted(h=halt, r=order("resume", "lab.eu", "other")) == {"h"}
-    assert halted(h=halt, r=order("resume", "lab.eu")) == {"h"}
-    assert halted(r=order("resume", "lab.eu", "h")) == set()
+def test_halt_stays_active_until_a_resume_names_it() -> None:
+    """HALT-1."""
+    halt = make_order("halt")
+    assert get_active_halt_ids(h=halt) == {"h"}
+    assert get_active_halt_ids(h=halt, r=make_order("resume", "lab.eu", "h")) == set()
+    assert get_active_halt_ids(h=halt, r=make_order("resume", "lab.eu", "other")) == {"h"}
+    assert get_active_halt_ids(h=halt, r=make_order("resume", "lab.eu")) == {"h"}
+    assert get_active_halt_ids(r=make_order("resume", "lab.eu", "h")) == set()
 
 
 @pytest.mark.parametrize(
     ("scope", "lifted"),
     [("*", True), ("lab.eu", True), ("eu", True), ("core@lab.eu", False), ("lab", False)],
 )
-def test_a_resume_lifts_what_lies_within_its_scope(scope: str, lifted: bool) -> None:
-    """HALT-1: a resume of less does not end a halt of more."""
-    assert halted(h=order("halt"), r=order("resume", scope, "h")) == (set() if lifted else {"h"})
+def test_resume_lifts_only_halts_within_its_scope(scope: str, lifted: bool) -> None:
+    """HALT-1."""
+    assert get_active_halt_ids(h=make_order("halt"), r=make_order("resume", scope, "h")) == (
+        set() if lifted else {"h"}
+    )
 
 
-def test_a_new_halt_is_not_lifted_by_an_old_resume() -> None:
-    """HALT-1: a resume ends what it names, and nothing that comes later."""
-    known = {"a": order("halt"), "r": order("resume", "*", "a"), "b": order("halt")}
-    assert halted(**known) == {"b"}
+def test_old_resume_does_not_lift_new_halt() -> None:
+    """HALT-1."""
+    orders = {"a": make_order("halt"), "r": make_order("resume", "*", "a"), "b": make_order("halt")}
+    assert get_active_halt_ids(**orders) == {"b"}
 
 
-def test_a_halt_lifts_nothing_and_a_resume_halts_nothing() -> None:
-    """HALT-2: `lifts` means something in a resume only; resuming a resume is nothing."""
-    assert halted(h=order("halt"), other=order("halt", "*", "h")) == {"h", "other"}
-    lifted = {"h": order("halt"), "r": order("resume", "*", "h"), "s": order("resume", "*", "r")}
-    assert halted(**lifted) == set()
+def test_only_resume_lifts_and_only_halts_are_lifted() -> None:
+    """HALT-2."""
+    assert get_active_halt_ids(h=make_order("halt"), other=make_order("halt", "*", "h")) == {
+        "h",
+        "other",
+    }
+    lifted = {
+        "h": make_order("halt"),
+        "r": make_order("resume", "*", "h"),
+        "s": make_order("resume", "*", "r"),
+    }
+    assert get_active_halt_ids(**lifted) == set()
 
 
-def test_halts_for_a_person() -> None:
-    """HALT-1: where, and why if somebody said so."""
-    because = replace(order("halt", "core@lab.eu"), because="its disk is full")
-    assert describe_halts([order("halt", "*"), because]) == [
+def test_halt_description_gives_scope_and_reason() -> None:
+    """HALT-1."""
+    with_reason = replace(make_order("halt", "core@lab.eu"), because="its disk is full")
+    assert describe_halts([make_order("halt", "*"), with_reason]) == [
         "the whole network",
         "core@lab.eu (its disk is full)",
     ]

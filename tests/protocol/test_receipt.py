@@ -1,4 +1,4 @@
-"""Receipts: form, the arithmetic of what is covered, runs (the rest is in test_documents)."""
+"""Receipt fields, coverage and ranges. Shared rules are in `test_peer_documents`."""
 
 from __future__ import annotations
 
@@ -31,28 +31,28 @@ from tests.support.samples import (
 STREAM = {"key": CORE.key, "epoch": EPOCH, "audience": RECIPIENT, "received": 3, "processed": 2}
 
 
-def taken(*streams: Any, **members: Any) -> Receipt:
-    said = {"streams": list(streams), **members}
+def verify_with(*streams: Any, **overrides: Any) -> Receipt:
+    fields = {"streams": list(streams), **overrides}
     return verify_receipt(
-        encode(sign_with_overrides(RECEIPT, LIBRARIAN, **said)), NETWORK, RECIPIENT, AUTHOR
+        encode(sign_with_overrides(RECEIPT, LIBRARIAN, **fields)), NETWORK, RECIPIENT, AUTHOR
     )
 
 
-def rule_of(*streams: Any, **members: Any) -> str:
+def get_broken_rule(*streams: Any, **overrides: Any) -> str:
     with pytest.raises(RuleError) as caught:
-        taken(*streams, **members)
+        verify_with(*streams, **overrides)
     return caught.value.rule
 
 
-def test_what_may_be_left_out() -> None:
-    """RCPT-1: defaults of the table."""
-    (stream,) = taken(STREAM).streams
+def test_omitted_optional_fields_get_defaults() -> None:
+    """RCPT-1."""
+    (stream,) = verify_with(STREAM).streams
     assert (stream.head, stream.have, stream.refused, stream.damaged) == (None, (), (), ())
-    assert taken(earlier_epochs=None).streams == ()
+    assert verify_with(earlier_epochs=None).streams == ()
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"reader": "librarian"},
         {"author": 7},
@@ -63,15 +63,15 @@ def test_what_may_be_left_out() -> None:
         {"streams": {}},
         {"streams": [STREAM] * (limits.receipt_streams_max + 1)},
     ],
-    ids=lambda members: repr(members)[:50],
+    ids=lambda overrides: repr(overrides)[:50],
 )
-def test_a_member_of_another_form(members: dict[str, Any]) -> None:
-    """RCPT-1: in the document."""
-    assert rule_of(**members) == "RCPT-1"
+def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+    """RCPT-1."""
+    assert get_broken_rule(**overrides) == "RCPT-1"
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"key": "k"},
         {"epoch": EPOCH + "a"},
@@ -97,22 +97,25 @@ def test_a_member_of_another_form(members: dict[str, Any]) -> None:
         {"damaged": ["4"]},
         {"damaged": [4] * (limits.damaged_max + 1)},
     ],
-    ids=lambda members: repr(members)[:50],
+    ids=lambda overrides: repr(overrides)[:50],
 )
-def test_a_member_of_a_stream_of_another_form(members: dict[str, Any]) -> None:
-    """RCPT-1: in a stream."""
-    taken(STREAM)
-    assert rule_of({**STREAM, **members}) == "RCPT-1"
+def test_malformed_stream_field_is_rejected(overrides: dict[str, Any]) -> None:
+    """RCPT-1."""
+    verify_with(STREAM)
+    assert get_broken_rule({**STREAM, **overrides}) == "RCPT-1"
 
 
-@pytest.mark.parametrize("member", STREAM)
-def test_a_stream_without_a_member(member: str) -> None:
-    """RCPT-1: nothing of a stream may be left out but what has a default."""
-    assert rule_of({name: value for name, value in STREAM.items() if name != member}) == "RCPT-1"
+@pytest.mark.parametrize("field", STREAM)
+def test_missing_stream_field_is_rejected(field: str) -> None:
+    """RCPT-1."""
+    assert (
+        get_broken_rule({name: value for name, value in STREAM.items() if name != field})
+        == "RCPT-1"
+    )
 
 
 @pytest.mark.parametrize(
-    "members",
+    "overrides",
     [
         {"have": [[9, 5]]},
         {"have": [[3, 5]]},
@@ -126,33 +129,33 @@ def test_a_stream_without_a_member(member: str) -> None:
     ],
     ids=repr,
 )
-def test_numbers_that_contradict_each_other(members: dict[str, Any]) -> None:
-    """RCPT-14: also where the stream is not the first one of the receipt."""
-    assert rule_of({**STREAM, **members}) == "RCPT-14"
-    assert rule_of(STREAM, {**STREAM, **members}) == "RCPT-14"
+def test_inconsistent_numbers_are_rejected_in_any_stream(overrides: dict[str, Any]) -> None:
+    """RCPT-14."""
+    assert get_broken_rule({**STREAM, **overrides}) == "RCPT-14"
+    assert get_broken_rule(STREAM, {**STREAM, **overrides}) == "RCPT-14"
 
 
-def test_the_closest_runs_that_do_not_contradict() -> None:
-    """RCPT-14: one missing page between runs, one page in a run, all of it processed."""
-    (stream,) = taken({**STREAM, "processed": 3, "have": [[5, 5], [7, 9]]}).streams
+def test_ranges_separated_by_one_page_are_accepted() -> None:
+    """RCPT-14."""
+    (stream,) = verify_with({**STREAM, "processed": 3, "have": [[5, 5], [7, 9]]}).streams
     assert stream.have == ((5, 5), (7, 9))
 
 
-def line(**members: Any) -> StreamReceipt:
-    said: dict[str, Any] = {**STREAM, **members}
-    return StreamReceipt(**said)
+def make_stream_receipt(**overrides: Any) -> StreamReceipt:
+    fields: dict[str, Any] = {**STREAM, **overrides}
+    return StreamReceipt(**fields)
 
 
-def test_what_a_receipt_covers() -> None:
-    """RCPT-6: up to `received`, and the runs with both their ends, and nothing else."""
-    some = line(received=3, have=((5, 5), (8, 10)))
-    assert [seq for seq in range(1, 13) if some.covers(seq)] == [1, 2, 3, 5, 8, 9, 10]
-    assert not line(received=0, processed=0).covers(1)
+def test_receipt_covers_received_prefix_and_inclusive_ranges() -> None:
+    """RCPT-6."""
+    stream = make_stream_receipt(received=3, have=((5, 5), (8, 10)))
+    assert [seq for seq in range(1, 13) if stream.covers(seq)] == [1, 2, 3, 5, 8, 9, 10]
+    assert not make_stream_receipt(received=0, processed=0).covers(1)
 
 
-def test_a_refused_page_is_covered_as_any_other() -> None:
-    """RCPT-11: what was refused for its place in the stream is not offered again."""
-    assert line(received=3, refused=(RefusedPage(seq=2, rule="STREAM-2"),)).covers(2)
+def test_refused_page_counts_as_covered() -> None:
+    """RCPT-11: the sender must not offer it again."""
+    assert make_stream_receipt(received=3, refused=(RefusedPage(seq=2, rule="STREAM-2"),)).covers(2)
 
 
 @pytest.mark.parametrize(
@@ -164,26 +167,28 @@ def test_a_refused_page_is_covered_as_any_other() -> None:
         ([2, 4, 5, 9], ((2, 2), (4, 5), (9, 9))),
     ],
 )
-def test_runs(numbers: list[int], expected: tuple[tuple[int, int], ...]) -> None:
-    """RCPT-6: ascending numbers become closed runs."""
+def test_ascending_numbers_become_inclusive_ranges(
+    numbers: list[int], expected: tuple[tuple[int, int], ...]
+) -> None:
+    """RCPT-6."""
     assert to_ranges(numbers) == expected
 
 
-def test_only_so_many_runs_are_told() -> None:
-    """RCPT-1: the lowest ones; what is left out is offered again, which harms nobody."""
+def test_ranges_are_limited_to_the_lowest() -> None:
+    """RCPT-1: omitted pages are offered again, which is harmless."""
     scattered = range(1, 4 * limits.receipt_ranges_max, 2)
-    told = to_ranges(scattered)
-    assert len(told) == limits.receipt_ranges_max
-    assert told == tuple((number, number) for number in scattered)[: limits.receipt_ranges_max]
+    ranges = to_ranges(scattered)
+    assert len(ranges) == limits.receipt_ranges_max
+    assert ranges == tuple((number, number) for number in scattered)[: limits.receipt_ranges_max]
     assert to_ranges([1, 2, 4, 5, 7], 2) == ((1, 2), (4, 5))
     assert to_ranges([1, 2, 4, 5], 1) == ((1, 2),)
 
 
-def test_runs_stop_reading_once_there_are_enough() -> None:
-    """RCPT-1: an endless list of holes costs no more than the runs that are told."""
+def test_to_ranges_stops_reading_at_the_limit() -> None:
+    """RCPT-1."""
 
     def holes() -> Any:
         yield from range(2, 100, 2)
-        raise AssertionError("read on")
+        raise AssertionError("the iterator was read too far")
 
     assert len(to_ranges(holes(), 5)) == 5

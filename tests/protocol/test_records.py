@@ -1,4 +1,4 @@
-"""Records do what dataclasses do; the class that `dataclass` makes is the judge."""
+"""Records behave like frozen dataclasses, which serve as the reference."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from soma_protocol.records import field_names, record
 
 @record
 class Leaf:
-    """Given by place or by name."""
+    """A record with positional or keyword fields."""
 
     colour: str
     size: int = 0
@@ -23,7 +23,7 @@ class Leaf:
 
 @record(kw_only=True)
 class Tree:
-    """What wire types need, and what others add."""
+    """A keyword-only record with a class variable, a default factory and a hidden field."""
 
     kind: ClassVar[str] = "tree"
     tall: bool = False
@@ -37,8 +37,8 @@ class Tree:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Judge:
-    """The same as `Tree`."""
+class Reference:
+    """The dataclass equivalent of `Tree`."""
 
     kind: ClassVar[str] = "tree"
     tall: bool = False
@@ -49,24 +49,24 @@ class Judge:
 
 @record
 class Oak(Tree):
-    """What it inherits comes first."""
+    """A subclass that adds a field after the inherited ones."""
 
     rings: int = 1
 
 
 @record(frozen=False)
 class Basket:
-    """It changes."""
+    """A mutable record."""
 
     apples: int
 
 
 @record
 class Nothing:
-    """No field at all."""
+    """A record without fields."""
 
 
-GIVEN: list[dict[str, Any]] = [
+TREE_ARGUMENTS: list[dict[str, Any]] = [
     {"name": "ash"},
     {"name": "ash", "tall": True},
     {"name": "ash", "leaves": [Leaf("red")], "secret": "x"},
@@ -74,22 +74,26 @@ GIVEN: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize("given", GIVEN)
-def test_a_record_says_what_a_dataclass_says(given: dict[str, Any]) -> None:
-    mine = Tree(**given)
-    its = Judge(**given)
-    assert repr(mine) == repr(its).replace("Judge", "Tree")
-    assert asdict(mine) == asdict(its)
-    assert field_names(mine) == field_names(Tree) == tuple(one.name for one in fields(its))
-    for other in GIVEN:
-        assert (mine == Tree(**other)) == (its == Judge(**other))
-        changed = replace(mine, **other)
-        assert asdict(changed) == asdict(replace(its, **other))
-    other_class: object = its
-    assert mine != other_class
+@pytest.mark.parametrize("kwargs", TREE_ARGUMENTS)
+def test_repr_equality_and_replace_match_dataclass(kwargs: dict[str, Any]) -> None:
+    tree = Tree(**kwargs)
+    reference = Reference(**kwargs)
+    assert repr(tree) == repr(reference).replace("Reference", "Tree")
+    assert asdict(tree) == asdict(reference)
+    assert (
+        field_names(tree)
+        == field_names(Tree)
+        == tuple(declared.name for declared in fields(reference))
+    )
+    for other in TREE_ARGUMENTS:
+        assert (tree == Tree(**other)) == (reference == Reference(**other))
+        changed = replace(tree, **other)
+        assert asdict(changed) == asdict(replace(reference, **other))
+    other_class: object = reference
+    assert tree != other_class
 
 
-def test_what_is_equal_has_one_hash() -> None:
+def test_equal_frozen_records_have_equal_hashes() -> None:
     assert {Leaf("red"), Leaf("red", 0), Leaf(size=0, colour="red")} == {Leaf("red")}
     assert Nothing() == Nothing()
     assert len({Nothing(), Nothing()}) == 1
@@ -97,14 +101,14 @@ def test_what_is_equal_has_one_hash() -> None:
         hash(Basket(1))
 
 
-def test_each_gets_a_list_of_its_own() -> None:
-    one = Tree(name="ash")
-    two = Tree(name="ash")
-    one.leaves.append(Leaf("red"))
-    assert (one.first, two.leaves) == (Leaf("red"), [])
+def test_default_factory_is_called_per_instance() -> None:
+    first = Tree(name="ash")
+    second = Tree(name="ash")
+    first.leaves.append(Leaf("red"))
+    assert (first.first, second.leaves) == (Leaf("red"), [])
 
 
-def test_nothing_can_be_changed_or_added_unless_the_class_says_so() -> None:
+def test_records_are_frozen_by_default_and_have_slots() -> None:
     leaf: Any = Leaf("red")
     for name in ("colour", "weight"):
         with pytest.raises(FrozenInstanceError):
@@ -118,7 +122,7 @@ def test_nothing_can_be_changed_or_added_unless_the_class_says_so() -> None:
         basket.pears = 1
 
 
-def test_a_record_can_be_taken_apart_and_copied() -> None:
+def test_record_supports_match_copy_and_pickle() -> None:
     match Leaf("red", 3):
         case Leaf(colour, size):
             assert (colour, size) == ("red", 3)
@@ -127,7 +131,7 @@ def test_a_record_can_be_taken_apart_and_copied() -> None:
     assert copy.deepcopy(tree).leaves is not tree.leaves
 
 
-def test_a_record_can_add_to_another() -> None:
+def test_subclass_appends_fields() -> None:
     oak = Oak(name="oak", rings=3)
     assert (oak.name, oak.rings, oak.kind) == ("oak", 3, "tree")
     assert field_names(Oak) == (*field_names(Tree), "rings")
@@ -144,30 +148,30 @@ def test_a_record_can_add_to_another() -> None:
         lambda made: made(size=1),
     ],
 )
-def test_what_a_dataclass_does_not_take_no_record_takes(make: Callable[[Any], object]) -> None:
+def test_invalid_arguments_raise_type_error_like_dataclass(make: Callable[[Any], object]) -> None:
     @dataclass(frozen=True)
-    class Judge:
+    class Reference:
         colour: str
         size: int = 0
 
-    for made in (Leaf, Judge):
+    for cls in (Leaf, Reference):
         with pytest.raises(TypeError):
-            make(made)
+            make(cls)
 
 
-def test_only_records_have_field_names() -> None:
+def test_field_names_rejects_non_records() -> None:
     with pytest.raises(TypeError):
         field_names(b"x")
 
 
-def test_arguments_by_name_alone() -> None:
-    by_place: Any = Tree
+def test_kw_only_record_rejects_positional_arguments() -> None:
+    untyped_tree: Any = Tree
     with pytest.raises(TypeError):
-        by_place("ash")
+        untyped_tree("ash")
 
 
-def test_the_init_written_for_a_class_of_many_objects_answers_as_the_shared_one() -> None:
-    """Defaults, factories, mistakes: nothing may change with the hundredth object."""
+def test_generated_init_behaves_like_generic_init() -> None:
+    """A class gets a generated `__init__` once it has created many instances."""
 
     @record(kw_only=True)
     class Shrub:
@@ -179,13 +183,13 @@ def test_the_init_written_for_a_class_of_many_objects_answers_as_the_shared_one(
     class Empty:
         pass
 
-    made = [Shrub(name="a") for _ in range(200)]
-    assert all(shrub == made[0] and shrub.berries == 3 for shrub in made)
-    assert len({id(shrub.leaves) for shrub in made}) == len(made)
-    assert made[-1] == Shrub(name="a", berries=3, leaves=[]) != Shrub(name="b")
-    assert copy.deepcopy(made[-1]) == made[-1]
-    wrong: list[dict[str, Any]] = [{}, {"name": "a", "odd": 1}]
-    for arguments in wrong:
+    shrubs = [Shrub(name="a") for _ in range(200)]
+    assert all(shrub == shrubs[0] and shrub.berries == 3 for shrub in shrubs)
+    assert len({id(shrub.leaves) for shrub in shrubs}) == len(shrubs)
+    assert shrubs[-1] == Shrub(name="a", berries=3, leaves=[]) != Shrub(name="b")
+    assert copy.deepcopy(shrubs[-1]) == shrubs[-1]
+    invalid_kwargs: list[dict[str, Any]] = [{}, {"name": "a", "odd": 1}]
+    for arguments in invalid_kwargs:
         with pytest.raises(TypeError):
             Shrub(**arguments)
     assert len({Leaf("green", size) for size in range(200)}) == 200
@@ -193,7 +197,7 @@ def test_the_init_written_for_a_class_of_many_objects_answers_as_the_shared_one(
     assert len([Empty() for _ in range(200)]) == 200
 
 
-def test_what_dataclasses_ask_of_a_class_changes_nothing_for_its_hundredth_object() -> None:
+def test_generated_init_works_after_dataclass_introspection() -> None:
     @record
     class Fruit:
         name: str

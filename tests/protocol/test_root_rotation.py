@@ -1,48 +1,66 @@
-"""Rotation and rollback, case by case as the public TUF conformance suite lists them, by its names.
+"""Root rotation and rollback protection, following the cases of the TUF conformance suite.
 
-github.com/theupdateframework/tuf-conformance. Its client downloads root, timestamp, snapshot and
-targets; here there is the root, and what it lets sign: `charter` stands for the other three. What
-its snapshot and timestamp prove (no mixing, no freezing) heads in heartbeats prove here, and files
-to download (test_file_download, test_graph_traversal, test_targetfile_search) have no counterpart.
+The suite is at github.com/theupdateframework/tuf-conformance. A TUF client downloads root,
+timestamp, snapshot and targets metadata. Here the charter stands in for the last three, and the
+heads in heartbeats prevent the mix-and-match and freeze attacks that snapshot and timestamp
+prevent in TUF. The file download tests (test_file_download, test_graph_traversal,
+test_targetfile_search) have no counterpart.
 
-One difference is meant: a signature of a key with no right makes a document void (AUTH-4) where
-TUF overlooks it. "IT" is `tests/governance/test_root_rotation.py`, which shows the same with peers.
+One difference is intentional: a signature by an unauthorized key invalidates a document (AUTH-4),
+whereas TUF ignores that signature.
 
-    test_updater_key_rotations
-      test_root_rotation[1-of-1-…, 3-of-5-…]        test_root_rotation, same ids
-      test_non_root_rotations[…]                     test_non_root_rotations, same ids
-    test_rollback
-      test_simple_snapshot_rollback                  test_an_older_one_does_not_hold
-      test_new_timestamp_version_rollback            test_a_root_of_another_number (lower), and IT
-      test_snapshot_rollback, test_targets_rollback  test_an_older_one_does_not_hold
-      test_new_{targets,snapshot,timestamp}_fast_forward_recovery
-                                                     test_fast_forward_is_recovered_by_new_keys, IT
-      test_new_snapshot_version_mismatch             test_a_head_of_another_document
-    test_basic
-      test_timestamp_content_changes                 test_a_root_of_another_number (same)
-      test_timestamp_eq_versions_check               test_two_of_one_number
-      test_new_targets_{hash,version}_mismatch       test_a_head_of_another_document
-      test_basic_init_and_refresh                    test_root_rotation[1-of-1-key-rotation]
-      test_invalid_initial_root                      test_an_initial_root_that_is_none
-      test_unsigned_initial_root                     test_an_unsigned_root
-      test_custom_fields                             test_custom_fields
-      test_max_root_rotations                        test_many_roots_in_a_row
-    test_keys
-      test_root_has_keys_but_not_snapshot            test_keys_of_another_role_do_not_count
-      test_snapshot_threshold                        test_a_threshold_that_nobody_can_reach
-      test_duplicate_keys_root                       test_a_root_that_names_one_key_twice
-      (one key signs twice)                          test_one_key_signs_twice
-      test_wrong_hashing_algorithm                   test_custom_fields
-    test_expiration
-      test_root_expired                              test_an_expired_root, and IT
-      test_{timestamp,snapshot,targets}_expired      test_an_expired_root: nothing else has an end
-      test_expired_metadata                          test_an_expired_root: the next root is taken
-    test_delegated_expiration                        test_trust: test_what_hangs_on_a_delegation_…,
-                                                     test_clocks_may_be_wrong_by_two_days
-    test_quoting_issues
-      test_unusual_role_name                         test_unusual_scopes
-    beyond the suite
-      wrong type, oversized, key order, other network, changed scope, skipped version, wrong prev
+The list maps TUF tests to ours, without the `test_` prefix. Cases marked * are also tested with
+real peers in `tests/governance/test_root_rotation.py`.
+
+    updater_key_rotations
+      root_rotation, basic_init_and_refresh
+        root_rotation_needs_old_and_new_thresholds (same case ids)
+      non_root_rotations
+        rotated_role_needs_threshold_of_its_new_keys (same case ids)
+    rollback
+      simple_snapshot_rollback, snapshot_rollback, targets_rollback
+        older_version_never_replaces_newer
+      new_timestamp_version_rollback
+        root_with_wrong_version_is_rejected *
+      new_{targets,snapshot,timestamp}_fast_forward_recovery
+        key_rotation_recovers_from_fast_forward_attack *
+      new_snapshot_version_mismatch
+        head_that_mismatches_its_document_is_rejected
+    basic
+      timestamp_content_changes
+        root_with_wrong_version_is_rejected
+      timestamp_eq_versions_check
+        lower_hash_wins_between_equal_versions
+      new_targets_{hash,version}_mismatch
+        head_that_mismatches_its_document_is_rejected
+      invalid_initial_root
+        invalid_first_root_is_rejected
+      unsigned_initial_root
+        unsigned_root_is_rejected
+      custom_fields
+        unknown_fields_are_signed_and_ignored
+      max_root_rotations
+        long_root_chain_verifies_only_in_order
+    keys
+      root_has_keys_but_not_snapshot
+        keys_of_another_role_do_not_count
+      snapshot_threshold
+        unreachable_threshold_is_rejected
+      duplicate_keys_root
+        root_with_duplicate_key_is_rejected, duplicate_signature_is_rejected
+      wrong_hashing_algorithm
+        unknown_fields_are_signed_and_ignored
+    expiration
+      root_expired, expired_metadata, {timestamp,snapshot,targets}_expired
+        expired_root_blocks_charters_until_renewed *
+    delegated_expiration (ours are in test_trust.py)
+        ending_a_delegation_ends_its_subdelegations, delegation_expires_after_48_hour_grace
+    quoting_issues
+      unusual_role_name
+        malformed_scope_is_rejected
+
+Further tests cover wrong types, oversized roots, signature order, other networks, changed scopes,
+skipped versions and a wrong `prev`.
 """
 
 from __future__ import annotations
@@ -77,42 +95,42 @@ from soma_protocol.governance.verify import (
     sign_document,
     verify_first_root,
     verify_next_root,
-    verify_non_root_document,
 )
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
+from tests.support.protocol_checks import verify_non_root_document
 from tests.support.samples import AT, HASH, OTHER_NETWORK
 
 KEYS = tuple(Signer(bytes((130 + n,)) * 32) for n in range(10))
-STEWARDS = tuple(Steward(name=f"s{n}", key=one.key) for n, one in enumerate(KEYS))
+STEWARDS = tuple(Steward(name=f"s{n}", key=first_trust.key) for n, first_trust in enumerate(KEYS))
 
 
 class Version(NamedTuple):
-    """`threshold` of `keys` sign; here `sigs` did. `broken`: the rule, None where it is taken."""
+    """A role's keys and threshold, the actual signers, and the expected violation if any."""
 
     keys: Sequence[int]
     threshold: int
     sigs: Sequence[int]
-    broken: str | None = None
+    broken_rule: str | None = None
 
 
-def signers(numbers: Sequence[int]) -> list[Signer]:
+def get_signers(numbers: Sequence[int]) -> list[Signer]:
     return [KEYS[n] for n in numbers]
 
 
-def role(word: str, numbers: Sequence[int], threshold: int = 1) -> Role:
-    return Role(role=word, keys=tuple(KEYS[n].key for n in numbers), threshold=threshold)
+def make_role(name: str, numbers: Sequence[int], threshold: int = 1) -> Role:
+    return Role(role=name, keys=tuple(KEYS[n].key for n in numbers), threshold=threshold)
 
 
-def after(trust: Trust | None, *roles: Role, **more: Any) -> Root:
-    """The root that follows, or the first one."""
+def make_next_root(trust: Trust | None, *roles: Role, **overrides: Any) -> Root:
+    """Build the successor of the trusted root, or a first root if `trust` is None."""
     if trust is None:
-        return Root(version=1, at=AT, stewards=STEWARDS, roles=roles, **more)
-    values = {"version": trust.root.version + 1, "prev": trust.digest, **more}
+        return Root(version=1, at=AT, stewards=STEWARDS, roles=roles, **overrides)
+    values = {"version": trust.root.version + 1, "prev": trust.digest, **overrides}
     return Root(network=trust.network, at=AT, stewards=STEWARDS, roles=roles, **values)
 
 
-def broken(data: bytes, trust: Trust) -> str | None:
-    """The rule that the next root breaks."""
+def get_root_violation(data: bytes, trust: Trust) -> str | None:
+    """Return the rule that the next root violates, or None."""
     try:
         verify_next_root(data, trust)
     except RuleError as error:
@@ -121,8 +139,8 @@ def broken(data: bytes, trust: Trust) -> str | None:
     return None
 
 
-def broken_here(data: bytes, trust: Trust) -> str | None:
-    """The rule that another document breaks."""
+def get_document_violation(data: bytes, trust: Trust) -> str | None:
+    """Return the rule that a non-root document violates, or None."""
     try:
         verify_non_root_document(data, trust)
     except RuleError as error:
@@ -130,30 +148,32 @@ def broken_here(data: bytes, trust: Trust) -> str | None:
     return None
 
 
-def trusted(document: StewardDocument, network: str) -> Trust:
+def trust_root(document: StewardDocument, network: str) -> Trust:
     assert isinstance(document.body, Root)
     return build_root_trust(network, document.body, document.digest)
 
 
 @cache
-def first(keys: tuple[int, ...] = (1,), threshold: int = 1, until: int | None = None) -> Trust:
-    """The trust of a root whose keys have the roles root and charter."""
-    roles = [role(word, keys, threshold) for word in ("root", "charter")]
-    data = sign_document(after(None, *roles, until=until), "", *signers(keys))
+def make_first_trust(
+    keys: tuple[int, ...] = (1,), threshold: int = 1, until: int | None = None
+) -> Trust:
+    """Return the trust of a first root whose keys hold the root and charter roles."""
+    roles = [make_role(name, keys, threshold) for name in ("root", "charter")]
+    data = sign_document(make_next_root(None, *roles, until=until), "", *get_signers(keys))
     document = verify_first_root(data)
-    return trusted(document, document.digest)
+    return trust_root(document, document.digest)
 
 
-def charter(trust: Trust, version: int = 1, **more: Any) -> Charter:
+def make_charter(trust: Trust, version: int = 1, **overrides: Any) -> Charter:
     prev = None if version == 1 else HASH
-    return Charter(network=trust.network, version=version, prev=prev, at=AT, **more)
+    return Charter(network=trust.network, version=version, prev=prev, at=AT, **overrides)
 
 
 # ---------------------------------------------------------------------- test_updater_key_rotations
 
 FIVE = range(5)
 SIX = (0, 1, 3, 4, 5)
-ROOTS = {
+ROOT_CASES = {
     "1-of-1-key-rotation": [
         Version([1], 1, [1]),
         Version([2], 1, [2, 1]),
@@ -225,7 +245,7 @@ ROOTS = {
     ],
     "first-root-threshold-not-reached": [Version([1, 2, 3], 2, [1], "ROOT-10")],
 }
-OTHERS = {
+NON_ROOT_CASES = {
     "1-of-1-key-rotation": Version([2], 1, [2]),
     "1-of-1-key-rotation-unused-signatures": Version([1], 1, [3, 1, 4], "AUTH-4"),
     "1-of-1-key-rotation-fail-not-signed-with-new-key": Version([2], 1, [1, 3, 4], "AUTH-4"),
@@ -241,370 +261,454 @@ OTHERS = {
 }
 
 
-@pytest.mark.parametrize("versions", ROOTS.values(), ids=ROOTS)
-def test_root_rotation(versions: list[Version]) -> None:
-    """ROOT-9, ROOT-10, AUTH-4: each root by both thresholds; the last one that holds stays."""
+@pytest.mark.parametrize("versions", ROOT_CASES.values(), ids=ROOT_CASES)
+def test_root_rotation_needs_old_and_new_thresholds(versions: list[Version]) -> None:
+    """ROOT-9, ROOT-10, AUTH-4."""
     trust: Trust | None = None
-    for one in versions:
-        body = after(trust, role("root", one.keys, one.threshold))
-        data = sign_document(body, trust.network if trust else "", *signers(one.sigs))
+    for version in versions:
+        body = make_next_root(trust, make_role("root", version.keys, version.threshold))
+        data = sign_document(body, trust.network if trust else "", *get_signers(version.sigs))
         try:
-            found = verify_first_root(data) if trust is None else verify_next_root(data, trust)
+            document = verify_first_root(data) if trust is None else verify_next_root(data, trust)
         except RuleError as error:
-            assert error.rule == one.broken
+            assert error.rule == version.broken_rule
             return
-        assert one.broken is None
-        assert found.body == body
-        trust = trusted(found, trust.network if trust else found.digest)
+        assert version.broken_rule is None
+        assert document.body == body
+        trust = trust_root(document, trust.network if trust else document.digest)
     assert trust is not None
     assert trust.root.version == len(versions)
 
 
-@pytest.mark.parametrize("one", OTHERS.values(), ids=OTHERS)
-def test_non_root_rotations(one: Version) -> None:
-    """AUTH-4, AUTH-16: the next root names other keys for a role; those sign from then on."""
-    old = first()
-    body = after(old, role("root", [1]), role("charter", one.keys, one.threshold))
-    trust = trusted(verify_next_root(sign_document(body, old.network, KEYS[1]), old), old.network)
-    data = sign_document(charter(trust), trust.network, *signers(one.sigs))
-    assert broken_here(data, trust) == one.broken
+@pytest.mark.parametrize("version", NON_ROOT_CASES.values(), ids=NON_ROOT_CASES)
+def test_rotated_role_needs_threshold_of_its_new_keys(version: Version) -> None:
+    """AUTH-4, AUTH-16."""
+    old = make_first_trust()
+    body = make_next_root(
+        old, make_role("root", [1]), make_role("charter", version.keys, version.threshold)
+    )
+    trust = trust_root(
+        verify_next_root(sign_document(body, old.network, KEYS[1]), old), old.network
+    )
+    data = sign_document(make_charter(trust), trust.network, *get_signers(version.sigs))
+    assert get_document_violation(data, trust) == version.broken_rule
 
 
-# ----------------------------------------------------------------------------- numbers and history
+# Versions and history
 
 
 @pytest.mark.parametrize("number", [1, 2, 4, 2**53 - 1])
-def test_a_root_of_another_number(number: int) -> None:
-    """ROOT-7: the same, lower, one skipped, fast-forwarded; under root 2 only 3 follows."""
-    one = first()
-    two = trusted(
-        verify_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
-        one.network,
+def test_root_with_wrong_version_is_rejected(number: int) -> None:
+    """ROOT-7: only version 3 may follow version 2."""
+    first_trust = make_first_trust()
+    second_trust = trust_root(
+        verify_next_root(
+            sign_document(
+                make_next_root(first_trust, make_role("root", [1])), first_trust.network, KEYS[1]
+            ),
+            first_trust,
+        ),
+        first_trust.network,
     )
-    good = after(two, role("root", [1]))
-    assert broken(sign_document(good, one.network, KEYS[1]), two) is None
+    good = make_next_root(second_trust, make_role("root", [1]))
+    assert (
+        get_root_violation(sign_document(good, first_trust.network, KEYS[1]), second_trust) is None
+    )
     other = replace(good, version=number)
-    assert broken(sign_document(other, one.network, KEYS[1]), two) == "ROOT-7"
+    assert (
+        get_root_violation(sign_document(other, first_trust.network, KEYS[1]), second_trust)
+        == "ROOT-7"
+    )
 
 
 @pytest.mark.parametrize("prev", [None, HASH, "first"])
-def test_a_root_that_follows_another_one(prev: str | None) -> None:
-    """ROOT-8: right number, wrong history: none, unknown, or that of the root before."""
-    one = first()
-    two = trusted(
-        verify_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
-        one.network,
+def test_root_with_wrong_prev_is_rejected(prev: str | None) -> None:
+    """ROOT-8."""
+    first_trust = make_first_trust()
+    second_trust = trust_root(
+        verify_next_root(
+            sign_document(
+                make_next_root(first_trust, make_role("root", [1])), first_trust.network, KEYS[1]
+            ),
+            first_trust,
+        ),
+        first_trust.network,
     )
-    body = after(two, role("root", [1]), prev=one.digest if prev == "first" else prev)
-    assert broken(sign_document(body, one.network, KEYS[1]), two) == "ROOT-8"
+    body = make_next_root(
+        second_trust, make_role("root", [1]), prev=first_trust.digest if prev == "first" else prev
+    )
+    assert (
+        get_root_violation(sign_document(body, first_trust.network, KEYS[1]), second_trust)
+        == "ROOT-8"
+    )
 
 
-def test_many_roots_in_a_row() -> None:
-    """ROOT-7 to ROOT-10: 64 rotations, each to another key; none can be left out."""
-    trust = first((0,))
+def test_long_root_chain_verifies_only_in_order() -> None:
+    """ROOT-7 to ROOT-10."""
+    trust = make_first_trust((0,))
     documents = []
     for n in range(64):
-        body = after(trust, role("root", [(n + 1) % 10]))
+        body = make_next_root(trust, make_role("root", [(n + 1) % 10]))
         data = sign_document(body, trust.network, KEYS[n % 10], KEYS[(n + 1) % 10])
         documents.append(data)
-        trust = trusted(verify_next_root(data, trust), trust.network)
+        trust = trust_root(verify_next_root(data, trust), trust.network)
     assert trust.root.version == 65
-    assert [broken(data, first((0,))) for data in documents] == [None, *["ROOT-7"] * 63]
-    assert {broken(data, trust) for data in documents} == {"ROOT-7"}
+    assert [get_root_violation(data, make_first_trust((0,))) for data in documents] == [
+        None,
+        *["ROOT-7"] * 63,
+    ]
+    assert {get_root_violation(data, trust) for data in documents} == {"ROOT-7"}
 
 
 @cache
-def ruled(
+def compute_effective(
     version: int, keys: tuple[int, ...], *charters: tuple[int, str, int]
 ) -> EffectiveDocuments:
-    """What holds under a chain of roots, the last with these keys, of charters (number, hash, key).
+    """Compute the effective documents for one or two roots and some charters.
 
-    Each of them verified once.
+    Args:
+        version: The number of roots.
+        keys: The charter keys of the second root.
+        charters: The version, digest and signing key of each charter.
     """
-    one = first((1,))
-    root_one = StoredDocument(
-        one.root.type, "*", 1, one.digest, frozenset((KEYS[1].key,)), lambda: one.root
+    first_trust = make_first_trust((1,))
+    first_root = StoredDocument(
+        first_trust.root.type,
+        "*",
+        1,
+        first_trust.digest,
+        frozenset((KEYS[1].key,)),
+        lambda: first_trust.root,
     )
-    held = [root_one]
+    stored = [first_root]
     if version == 2:
-        two = after(one, role("root", [1]), role("charter", keys))
-        held.append(
-            StoredDocument(two.type, "*", 2, "2" * 64, frozenset((KEYS[1].key,)), lambda: two)
+        second_root = make_next_root(
+            first_trust, make_role("root", [1]), make_role("charter", keys)
+        )
+        stored.append(
+            StoredDocument(
+                second_root.type, "*", 2, "2" * 64, frozenset((KEYS[1].key,)), lambda: second_root
+            )
         )
     for number, digest, key in charters:
-        body = charter(one, number)
-        held.append(
+        body = make_charter(first_trust, number)
+        stored.append(
             StoredDocument(
-                body.type, "*", number, digest, frozenset((KEYS[key].key,)), lambda b=body: b
-            )  # type: ignore[misc]
+                body.type,
+                "*",
+                number,
+                digest,
+                frozenset((KEYS[key].key,)),
+                lambda b=body: b,  # type: ignore[misc]
+            )
         )
-    found = compute_effective_documents(one.network, held, AT)
-    assert found is not None
-    return found
+    effective = compute_effective_documents(first_trust.network, stored, AT)
+    assert effective is not None
+    return effective
 
 
-PLACE = ("soma/charter/1", "*")
+NETWORK_CHARTER = ("soma/charter/1", "*")
 
 
-def test_an_older_one_does_not_hold() -> None:
-    """AUTH-17, AUTH-7: an old charter is a good document still, and the newest holds."""
-    assert ruled(1, (), (1, "aa", 1), (2, "bb", 1)).newest[PLACE] == "bb"
-    assert ruled(1, (), (2, "bb", 1), (1, "aa", 1)).newest[PLACE] == "bb"
+def test_older_version_never_replaces_newer() -> None:
+    """AUTH-17, AUTH-7."""
+    assert compute_effective(1, (), (1, "aa", 1), (2, "bb", 1)).newest[NETWORK_CHARTER] == "bb"
+    assert compute_effective(1, (), (2, "bb", 1), (1, "aa", 1)).newest[NETWORK_CHARTER] == "bb"
 
 
-def test_two_of_one_number() -> None:
-    """AUTH-10, AUTH-17: the lower hash holds, whichever came first."""
-    assert ruled(1, (), (2, "cc", 1), (2, "bb", 1)).newest[PLACE] == "bb"
-    assert ruled(1, (), (2, "bb", 1), (2, "cc", 1)).newest[PLACE] == "bb"
+def test_lower_hash_wins_between_equal_versions() -> None:
+    """AUTH-10, AUTH-17."""
+    assert compute_effective(1, (), (2, "cc", 1), (2, "bb", 1)).newest[NETWORK_CHARTER] == "bb"
+    assert compute_effective(1, (), (2, "bb", 1), (2, "cc", 1)).newest[NETWORK_CHARTER] == "bb"
 
 
 @pytest.mark.parametrize("number", [100, limits.int_abs_max])
-def test_fast_forward_is_recovered_by_new_keys(number: int) -> None:
-    """AUTH-17: numbers that a withdrawn key used up count no more, once there is another one."""
+def test_key_rotation_recovers_from_fast_forward_attack(number: int) -> None:
+    """AUTH-17: versions signed by a withdrawn key stop counting once a new key signs."""
     stolen = (number, "ff", 1)
-    assert ruled(1, (), (1, "aa", 1), stolen).newest[PLACE] == "ff"
-    assert ruled(2, (2,), (1, "aa", 1), stolen).newest[PLACE] == "ff"  # nobody replaced it yet
-    assert ruled(2, (2,), (1, "aa", 1), stolen, (2, "bb", 2)).newest[PLACE] == "bb"
+    assert compute_effective(1, (), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
+    assert (
+        compute_effective(2, (2,), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
+    )  # It has no replacement yet.
+    assert (
+        compute_effective(2, (2,), (1, "aa", 1), stolen, (2, "bb", 2)).newest[NETWORK_CHARTER]
+        == "bb"
+    )
 
 
-# ---------------------------------------------------------------------------------- what is signed
+# Signatures and heads
 
 
-def test_one_key_signs_twice() -> None:
-    """ENV-6: two valid signatures of one key are no two keys; nor is the same one twice."""
-    trust = first((1, 2), 2)
-    whole = decode(sign_document(charter(trust), trust.network, KEYS[1]))
+def test_duplicate_signature_is_rejected() -> None:
+    """ENV-6."""
+    trust = make_first_trust((1, 2), 2)
+    whole = decode(sign_document(make_charter(trust), trust.network, KEYS[1]))
     for value in (whole, whole["head"]):
         value["signatures"] *= 2
-    assert broken_here(encode(whole), trust) == "ENV-6"
-    body = decode(sign_document(after(trust, role("root", [1])), trust.network, KEYS[1]))
+    assert get_document_violation(encode(whole), trust) == "ENV-6"
+    body = decode(
+        sign_document(make_next_root(trust, make_role("root", [1])), trust.network, KEYS[1])
+    )
     body["signatures"] *= 2
-    assert broken(encode(body), trust) == "ENV-6"
+    assert get_root_violation(encode(body), trust) == "ENV-6"
 
 
-@pytest.mark.parametrize("what", ["document", "head"])
-def test_signatures_in_another_order(what: str) -> None:
-    """ENV-6: by key, ascending, so that one set of signatures has one form."""
-    trust = first((1, 2), 2)
-    value = decode(sign_document(charter(trust), trust.network, KEYS[1], KEYS[2]))
-    assert broken_here(encode(value), trust) is None
-    signed = value if what == "document" else value["head"]
+@pytest.mark.parametrize("part", ["document", "head"])
+def test_unsorted_signatures_are_rejected(part: str) -> None:
+    """ENV-6."""
+    trust = make_first_trust((1, 2), 2)
+    value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))
+    assert get_document_violation(encode(value), trust) is None
+    signed = value if part == "document" else value["head"]
     signed["signatures"].reverse()
-    assert broken_here(encode(value), trust) == "ENV-6"
+    assert get_document_violation(encode(value), trust) == "ENV-6"
 
 
-def test_one_signature_that_does_not_verify_spoils_the_others() -> None:
-    """AUTH-5: also where enough others do."""
-    trust = first((1, 2, 3), 1)
-    value = decode(sign_document(charter(trust), trust.network, KEYS[1], KEYS[2]))
-    one, two = value["signatures"]
-    one["sig"], two["sig"] = two["sig"], one["sig"]
-    assert broken_here(encode(value), trust) == "AUTH-5"
+def test_one_invalid_signature_rejects_document_despite_threshold() -> None:
+    """AUTH-5."""
+    trust = make_first_trust((1, 2, 3), 1)
+    value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))
+    first_entry, second_entry = value["signatures"]
+    first_entry["sig"], second_entry["sig"] = second_entry["sig"], first_entry["sig"]
+    assert get_document_violation(encode(value), trust) == "AUTH-5"
 
 
-@pytest.mark.parametrize("first_one", [True, False])
-def test_an_unsigned_root(first_one: bool) -> None:
-    """ENV-4, AUTH-5: no signature, or one that is none of this root."""
-    trust = first()
-    body = trust.root if first_one else after(trust, role("root", [1]))
-    value = decode(sign_document(body, "" if first_one else trust.network, KEYS[1]))
+@pytest.mark.parametrize("is_first", [True, False])
+def test_unsigned_root_is_rejected(is_first: bool) -> None:
+    """ENV-4, AUTH-5."""
+    trust = make_first_trust()
+    body = trust.root if is_first else make_next_root(trust, make_role("root", [1]))
+    value = decode(sign_document(body, "" if is_first else trust.network, KEYS[1]))
     rules = []
     for signatures in ([], [{"key": KEYS[1].key, "sig": "A" * 86}]):
         data = encode(value | {"signatures": signatures})
         with pytest.raises(RuleError) as caught:
-            verify_first_root(data) if first_one else verify_next_root(data, trust)
+            verify_first_root(data) if is_first else verify_next_root(data, trust)
         rules.append(caught.value.rule)
     assert rules == ["ENV-4", "AUTH-5"]
 
 
-@pytest.mark.parametrize("member", ["version", "at", "stewards", "roles"])
-def test_an_initial_root_that_is_none(member: str) -> None:
-    """ROOT-1, ROOT-3: a member is missing; or it is no first one."""
-    value = {k: v for k, v in wire.dump(first().root).items() if k != member}
+@pytest.mark.parametrize("field", ["version", "at", "stewards", "roles"])
+def test_invalid_first_root_is_rejected(field: str) -> None:
+    """ROOT-1, ROOT-3."""
+    value = {k: v for k, v in wire.dump(make_first_trust().root).items() if k != field}
     with pytest.raises(RuleError) as caught:
         verify_first_root(sign_envelope("soma/root/1", value, [KEYS[1]], rest={"head": {}}))
     assert caught.value.rule == "ROOT-1"
-    follower = after(first(), role("root", [1]))
+    second_root = make_next_root(make_first_trust(), make_role("root", [1]))
     with pytest.raises(RuleError) as caught:
-        verify_first_root(sign_document(follower, first().network, KEYS[1]))
+        verify_first_root(sign_document(second_root, make_first_trust().network, KEYS[1]))
     assert caught.value.rule == "ROOT-3"
 
 
-def test_custom_fields() -> None:
-    """ROOT-1: members that nobody knows yet are signed like the others, and change nothing."""
-    trust = first()
-    value = wire.dump(after(trust, role("root", [1])))
+def test_unknown_fields_are_signed_and_ignored() -> None:
+    """ROOT-1."""
+    trust = make_first_trust()
+    value = wire.dump(make_next_root(trust, make_role("root", [1])))
     value["custom-field"] = "value"
     value["roles"][0]["another-field"] = {"a": 1}
-    data = assembled("soma/root/1", value, trust)
-    found = verify_next_root(data, trust)
-    assert found.number == 2
-    assert found.digest == sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
+    data = sign_raw("soma/root/1", value, trust)
+    document = verify_next_root(data, trust)
+    assert document.number == 2
+    assert document.digest == sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
 
 
-def assembled(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> bytes:
-    """What one steward signs, whatever it says; with members of its head put in otherwise."""
+def sign_raw(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> bytes:
+    """Sign arbitrary content as a steward, optionally overriding fields of its head."""
     digest = sha256_hex(pre_auth_encode(type_, encode(value)))
-    said = {"of": type_, "scope": "*", "number": value["version"], "hash": digest, **head}
-    honest = wire.dump(DocumentHead(**{"network": trust.network, **said}))
-    encrypted = decode(sign_envelope(HEAD, honest, [KEYS[1]]))
-    return sign_envelope(type_, value, [KEYS[1]], rest={"head": encrypted})
+    fields = {"of": type_, "scope": "*", "number": value["version"], "hash": digest, **head}
+    head_body = wire.dump(DocumentHead(**{"network": trust.network, **fields}))
+    signed_head = decode(sign_envelope(HEAD, head_body, [KEYS[1]]))
+    return sign_envelope(type_, value, [KEYS[1]], rest={"head": signed_head})
 
 
 @pytest.mark.parametrize(
-    "lie", [{"number": 2}, {"hash": HASH}, {"scope": "eu"}, {"of": "soma/roster/1"}]
+    "overrides", [{"number": 2}, {"hash": HASH}, {"scope": "eu"}, {"of": "soma/roster/1"}]
 )
-def test_a_head_of_another_document(lie: dict[str, Any]) -> None:
-    """AUTH-6: what others copy as the newest is this very document: number, hash, scope, type."""
-    trust = first()
-    value = wire.dump(charter(trust))
-    assert broken_here(assembled("soma/charter/1", value, trust), trust) is None
-    assert broken_here(assembled("soma/charter/1", value, trust, **lie), trust) == "AUTH-6"
+def test_head_that_mismatches_its_document_is_rejected(overrides: dict[str, Any]) -> None:
+    """AUTH-6."""
+    trust = make_first_trust()
+    value = wire.dump(make_charter(trust))
+    assert get_document_violation(sign_raw("soma/charter/1", value, trust), trust) is None
+    assert (
+        get_document_violation(sign_raw("soma/charter/1", value, trust, **overrides), trust)
+        == "AUTH-6"
+    )
 
 
-def test_a_changed_scope() -> None:
-    """AUTH-4: who signs for one cluster does not sign for the network; nor is it changed later."""
-    trust = first()
-    eu = replace(role("charter", [2]), scope="eu")
-    next_ = after(trust, role("root", [1]), eu)
-    both = trusted(verify_next_root(sign_document(next_, trust.network, KEYS[1]), trust), HASH)
-    both = replace(both, network=trust.network)
-    said: dict[str, str | None] = {"eu": None, "lab.eu": None, "*": "AUTH-4", "us": "AUTH-4"}
-    for scope, rule in said.items():
-        data = sign_document(charter(trust, scope=scope), trust.network, KEYS[2])
-        assert broken_here(data, both) == rule
-    value = decode(sign_document(charter(trust, scope="eu"), trust.network, KEYS[2]))
+def test_scope_must_be_granted_and_cannot_be_changed_after_signing() -> None:
+    """AUTH-4."""
+    trust = make_first_trust()
+    eu = replace(make_role("charter", [2]), scope="eu")
+    successor = make_next_root(trust, make_role("root", [1]), eu)
+    scoped_trust = trust_root(
+        verify_next_root(sign_document(successor, trust.network, KEYS[1]), trust), HASH
+    )
+    scoped_trust = replace(scoped_trust, network=trust.network)
+    rules_by_scope: dict[str, str | None] = {
+        "eu": None,
+        "lab.eu": None,
+        "*": "AUTH-4",
+        "us": "AUTH-4",
+    }
+    for scope, rule in rules_by_scope.items():
+        data = sign_document(make_charter(trust, scope=scope), trust.network, KEYS[2])
+        assert get_document_violation(data, scoped_trust) == rule
+    value = decode(sign_document(make_charter(trust, scope="eu"), trust.network, KEYS[2]))
     value["signed"]["scope"] = "lab.eu"
-    assert broken_here(encode(value), both) == "AUTH-5"
+    assert get_document_violation(encode(value), scoped_trust) == "AUTH-5"
 
 
 @pytest.mark.parametrize(
     "bad", ["../eu", "?", "#", "/eu", "EU", "eu.", ".eu", "a@b@c", "", "**", "eu\n"]
 )
-def test_unusual_scopes(bad: str) -> None:
-    """AUTH-1, ROOT-1: no scope makes a path, a pattern or another scope."""
-    trust = first()
-    value = wire.dump(charter(trust)) | {"scope": bad}
-    encrypted = sign_envelope("soma/charter/1", value, [KEYS[1]], rest={"head": {}})
-    root = wire.dump(after(trust, role("root", [1])))
+def test_malformed_scope_is_rejected(bad: str) -> None:
+    """AUTH-1, ROOT-1."""
+    trust = make_first_trust()
+    value = wire.dump(make_charter(trust)) | {"scope": bad}
+    signed_charter = sign_envelope("soma/charter/1", value, [KEYS[1]], rest={"head": {}})
+    root = wire.dump(make_next_root(trust, make_role("root", [1])))
     root["roles"][0]["scope"] = bad
     broken_root = sign_envelope("soma/root/1", root, [KEYS[1]], rest={"head": {}})
-    assert (broken_here(encrypted, trust), broken(broken_root, trust)) == ("AUTH-1", "ROOT-1")
+    assert (
+        get_document_violation(signed_charter, trust),
+        get_root_violation(broken_root, trust),
+    ) == ("AUTH-1", "ROOT-1")
 
 
-def test_wrong_types() -> None:
-    """ENV-7: a charter in the place of a root, a root in that of a charter, and no document."""
-    trust = first()
-    body: StewardBody = charter(trust)
-    assert broken(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
-    body = after(trust, role("root", [1]))
-    assert broken_here(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
+def test_document_of_wrong_type_is_rejected() -> None:
+    """ENV-7."""
+    trust = make_first_trust()
+    body: StewardBody = make_charter(trust)
+    assert get_root_violation(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
+    body = make_next_root(trust, make_role("root", [1]))
+    assert get_document_violation(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
     assert get_document_scope(body) == "*"
-    odd = sign_envelope("soma/crown/1", {"network": trust.network}, [KEYS[1]], rest={"head": {}})
-    assert broken(odd, trust) == "ENV-7"
+    unknown = sign_envelope(
+        "soma/crown/1", {"network": trust.network}, [KEYS[1]], rest={"head": {}}
+    )
+    assert get_root_violation(unknown, trust) == "ENV-7"
 
 
-def test_a_charter_in_another_types_name() -> None:
-    """AUTH-5: a signature cannot move to another type, also of one that its key may sign."""
-    trust = first()
+def test_signature_is_invalid_for_another_type() -> None:
+    """AUTH-5."""
+    trust = make_first_trust()
     roster = Grant("roster", "*", frozenset((KEYS[1].key,)))
     trust = replace(trust, grants=(*trust.grants, roster))
-    value = decode(sign_document(charter(trust), trust.network, KEYS[1]))
+    value = decode(sign_document(make_charter(trust), trust.network, KEYS[1]))
     value["signed"] |= {"type": "soma/roster/1", "cluster": "eu"}
-    assert broken_here(encode(value), trust) == "AUTH-5"
+    assert get_document_violation(encode(value), trust) == "AUTH-5"
 
 
-def test_an_oversized_root() -> None:
-    """ENV-1: not even looked at; the largest that is allowed is refused for what it is."""
-    trust = first()
-    assert broken(b" " * (limits.steward_bytes_max + 1), trust) == "ENV-1"
-    assert broken(b" " * limits.steward_bytes_max, trust) == "CANON-1"
-    huge = decode(sign_document(after(trust, role("root", [1])), trust.network, KEYS[1]))
+def test_oversized_root_is_rejected_before_parsing() -> None:
+    """ENV-1."""
+    trust = make_first_trust()
+    assert get_root_violation(b" " * (limits.steward_bytes_max + 1), trust) == "ENV-1"
+    assert get_root_violation(b" " * limits.steward_bytes_max, trust) == "CANON-1"
+    huge = decode(
+        sign_document(make_next_root(trust, make_role("root", [1])), trust.network, KEYS[1])
+    )
     huge["signed"]["because"] = "x" * limits.steward_bytes_max
-    assert broken(encode(huge), trust) == "ENV-1"
+    assert get_root_violation(encode(huge), trust) == "ENV-1"
 
 
-def test_a_root_of_another_network() -> None:
-    """AUTH-2, ROOT-2: signed by the very same keys."""
-    trust = first()
+def test_root_of_another_network_is_rejected() -> None:
+    """AUTH-2, ROOT-2."""
+    trust = make_first_trust()
     other = replace(trust, network=OTHER_NETWORK)
-    body = after(trust, role("root", [1]))
-    assert broken(sign_document(body, trust.network, KEYS[1]), other) == "AUTH-2"
+    body = make_next_root(trust, make_role("root", [1]))
+    assert get_root_violation(sign_document(body, trust.network, KEYS[1]), other) == "AUTH-2"
     with pytest.raises(RuleError) as caught:
         verify_first_root(sign_document(trust.root, "", KEYS[1]), OTHER_NETWORK)
     assert caught.value.rule == "ROOT-2"
 
 
-# --------------------------------------------------------------------------------- roots of no use
+# Unusable and expired roots
 
 
 def test_keys_of_another_role_do_not_count() -> None:
-    """AUTH-4, AUTH-16: the root names enough keys, but not for this."""
-    trust = first((1, 2, 3), 2)
-    body = after(trust, role("root", [1, 2, 3], 2), role("charter", [4, 5], 2))
+    """AUTH-4, AUTH-16."""
+    trust = make_first_trust((1, 2, 3), 2)
+    body = make_next_root(trust, make_role("root", [1, 2, 3], 2), make_role("charter", [4, 5], 2))
     data = sign_document(body, trust.network, KEYS[1], KEYS[2])
-    next_ = trusted(verify_next_root(data, trust), trust.network)
-    for who, rule in (([4], "AUTH-16"), ([1, 2, 3], "AUTH-4"), ([1, 4, 5], "AUTH-4"), ([4, 5], "")):
-        encrypted = sign_document(charter(trust), trust.network, *signers(who))
-        assert (broken_here(encrypted, next_) or "") == rule
+    successor = trust_root(verify_next_root(data, trust), trust.network)
+    for key_numbers, rule in (
+        ([4], "AUTH-16"),
+        ([1, 2, 3], "AUTH-4"),
+        ([1, 4, 5], "AUTH-4"),
+        ([4, 5], ""),
+    ):
+        signed = sign_document(make_charter(trust), trust.network, *get_signers(key_numbers))
+        assert (get_document_violation(signed, successor) or "") == rule
 
 
-def test_a_threshold_that_nobody_can_reach() -> None:
-    """ROOT-6: in any of its roles."""
-    trust = first()
-    for word in ("root", "charter", "mayor"):
-        other = [] if word == "root" else [role("root", [1])]
-        bad = after(trust, *other, role(word, [1, 2], 3))
-        assert broken(sign_document(bad, trust.network, KEYS[1]), trust) == "ROOT-6"
+def test_unreachable_threshold_is_rejected() -> None:
+    """ROOT-6."""
+    trust = make_first_trust()
+    for name in ("root", "charter", "mayor"):
+        other = [] if name == "root" else [make_role("root", [1])]
+        bad = make_next_root(trust, *other, make_role(name, [1, 2], 3))
+        assert get_root_violation(sign_document(bad, trust.network, KEYS[1]), trust) == "ROOT-6"
 
 
-def test_a_root_that_names_one_key_twice() -> None:
-    """ROOT-6: so no one key makes up a threshold of two."""
-    trust = first()
+def test_root_with_duplicate_key_is_rejected() -> None:
+    """ROOT-6: otherwise one key could satisfy a threshold of two."""
+    trust = make_first_trust()
     twice = Role(role="root", keys=(KEYS[1].key, KEYS[1].key), threshold=2)
-    assert broken(sign_document(after(trust, twice), trust.network, KEYS[1]), trust) == "ROOT-6"
-    first_one = replace(trust.root, roles=(twice,))
+    assert (
+        get_root_violation(
+            sign_document(make_next_root(trust, twice), trust.network, KEYS[1]), trust
+        )
+        == "ROOT-6"
+    )
+    first_root = replace(trust.root, roles=(twice,))
     with pytest.raises(RuleError) as caught:
-        verify_first_root(sign_document(first_one, "", KEYS[1]))
+        verify_first_root(sign_document(first_root, "", KEYS[1]))
     assert caught.value.rule == "ROOT-6"
 
 
-def test_a_root_under_which_nobody_could_sign_the_next() -> None:
-    """ROOT-6: no role for it, one of a part only, or a key of nobody."""
-    trust = first()
+def test_root_without_usable_root_role_is_rejected() -> None:
+    """ROOT-6."""
+    trust = make_first_trust()
     stranger = Role(role="root", keys=(Signer(b"?" * 32).key,))
     for roles in (
-        (role("charter", [1]),),
-        (replace(role("root", [1]), scope="eu"),),
-        (role("root", [1]), stranger),
+        (make_role("charter", [1]),),
+        (replace(make_role("root", [1]), scope="eu"),),
+        (make_role("root", [1]), stranger),
     ):
         assert (
-            broken(sign_document(after(trust, *roles), trust.network, KEYS[1]), trust) == "ROOT-6"
+            get_root_violation(
+                sign_document(make_next_root(trust, *roles), trust.network, KEYS[1]), trust
+            )
+            == "ROOT-6"
         )
 
 
-def test_an_expired_root() -> None:
-    """ROOT-11: from 48 hours after its end on halts and the next root are taken, nothing else.
+def test_expired_root_blocks_charters_until_renewed() -> None:
+    """ROOT-11: from 48 hours after expiry, only halts and the next root are accepted.
 
-    A root that has ended itself is taken as the next one, too: it says who signs the one after.
+    The next root is accepted even if it has expired too, since it names the signers of its
+    successor.
     """
-    trust = first(until=AT)
-    data = sign_document(charter(trust), trust.network, KEYS[1])
+    trust = make_first_trust(until=AT)
+    data = sign_document(make_charter(trust), trust.network, KEYS[1])
     late = AT + EXPIRY_GRACE_MS + 1
     for now, rule in ((AT + EXPIRY_GRACE_MS, None), (late, "ROOT-11")):
-        assert broken_here(data, extend_trust(trust, (), (), now)) == rule
-    over = extend_trust(trust, (), (), late)
+        assert get_document_violation(data, extend_trust(trust, (), (), now)) == rule
+    expired = extend_trust(trust, (), (), late)
     for until in (AT, None):
-        next_ = after(over, role("root", [1]), role("charter", [1]), until=until)
-        found = verify_next_root(sign_document(next_, trust.network, KEYS[1]), over)
-        renewed = extend_trust(trusted(found, trust.network), (), (), late)
-        assert broken_here(data, renewed) == ("ROOT-11" if until else None)
+        successor = make_next_root(
+            expired, make_role("root", [1]), make_role("charter", [1]), until=until
+        )
+        document = verify_next_root(sign_document(successor, trust.network, KEYS[1]), expired)
+        renewed = extend_trust(trust_root(document, trust.network), (), (), late)
+        assert get_document_violation(data, renewed) == ("ROOT-11" if until else None)
 
 
-def test_a_head_that_nobody_could_copy() -> None:
-    """AUTH-6, ENV-1: it has to fit into heartbeats."""
-    trust = first()
-    value = decode(sign_document(charter(trust), trust.network, KEYS[1]))
-    said = value["head"]["signed"] | {"more": "x" * limits.document_bytes_max}
-    value["head"] = decode(sign_envelope(HEAD, said, [KEYS[1]]))
-    assert broken_here(encode(value), trust) == "ENV-1"
+def test_oversized_head_is_rejected() -> None:
+    """AUTH-6, ENV-1: heads must fit into heartbeats."""
+    trust = make_first_trust()
+    value = decode(sign_document(make_charter(trust), trust.network, KEYS[1]))
+    fields = value["head"]["signed"] | {"more": "x" * limits.document_bytes_max}
+    value["head"] = decode(sign_envelope(HEAD, fields, [KEYS[1]]))
+    assert get_document_violation(encode(value), trust) == "ENV-1"

@@ -1,4 +1,4 @@
-"""The roster: members, the states of their keys, and what would make the list ambiguous."""
+"""The roster: member lookup, key states and consistency."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.samples import CORE, LIBRARIAN, ROSTER, STEWARD, STRANGER
 
-OLD = Member(
+ROTATED_MEMBER = Member(
     name="core",
     keys=(
         MemberKey(key=STRANGER.key, state="compromised"),
@@ -23,8 +23,8 @@ OLD = Member(
 )
 
 
-def test_members_are_found_by_name() -> None:
-    """PAGE-11: only those that are listed."""
+def test_get_member_finds_only_exact_names() -> None:
+    """PAGE-11."""
     core = ROSTER.get_member("core")
     assert core is not None
     assert core.name == "core"
@@ -32,47 +32,49 @@ def test_members_are_found_by_name() -> None:
     assert ROSTER.get_member("scout") is None
 
 
-def test_each_key_has_its_state() -> None:
-    """PAGE-11, PAGE-12: a key that is not listed has none."""
-    assert OLD.get_key_state(CORE.key) == "active"
-    assert OLD.get_key_state(LIBRARIAN.key) == "retired"
-    assert OLD.get_key_state(STRANGER.key) == "compromised"
-    assert OLD.get_key_state(STEWARD.key) is None
+def test_key_state_is_none_for_unlisted_key() -> None:
+    """PAGE-11, PAGE-12."""
+    assert ROTATED_MEMBER.get_key_state(CORE.key) == "active"
+    assert ROTATED_MEMBER.get_key_state(LIBRARIAN.key) == "retired"
+    assert ROTATED_MEMBER.get_key_state(STRANGER.key) == "compromised"
+    assert ROTATED_MEMBER.get_key_state(STEWARD.key) is None
 
 
-def test_a_member_without_an_active_key_cannot_act() -> None:
-    """SEND-5: names stay in the roster when their keys are over."""
-    assert OLD.active
-    assert not replace(OLD, keys=OLD.keys[:2]).active
-    assert not replace(OLD, keys=()).active
+def test_member_without_active_key_is_inactive() -> None:
+    """SEND-5."""
+    assert ROTATED_MEMBER.active
+    assert not replace(ROTATED_MEMBER, keys=ROTATED_MEMBER.keys[:2]).active
+    assert not replace(ROTATED_MEMBER, keys=()).active
 
 
-def member(name: str, *keys: str) -> Member:
+def make_member(name: str, *keys: str) -> Member:
     return Member(name=name, keys=tuple(MemberKey(key=key) for key in keys))
 
 
 @pytest.mark.parametrize(
-    ("members", "good"),
+    ("members", "consistent"),
     [
         ((), True),
-        ((member("a", CORE.key), member("b", STRANGER.key), member("c")), True),
-        ((member("b", CORE.key), member("a", STRANGER.key)), False),
-        ((member("a", CORE.key), member("a", STRANGER.key)), False),
-        ((member("a", CORE.key), member("b", CORE.key)), False),
-        ((member("a", CORE.key, CORE.key),), False),
+        ((make_member("a", CORE.key), make_member("b", STRANGER.key), make_member("c")), True),
+        ((make_member("b", CORE.key), make_member("a", STRANGER.key)), False),
+        ((make_member("a", CORE.key), make_member("a", STRANGER.key)), False),
+        ((make_member("a", CORE.key), make_member("b", CORE.key)), False),
+        ((make_member("a", CORE.key, CORE.key),), False),
     ],
 )
-def test_no_roster_says_two_things(members: tuple[Member, ...], good: bool) -> None:
-    """AUTH-12: names ascend, and a key speaks for one name."""
-    assert (replace(ROSTER, members=members).find_inconsistency() is None) is good
+def test_unsorted_names_and_duplicate_names_or_keys_are_inconsistent(
+    members: tuple[Member, ...], consistent: bool
+) -> None:
+    """AUTH-12."""
+    assert (replace(ROSTER, members=members).find_inconsistency() is None) is consistent
 
 
-def read(**members: Any) -> Roster:
-    return wire.validate(Roster, encode({**wire.dump(ROSTER), **members}), "AUTH-1")
+def parse_with(**overrides: Any) -> Roster:
+    return wire.validate(Roster, encode({**wire.dump(ROSTER), **overrides}), "AUTH-1")
 
 
 @pytest.mark.parametrize(
-    ("members", "rule"),
+    ("overrides", "rule"),
     [
         ({"cluster": "Lab"}, "AUTH-1"),
         ({"cluster": "lab.nul"}, "NAME-3"),
@@ -92,14 +94,14 @@ def read(**members: Any) -> Roster:
     ],
     ids=lambda value: repr(value)[:60],
 )
-def test_a_member_of_another_form(members: dict[str, Any], rule: str) -> None:
-    """AUTH-1: reserved names and device names, too, are no members."""
+def test_malformed_field_or_reserved_name_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+    """AUTH-1."""
     with pytest.raises(RuleError) as caught:
-        read(**members)
+        parse_with(**overrides)
     assert caught.value.rule == rule
 
 
-def test_what_may_be_left_out() -> None:
-    """AUTH-1: defaults of the table."""
-    (core,) = read(members=[{"name": "core", "keys": [{"key": CORE.key}]}]).members
+def test_omitted_optional_fields_get_defaults() -> None:
+    """AUTH-1."""
+    (core,) = parse_with(members=[{"name": "core", "keys": [{"key": CORE.key}]}]).members
     assert (core.roles, core.reused, core.keys[0].state) == ((), 0, "active")

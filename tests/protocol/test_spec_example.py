@@ -1,4 +1,4 @@
-"""The example of SPEC.md, recomputed without this project's code, and then read with it."""
+"""The example in SPEC.md, recomputed independently and then verified with our code."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SEED = b"\x01" * 32
 
 @pytest.fixture(scope="module")
 def example(root: Path) -> dict[str, str]:
-    """The lines of the example by their names."""
+    """Return the values of the example by their labels."""
     text = (root / "SPEC.md").read_text(encoding="utf-8")
     section = re.search(r"^## \d+\. An example$(.*)", text, re.DOTALL | re.MULTILINE)
     assert section is not None
@@ -31,20 +31,20 @@ def b32(data: bytes) -> str:
     return b32encode(data).decode().lower().rstrip("=")
 
 
-def canonical(text: str) -> bytes:
-    """Good enough for values whose keys are ASCII and whose numbers are integers."""
+def to_canonical(text: str) -> bytes:
+    """Encode canonically, which is correct for ASCII keys and integer numbers."""
     value = json.loads(text)
     return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def test_the_example_is_what_the_rules_say(example: dict[str, str]) -> None:
-    """CANON-6, SIG-1, SIG-6, ENV-9, ITEM-7, PAGE-8: with the standard library and Ed25519 alone."""
+def test_example_matches_independent_computation(example: dict[str, str]) -> None:
+    """CANON-6, SIG-1, SIG-6, ENV-9, ITEM-7, PAGE-8."""
     private = Ed25519PrivateKey.from_private_bytes(SEED)
     public = private.public_key().public_bytes_raw()
     assert urlsafe_b64encode(public).rstrip(b"=").decode() == example["key"]
     assert b32(sha256(public).digest())[:26] == example["fingerprint"].replace("-", "")
-    item = canonical(example["item"])
-    signed = canonical(example["signed"])
+    item = to_canonical(example["item"])
+    signed = to_canonical(example["signed"])
     assert [item.decode(), signed.decode()] == [example["item"], example["signed"]]
     assert sha256(item).hexdigest() == example["its hash"]
     assert b32(sha256(item).digest())[:26] == example["its id"]
@@ -61,13 +61,13 @@ def test_the_example_is_what_the_rules_say(example: dict[str, str]) -> None:
     assert urlsafe_b64decode(entry["sig"] + "==") == private.sign(message)
 
 
-def test_the_example_is_read(example: dict[str, str]) -> None:
-    """PAGE-1 to PAGE-8: by this implementation."""
+def test_example_page_verifies(example: dict[str, str]) -> None:
+    """PAGE-1 to PAGE-8."""
     page = verify_page(example["page"].encode(), "0" * 64)
     (item,) = page.items
     assert not isinstance(item, Exception)
     assert item is not None
     assert (page.digest, item.id) == (example["hash"], example["its id"])
     assert item.body == Note(text="hé")
-    shown = format_fingerprint(compute_fingerprint(urlsafe_b64decode(example["key"] + "=")))
-    assert shown == example["fingerprint"]
+    fingerprint = format_fingerprint(compute_fingerprint(urlsafe_b64decode(example["key"] + "=")))
+    assert fingerprint == example["fingerprint"]

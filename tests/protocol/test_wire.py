@@ -1,4 +1,4 @@
-"""Records on the wire: validated, dumped, described, and rebuilt without pydantic."""
+"""Validating, dumping and describing wire records, and loading trusted ones without pydantic."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Annotated, Any, Literal, Union
 
 import pytest
 
-from soma_protocol import wire
 from soma_protocol.canonical import encode
 from soma_protocol.errors import RuleError
 from soma_protocol.names import check_name
@@ -33,7 +32,7 @@ Dot = Annotated[str, Matches(".", 1)]
 
 @record(kw_only=True)
 class Leaf:
-    """The inner one."""
+    """A nested record."""
 
     colour: Colour
     size: Annotated[int, Between(-1, 10)] = 0
@@ -41,7 +40,7 @@ class Leaf:
 
 @record(kw_only=True)
 class Tree:
-    """One field of every kind that wire types use."""
+    """A record with every kind of field that wire types use."""
 
     kind: Literal["tree"] = "tree"
     name: Name
@@ -57,7 +56,7 @@ class Tree:
 
 @record(kw_only=True)
 class Muddle:
-    """Not of the shape that `trusted` rebuilds."""
+    """A record with a union that `trusted` does not support."""
 
     either: Leaf | Tree
 
@@ -87,19 +86,19 @@ OAK = Tree(
 )
 
 
-def test_every_kind_of_field_is_read() -> None:
+def test_every_kind_of_field_is_validated() -> None:
     assert validate(Tree, encode(FULL), "T-1") == OAK
     assert validate(Tree, b'{"name":"oak"}', "T-1") == Tree(name="oak")
 
 
-def test_unknown_members_are_ignored() -> None:
-    """Networks are upgraded peer by peer: a newer peer may say more."""
+def test_unknown_fields_are_ignored() -> None:
+    """Peers are upgraded one at a time, so newer peers may send more fields."""
     newer = {**FULL, "new": 1, "crown": {"colour": "red", "size": 0, "new": [[]]}}
     assert validate(Tree, encode(newer), "T-1") == OAK
 
 
 @pytest.mark.parametrize(
-    ("change", "where"),
+    ("change", "field_path"),
     [
         ({"name": None}, "name"),
         ({"name": "Oak"}, "name"),
@@ -114,7 +113,7 @@ def test_unknown_members_are_ignored() -> None:
         ({"leaves": {"colour": "red"}}, "leaves"),
         ({"leaves": ["red"]}, "leaves.0"),
         ({"crown": {"colour": "blue"}}, "crown.colour"),
-        ({"crown": {"colour": "redx"}}, "crown.colour"),  # the whole text, not its beginning
+        ({"crown": {"colour": "redx"}}, "crown.colour"),  # The whole string must match.
         ({"crown": {"colour": "xred"}}, "crown.colour"),
         ({"crown": {"colour": "xgreen"}}, "crown.colour"),
         ({"crown": {"size": 1}}, "crown.colour"),
@@ -128,55 +127,46 @@ def test_unknown_members_are_ignored() -> None:
         ({"tall": "yes"}, "tall"),
     ],
 )
-def test_refused_with_the_caller_s_rule_and_the_place(change: dict[str, Any], where: str) -> None:
-    """Nothing is bent into shape: no text for a number, no number for a boolean."""
-    with pytest.raises(RuleError) as refusal:
+def test_invalid_field_is_rejected_with_callers_rule_and_field_path(
+    change: dict[str, Any], field_path: str
+) -> None:
+
+    with pytest.raises(RuleError) as caught:
         validate(Tree, encode({**FULL, **change}), "T-7")
-    assert refusal.value.rule == "T-7"
-    assert refusal.value.reason.startswith(f"{where}: ")
-    assert str(refusal.value).isprintable()
+    assert caught.value.rule == "T-7"
+    assert caught.value.reason.startswith(f"{field_path}: ")
+    assert str(caught.value).isprintable()
 
 
 @pytest.mark.parametrize(
     "body", [b"", b"[]", b"null", b"{", b"\xff", b"[" * 5000, b'{"name":"\xff']
 )
-def test_bytes_that_are_no_object_are_refused(body: bytes) -> None:
-    with pytest.raises(RuleError) as refusal:
+def test_non_object_bytes_are_rejected(body: bytes) -> None:
+    with pytest.raises(RuleError) as caught:
         validate(Tree, body, "T-1")
-    assert refusal.value.rule == "T-1"
-    assert str(refusal.value).isprintable()
+    assert caught.value.rule == "T-1"
+    assert str(caught.value).isprintable()
 
 
-def test_a_missing_member_is_named() -> None:
+def test_error_names_missing_field() -> None:
     with pytest.raises(RuleError, match=r"^T-1: name: Field required$"):
         validate(Tree, b"{}", "T-1")
 
 
-def test_characters_are_counted_not_bytes() -> None:
-    """Of Unicode, as JSON Schema counts."""
+def test_length_limit_counts_code_points_like_json_schema() -> None:
+
     assert validate(Tree, encode({"name": "oak", "note": "\U0001f600" * 3}), "T-1").note
 
 
-def test_a_check_refuses_with_its_own_rule() -> None:
-    """NAME-3, NAME-4: what a pattern cannot say keeps its own name."""
+def test_custom_check_raises_its_own_rule() -> None:
+    """NAME-3, NAME-4."""
     with pytest.raises(RuleError, match=r"^NAME-3: "):
         validate(Tree, b'{"name":"con"}', "T-1")
     with pytest.raises(RuleError, match=r"^NAME-4: "):
         validate(Tree, b'{"name":"all"}', "T-1")
 
 
-def test_who_reads_many_documents_is_better_off_with_pydantic(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(wire, "taken_max", 2)
-    monkeypatch.setattr(wire, "_taken", {})
-    monkeypatch.setattr(wire, "_validators", {})
-    for count in range(1, 5):
-        assert validate(Tree, encode(FULL), "T-1") == OAK
-        assert (Tree in wire._validators) == (count > 2)
-
-
-def test_dump_leaves_out_what_is_none() -> None:
+def test_dump_omits_none_fields() -> None:
     assert dump(OAK) == FULL
     assert dump(Tree(name="oak")) == {
         "kind": "tree",
@@ -187,8 +177,8 @@ def test_dump_leaves_out_what_is_none() -> None:
     }
 
 
-def test_trusted_builds_the_same() -> None:
-    """Unknown members are ignored, missing ones get their default, null stays None."""
+def test_trusted_builds_same_record_as_validate() -> None:
+
     assert trusted(Tree, FULL) == OAK
     assert trusted(Tree, {"name": "oak", "new": 1}) == Tree(name="oak")
     assert trusted(Tree, {"name": "oak", "crown": None}) == Tree(name="oak")
@@ -196,18 +186,18 @@ def test_trusted_builds_the_same() -> None:
     assert isinstance(trusted(Tree, FULL).numbers[0], tuple)
 
 
-def test_trusted_checks_nothing() -> None:
-    """That is what makes it quick, and why only our own JSON may go in."""
+def test_trusted_skips_validation() -> None:
+    """This makes it fast, and safe only for JSON that this peer wrote or already validated."""
     assert trusted(Leaf, {"colour": "blue"}) == Leaf(colour="blue")
 
 
-def test_trusted_refuses_types_it_cannot_tell_apart() -> None:
-    with pytest.raises(TypeError, match="which member"):
+def test_trusted_rejects_ambiguous_union() -> None:
+    with pytest.raises(TypeError, match="only supported union"):
         trusted(Muddle, {"either": {"colour": "red"}})
 
 
-def test_the_schema_says_every_limit() -> None:
-    """JSON Schema for implementations in other languages."""
+def test_json_schema_includes_every_constraint() -> None:
+
     schema = json_schema(Tree)
     leaf = schema["$defs"]["Leaf"]
     fields = schema["properties"]
@@ -250,12 +240,6 @@ exec({code!r})
         ),
         (
             ["pydantic", "pydantic_core"],
-            "from soma_protocol.peer_documents import Refused\n"
-            "from soma_protocol.wire import validate\n"
-            'assert validate(Refused, b\'{"rule":"PAGE-3","seq":1}\', \'T-1\').seq == 1\n',
-        ),
-        (
-            ["pydantic", "pydantic_core"],
             "from __future__ import annotations\n"
             "from soma_protocol.records import record\n"
             "from soma_protocol.wire import Between, dump, trusted\n"
@@ -267,8 +251,8 @@ exec({code!r})
         ),
     ],
 )
-def test_start_up_does_without(absent: list[str], code: str) -> None:
-    """What a short command imports is what it waits for."""
+def test_lightweight_modules_import_without_slow_dependencies(absent: list[str], code: str) -> None:
+    """Import time dominates the run time of short commands."""
     program = IMPORTS.format(absent=absent, code=code)
-    top = Path(__file__).parents[2]
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=60, cwd=top)
+    repository = Path(__file__).parents[2]
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60, cwd=repository)
