@@ -1,4 +1,4 @@
-"""An empty share of every kind for every test of the contract."""
+"""Fixtures that run each contract test against an empty share of every backend."""
 
 from __future__ import annotations
 

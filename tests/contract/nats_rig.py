@@ -1,4 +1,4 @@
-"""What the contract suite needs of a NATS stream, on a real server."""
+"""The contract suite's rig for a NATS stream on a real server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _stream_numbers = itertools.count()
 
 
 class NatsRig:
-    """An attacker here is whoever may write to any subject."""
+    """A NATS share, attacked by a client that may publish to any subject."""
 
     def __init__(self) -> None:
         self._url = get_shared_server().share_url(f"contract-{next(_stream_numbers)}")
@@ -29,20 +29,20 @@ class NatsRig:
         self._request(NatsRequest(build_subject(self._stream, path.split("/")), b"?", "link"))
 
     def put_unlisted(self, folder: str) -> None:
-        above = folder.split("/") if folder else []
+        parents = folder.split("/") if folder else []
         for name in (".core.1f", "con.json", "a b", "ä", "new\nline", "dot.", "x" * 200):
-            self._request(NatsRequest(build_subject(self._stream, [*above, name]), b"?"))
+            self._request(NatsRequest(build_subject(self._stream, [*parents, name]), b"?"))
 
     def set_gone(self, gone: bool) -> None:
-        """No stream can be away and come back, so its records are kept meanwhile."""
+        """Delete or restore the stream, saving its records while it is deleted."""
         if gone and self._saved_records is None:
             info = self._call_api("INFO", subjects_filter=">")
             self._config = info["config"]
             subjects = info["state"].get("subjects", {})
             self._saved_records = [
-                NatsRequest(subject, b64decode(found.get("data", "")), _get_record_kind(found))
+                NatsRequest(subject, b64decode(message.get("data", "")), _get_record_kind(message))
                 for subject in subjects
-                for found in [self._call_api("MSG.GET", last_by_subj=subject)["message"]]
+                for message in [self._call_api("MSG.GET", last_by_subj=subject)["message"]]
             ]
             self._call_api("DELETE")
         elif not gone and self._saved_records is not None:

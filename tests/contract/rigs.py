@@ -1,7 +1,8 @@
-"""What the contract suite needs of every adapter besides the port: special files, a root that goes.
+"""Test rigs that let the contract suite run against every share backend.
 
-A rig is a share and the hand of an attacker or of the drive. A new adapter gets its rig here, and
-all of the suite with it.
+A rig holds a share and simulates what an attacker or a failing drive can do to it: plant special
+files, plant unsafe names and remove the root. To run the whole suite against a new backend, add its
+rig to `RIG_FACTORIES`.
 """
 
 from __future__ import annotations
@@ -23,16 +24,18 @@ from soma_registry.memory import MemoryShare
 
 
 class Rig(Protocol):
+    """A share together with the ways to tamper with it."""
+
     share: Share
 
     def put_special(self, path: str) -> None:
-        """Let a link or FIFO stand at `path`, whose folder exists and where no folder stands."""
+        """Create a link or FIFO at `path`, whose parent exists and which is not a folder."""
 
     def put_unlisted(self, folder: str) -> None:
-        """Let names stand in `folder` that no listing may show."""
+        """Create hidden and unsafe names in `folder`, which listings must omit."""
 
     def set_gone(self, gone: bool) -> None:
-        """Take the root away, or bring it back as it was."""
+        """Remove the root, or restore it unchanged."""
 
 
 class MemoryRig:
@@ -60,7 +63,7 @@ class FaultyRig(MemoryRig):
 
 
 class ViewRig(MemoryRig):
-    """One machine's view of a simulated drive on which nothing is wrong."""
+    """One machine's view of a healthy simulated drive."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,7 +73,7 @@ class ViewRig(MemoryRig):
 
 
 class FolderRig:
-    """By descriptor, as on POSIX; or by path, as on Windows."""
+    """A folder share, accessed by descriptor (POSIX) or by path (Windows)."""
 
     def __init__(self, home: Path, by_descriptor: bool = True) -> None:
         self.root = home / "share"
@@ -84,18 +87,18 @@ class FolderRig:
         self._kinds = itertools.cycle(["link", "fifo", "dangling", "to a folder"])
 
     def put_special(self, path: str) -> None:
-        at = self.root / path
-        if at.is_symlink() or at.exists():
-            at.unlink()
+        location = self.root / path
+        if location.is_symlink() or location.exists():
+            location.unlink()
         match next(self._kinds):
             case "link":
-                at.symlink_to(self.target)
+                location.symlink_to(self.target)
             case "fifo":
-                os.mkfifo(at)
+                os.mkfifo(location)
             case "dangling":
-                at.symlink_to("nowhere")
+                location.symlink_to("nowhere")
             case _:
-                at.symlink_to(self.root)
+                location.symlink_to(self.root)
 
     def put_unlisted(self, folder: str) -> None:
         for name in (b".core.1f", b"con.json", b"a b", b"\xc3\xa4", b"new\nline", b"\xff", b"dot."):
@@ -110,7 +113,7 @@ class FolderRig:
 
 
 def make_nats_rig() -> Rig:
-    """Skips the test where the client or the server is not installed."""
+    """Create a NATS rig, or skip the test if the client or server is not installed."""
     pytest.importorskip("nats")
     from tests.contract.nats_rig import NatsRig
 
@@ -118,7 +121,7 @@ def make_nats_rig() -> Rig:
 
 
 def make_rig(name: str, home: Path) -> Rig:
-    """The rig of an adapter, with an empty share."""
+    """Create the rig of the named backend, with an empty share."""
     return RIG_FACTORIES[name](home)
 
 

@@ -1,7 +1,8 @@
-"""Two adapters, any sequence of operations: the same results and the same errors.
+"""Stateful tests: all backends give the same results and errors for any operation sequence.
 
-The memory adapter is simple enough to be believed; the others must agree with it, a folder by
-descriptor and by path. Rule ids: SHARE-1 to SHARE-17, SHARE-19 to SHARE-21 (registry/soma_registry/interface.py).
+The memory backend is simple enough to serve as the reference. The folder backend (by descriptor and
+by path) and the NATS backend must agree with it. Rule ids: SHARE-1 to SHARE-17 and SHARE-19 to
+SHARE-21, defined in `soma_registry.interface`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from soma_protocol.errors import ShareError
 from soma_registry.interface import Share, content_digest
 from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
 
-# Few names, so that sequences meet: the same path is file, folder and link in turn.
+# With few names, the same path becomes a file, a folder and a link in turn.
 names = st.sampled_from(["a", "b", "B.json"])
 odd_names = st.sampled_from(["", ".", "..", ".hidden", "nul", "a b"])
 paths = st.lists(names, min_size=1, max_size=3).map("/".join)
@@ -41,82 +42,86 @@ class Agreement(RuleBasedStateMachine):
     def teardown(self) -> None:
         shutil.rmtree(self.home)
 
-    def agree(self, operate: Callable[[Share], object]) -> None:
-        simple, real = [comparable(operate, rig.share) for rig in self.rigs]
-        assert simple == real
+    def assert_same(self, operate: Callable[[Share], object]) -> None:
+        expected, actual = [_result_or_error_type(operate, rig.share) for rig in self.rigs]
+        assert expected == actual
 
     @rule(path=any_paths, bytes_max=limits)
     def read(self, path: str, bytes_max: int) -> None:
-        self.agree(lambda share: share.read(path, bytes_max))
+        self.assert_same(lambda share: share.read(path, bytes_max))
 
-    @rule(asked=st.lists(st.tuples(paths, contents | st.none()), max_size=4), bytes_max=limits)
-    def read_many(self, asked: list[tuple[str, bytes | None]], bytes_max: int) -> None:
-        known = [None if before is None else content_digest(before) for _, before in asked]
+    @rule(requests=st.lists(st.tuples(paths, contents | st.none()), max_size=4), bytes_max=limits)
+    def read_many(self, requests: list[tuple[str, bytes | None]], bytes_max: int) -> None:
+        known = [None if content is None else content_digest(content) for _, content in requests]
 
         def operate(share: Share) -> list[object]:
-            answers = share.read_many([path for path, _ in asked], bytes_max, known)
+            answers = share.read_many([path for path, _ in requests], bytes_max, known)
             return [
                 type(answer) if isinstance(answer, ShareError) else answer for answer in answers
             ]
 
-        self.agree(operate)
+        self.assert_same(operate)
 
     @rule(folder=any_paths | st.just(""), names_max=limits)
     def list_folder(self, folder: str, names_max: int) -> None:
-        self.agree(lambda share: share.list_entries(folder, names_max))
-        self.agree(lambda share: share.list_names(folder, names_max))
-        rank = {True: None, False: 0}  # some names are left out, and the others all come first
-        self.agree(
+        self.assert_same(lambda share: share.list_entries(folder, names_max))
+        self.assert_same(lambda share: share.list_names(folder, names_max))
+        rank = {True: None, False: 0}  # Omit some names and rank all others equally.
+        self.assert_same(
             lambda share: share.list_names(folder, names_max, lambda name: rank["b" in name])
         )
-        self.agree(lambda share: share.list_entries(folder, names_max, lambda name: name[::-1]))
+        self.assert_same(
+            lambda share: share.list_entries(folder, names_max, lambda name: name[::-1])
+        )
 
     @rule(path=any_paths, data=contents)
-    def place(self, path: str, data: bytes) -> None:
-        self.agree(lambda share: share.write(path, data))
+    def write(self, path: str, data: bytes) -> None:
+        self.assert_same(lambda share: share.write(path, data))
 
     @rule(path=any_paths, parts=st.lists(contents, max_size=3))
-    def place_file(self, path: str, parts: list[bytes]) -> None:
-        self.agree(lambda share: share.write_chunks(path, iter(parts)))
+    def write_chunks(self, path: str, parts: list[bytes]) -> None:
+        self.assert_same(lambda share: share.write_chunks(path, iter(parts)))
 
     @rule(path=any_paths, offset=limits, bytes_max=limits)
-    def read_part(self, path: str, offset: int, bytes_max: int) -> None:
-        self.agree(lambda share: share.read_range(path, offset, bytes_max))
+    def read_range(self, path: str, offset: int, bytes_max: int) -> None:
+        self.assert_same(lambda share: share.read_range(path, offset, bytes_max))
 
     @rule(path=any_paths)
     def remove(self, path: str) -> None:
-        self.agree(lambda share: share.remove(path))
+        self.assert_same(lambda share: share.remove(path))
 
-    @rule(folder=any_paths | st.just(""), some=st.lists(names | odd_names, max_size=3))
-    def clear(self, folder: str, some: list[str]) -> None:
-        self.agree(lambda share: share.remove_many(folder, some))
+    @rule(folder=any_paths | st.just(""), removed_names=st.lists(names | odd_names, max_size=3))
+    def remove_many(self, folder: str, removed_names: list[str]) -> None:
+        self.assert_same(lambda share: share.remove_many(folder, removed_names))
 
     @rule(path=any_paths, shared=st.booleans())
     def make_folder(self, path: str, shared: bool) -> None:
-        self.agree(lambda share: share.make_folder(path, shared))
+        self.assert_same(lambda share: share.make_folder(path, shared))
 
     @rule(path=paths)
     def put_special(self, path: str) -> None:
-        """An attacker's doing, where that is possible at all."""
+        """Plant a special file as an attacker would, if the path allows it."""
         folder, _, name = path.rpartition("/")
-        entries = comparable(lambda share: share.list_entries(folder, 99), self.rigs[0].share)
+        entries = _result_or_error_type(
+            lambda share: share.list_entries(folder, 99), self.rigs[0].share
+        )
         if isinstance(entries, list) and not self.is_folder(path):
             for rig in self.rigs:
                 rig.put_special(path)
             assert (name, None) in self.rigs[0].share.list_entries(folder, 99)
 
     @rule(gone=st.booleans())
-    def take_or_return_the_root(self, gone: bool) -> None:
+    def remove_or_restore_root(self, gone: bool) -> None:
         for rig in self.rigs:
             rig.set_gone(gone)
 
     def is_folder(self, path: str) -> bool:
         return isinstance(
-            comparable(lambda share: share.list_names(path, 1), self.rigs[0].share), list
+            _result_or_error_type(lambda share: share.list_names(path, 1), self.rigs[0].share), list
         )
 
 
-def comparable(operate: Callable[[Share], object], share: Share) -> object:
+def _result_or_error_type(operate: Callable[[Share], object], share: Share) -> object:
     try:
         return operate(share)
     except (ShareError, ValueError) as error:

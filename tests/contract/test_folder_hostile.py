@@ -1,4 +1,4 @@
-"""What people with write access can put on a drive, against the folder adapter on a real disk."""
+"""The folder backend on a real disk, against everything that a user with write access can plant."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
 
 
 @contextmanager
-def as_nobody() -> Iterator[None]:
-    """Permissions do not bind root: be somebody else for a while."""
+def as_unprivileged_user() -> Iterator[None]:
+    """Drop root privileges temporarily, because file permissions do not apply to root."""
     if os.geteuid() != 0:
         yield
         return
@@ -52,30 +52,30 @@ def as_nobody() -> Iterator[None]:
         os.seteuid(0)
 
 
-def _refuses(number: int) -> Callable[..., None]:
+def _make_failing_call(code: int) -> Callable[..., None]:
     def refuse(*_: object, **__: object) -> None:
-        raise OSError(number, os.strerror(number))
+        raise OSError(code, os.strerror(code))
 
     return refuse
 
 
-def contents(folder: Path) -> dict[str, bytes | None]:
+def snapshot_folder(folder: Path) -> dict[str, bytes | None]:
     return {
-        str(at.relative_to(folder)): at.read_bytes() if at.is_file() else None
-        for at in folder.rglob("*")
+        str(entry.relative_to(folder)): entry.read_bytes() if entry.is_file() else None
+        for entry in folder.rglob("*")
     }
 
 
 class TestLinks:
     @pytest.mark.parametrize("depth", range(len(parts)))
-    def test_a_link_in_any_component_is_not_followed(
+    def test_link_in_any_path_component_is_not_followed(
         self, rig: FolderRig, tmp_path: Path, depth: int
     ) -> None:
-        """SHARE-2, SHARE-11: neither read nor written nor removed beyond it."""
+
         outside = tmp_path / "outside"
         (outside / path).parent.mkdir(parents=True)
         (outside / path).write_bytes(b"secret")
-        before = contents(outside)
+        before = snapshot_folder(outside)
         link = rig.root.joinpath(*parts[: depth + 1])
         link.parent.mkdir(parents=True, exist_ok=True)
         link.symlink_to(outside.joinpath(*parts[: depth + 1]))
@@ -98,17 +98,17 @@ class TestLinks:
 
         share.remove("/".join(parts[: depth + 1]))
         assert not link.is_symlink()
-        assert contents(outside) == before
+        assert snapshot_folder(outside) == before
 
-    def test_a_link_at_the_final_name_is_replaced(self, rig: FolderRig) -> None:
+    def test_write_replaces_link_instead_of_following_it(self, rig: FolderRig) -> None:
         """SHARE-11."""
         (rig.root / "a").symlink_to(rig.target)
         rig.share.write("a", b"mine")
         assert rig.target.read_bytes() == b"not yours"
         assert not (rig.root / "a").is_symlink()
 
-    def test_the_root_may_be_reached_through_a_link(self, rig: FolderRig, tmp_path: Path) -> None:
-        """SHARE-2 begins below the root."""
+    def test_root_may_be_a_link(self, rig: FolderRig, tmp_path: Path) -> None:
+        """SHARE-2 applies only below the root."""
         rig.share.write("a", b"x")
         (tmp_path / "link").symlink_to(rig.root)
         share = FolderShare(str(tmp_path / "link"), "core", lambda: "1")
@@ -117,8 +117,8 @@ class TestLinks:
         share.write("b", b"y")
         assert rig.share.list_names("", 9) == ["a", "b"]
 
-    def test_a_folder_swapped_for_a_link_in_the_middle_of_reads(self, tmp_path: Path) -> None:
-        """SHARE-2, as a race: by descriptor nobody is ever led outside."""
+    def test_folder_swapped_for_link_during_reads_is_not_followed(self, tmp_path: Path) -> None:
+        """SHARE-2: access by descriptor cannot be raced into leaving the share."""
         rig = FolderRig(tmp_path)
         (tmp_path / "outside").mkdir()
         (tmp_path / "outside/file").write_bytes(b"secret")
@@ -142,17 +142,17 @@ class TestLinks:
             attacker.join()
         assert str(b"secret") not in seen
         assert str(b"mine") in seen
-        assert any("Not a directory" in answer for answer in seen)  # it did meet the link
+        assert any("Not a directory" in answer for answer in seen)  # The reader did hit the link.
 
-    def test_a_junction_of_windows_is_no_folder(self) -> None:
-        """SHARE-2: lstat calls it a folder, its reparse tag does not."""
+    def test_windows_junction_is_not_a_folder(self) -> None:
+        """SHARE-2: `lstat` reports a directory, and only the reparse tag reveals the junction."""
         junction = SimpleNamespace(st_mode=stat.S_IFDIR, st_reparse_tag=0xA0000003)
         assert not is_folder(cast(os.stat_result, junction))
         assert is_folder(cast(os.stat_result, SimpleNamespace(st_mode=stat.S_IFDIR)))
 
 
 class TestSpecialFiles:
-    def test_a_fifo_is_neither_waited_for_nor_drained(self, rig: FolderRig) -> None:
+    def test_reading_fifo_neither_blocks_nor_drains_it(self, rig: FolderRig) -> None:
         """SHARE-6."""
         os.mkfifo(rig.root / "fifo")
         with pytest.raises(SpecialFileError):
@@ -171,7 +171,7 @@ class TestSpecialFiles:
             os.close(reader)
             os.close(writer)
 
-    def test_a_fifo_on_the_way_is_not_waited_for(self, rig: FolderRig) -> None:
+    def test_fifo_as_parent_folder_does_not_block(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-16."""
         os.mkfifo(rig.root / "fifo")
         for operate in (rig.share.read, rig.share.list_entries, rig.share.list_names):
@@ -180,29 +180,33 @@ class TestSpecialFiles:
         with pytest.raises(SpecialFileError):
             rig.share.list_names("fifo", 9)
 
-    def test_a_socket(self, rig: FolderRig) -> None:
+    def test_socket_is_unreadable_but_can_be_listed_and_replaced(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-11, SHARE-13."""
-        with tempfile.TemporaryDirectory() as short, socket.socket(socket.AF_UNIX) as listener:
-            listener.bind(f"{short}/s")  # a socket's path may have some 100 characters only
-            os.rename(f"{short}/s", rig.root / "socket")
+        with (
+            tempfile.TemporaryDirectory() as short_folder,
+            socket.socket(socket.AF_UNIX) as listener,
+        ):
+            listener.bind(f"{short_folder}/s")  # Socket paths are limited to about 100 characters.
+            os.rename(f"{short_folder}/s", rig.root / "socket")
         with pytest.raises(SpecialFileError):
             rig.share.read("socket", 9)
         assert rig.share.list_entries("", 9) == [("socket", None)]
         rig.share.write("socket", b"mine")
         assert rig.share.read("socket", 9) == b"mine"
 
-    def test_a_device(self, rig: FolderRig) -> None:
+    def test_device_is_unreadable_but_can_be_removed(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-13."""
         try:
             os.mknod(rig.root / "zero", stat.S_IFCHR | 0o666, os.makedev(1, 5))
         except PermissionError:
             pytest.skip("only root can make a device")
-        with pytest.raises((SpecialFileError, ShareDeniedError)):  # denied: mounted without devices
+        # Access is denied if the file system is mounted with `nodev`.
+        with pytest.raises((SpecialFileError, ShareDeniedError)):
             rig.share.read("zero", 9)
         rig.share.remove("zero")
         assert rig.share.list_names("", 9) == []
 
-    def test_a_folder_at_a_files_name_and_the_way_out(self, rig: FolderRig) -> None:
+    def test_folder_at_file_path_blocks_access_until_removed(self, rig: FolderRig) -> None:
         """SHARE-11, SHARE-13."""
         (rig.root / "heartbeat.json" / "deep" / "er").mkdir(parents=True)
         (rig.root / "heartbeat.json" / "deep" / "ä \n").write_bytes(b"x")
@@ -219,7 +223,7 @@ class TestSpecialFiles:
 
 
 class TestSizes:
-    def test_a_huge_sparse_file_costs_nothing(self, rig: FolderRig) -> None:
+    def test_huge_sparse_file_is_rejected_without_reading_it(self, rig: FolderRig) -> None:
         """SHARE-7."""
         with open(rig.root / "huge", "wb") as file:
             file.truncate(10 * 1024**3)
@@ -233,45 +237,45 @@ class TestSizes:
             tracemalloc.stop()
         assert rig.share.list_entries("", 9) == [("huge", 10 * 1024**3)]
 
-    @pytest.mark.parametrize("lie", [0, 3, 7])
-    def test_a_size_that_lies(
-        self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch, lie: int
+    @pytest.mark.parametrize("reported_size", [0, 3, 7])
+    def test_read_limit_holds_when_reported_size_is_too_small(
+        self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch, reported_size: int
     ) -> None:
-        """SHARE-7: a file that grows while it is read, or that a stale cache calls smaller."""
+        """SHARE-7: the file may grow during the read, or a stale cache may report an old size."""
         rig.share.write("a", b"0123456789")
-        real = os.fstat
+        real_fstat = os.fstat
 
         def fstat(fd: int) -> os.stat_result:
-            fields = list(real(fd))
-            fields[stat.ST_SIZE] = lie
+            fields = list(real_fstat(fd))
+            fields[stat.ST_SIZE] = reported_size
             return os.stat_result(fields)
 
-        held: list[int] = []
+        read_sizes: list[int] = []
         read = os.read
 
-        def note_and_read(fd: int, count: int) -> bytes:
-            held.append(count)
+        def record_and_read(fd: int, count: int) -> bytes:
+            read_sizes.append(count)
             return read(fd, count)
 
         monkeypatch.setattr(os, "fstat", fstat)
-        monkeypatch.setattr(os, "read", note_and_read)
+        monkeypatch.setattr(os, "read", record_and_read)
         assert rig.share.read("a", 10) == b"0123456789"
-        held.clear()
+        read_sizes.clear()
         with pytest.raises(OversizedError):
             rig.share.read("a", 8)
-        assert sum(held) <= 9
+        assert sum(read_sizes) <= 9
 
-    def test_reads_that_come_in_pieces(
+    def test_short_reads_are_continued(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-5."""
         rig.share.write("a", b"0123456789")
-        real = os.read
-        monkeypatch.setattr(os, "read", lambda fd, count: real(fd, min(count, 3)))
+        real_read = os.read
+        monkeypatch.setattr(os, "read", lambda fd, count: real_read(fd, min(count, 3)))
         assert rig.share.read("a", 10) == b"0123456789"
 
-    def test_a_flood_of_names(self, rig: FolderRig) -> None:
-        """SHARE-3: bounded memory, and the same names every time."""
+    def test_listing_huge_folder_uses_bounded_memory_and_is_stable(self, rig: FolderRig) -> None:
+
         (rig.root / "inbox").mkdir()
         for number in range(20_000):
             os.mknod(rig.root / "inbox" / f"{number * 7919 % 20_000:05}.page")
@@ -284,16 +288,17 @@ class TestSizes:
             finally:
                 tracemalloc.stop()
 
-        # All threads count, and that of NATS takes 256 KB whenever a server of other tests speaks.
+        # The peak includes all threads, and the NATS client thread of other tests allocates 256 KB
+        # whenever its server sends data. One low measurement is therefore enough.
         assert any(peak() < 200_000 for _ in range(20))
         assert len(rig.share.list_entries("inbox", 4096)) == 4096
         assert len(rig.share.list_names("inbox", 99_999)) == 20_000
 
-    def test_removal_is_bounded_and_goes_on(
+    def test_remove_is_bounded_per_call_and_resumes(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-13."""
-        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 10)
+        monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 10)
         for folder in ("tree/a", "tree/b", "tree/c"):
             (rig.root / folder).mkdir(parents=True)
             for name in range(6):
@@ -307,29 +312,29 @@ class TestSizes:
                 attempts += 1
         assert 1 < attempts < 10
 
-    def test_clearing_folders_full_of_names_is_bounded_and_goes_on(
+    def test_remove_many_is_bounded_per_call_and_resumes(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-19: 5,000 folders of 10,000 names each must not fill one tick."""
-        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 10)
-        some = [f"a {number}" for number in range(4)]
-        for folder in some:
+        """SHARE-19: 5,000 folders of 10,000 names each must not use up a tick."""
+        monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 10)
+        folders = [f"a {number}" for number in range(4)]
+        for folder in folders:
             (rig.root / folder).mkdir()
             for name in range(6):
                 (rig.root / folder / str(name)).touch()
 
-        def left() -> int:
+        def count_files() -> int:
             return sum(len(files) for _, _, files in os.walk(rig.root))
 
-        assert rig.share.remove_many("", some) == 1
-        assert left() == 24 - 10
-        assert [rig.share.remove_many("", some) for _ in range(2)] == [2, 1]
+        assert rig.share.remove_many("", folders) == 1
+        assert count_files() == 24 - 10
+        assert [rig.share.remove_many("", folders) for _ in range(2)] == [2, 1]
         assert list(rig.root.iterdir()) == []
         assert rig.share.list_names("", 9) == []
 
-    def test_a_tree_however_deep_is_removed(self, rig: FolderRig) -> None:
-        """SHARE-13: no RecursionError, and no more open files than a process may have."""
-        where = os.getcwd()
+    def test_very_deep_tree_is_removed(self, rig: FolderRig) -> None:
+        """SHARE-13: removal exceeds neither the recursion limit nor the limit on open files."""
+        previous_cwd = os.getcwd()
         try:
             os.chdir(rig.root)
             for _ in range(3_000):
@@ -337,28 +342,28 @@ class TestSizes:
                 Path("x", "y").touch()
                 os.chdir("x")
         finally:
-            os.chdir(where)
+            os.chdir(previous_cwd)
         rig.share.remove("x")
         assert list(rig.root.iterdir()) == []
 
-    def test_a_folder_that_the_drive_keeps_is_tried_no_more(
+    def test_failed_rmdir_raises_and_next_remove_retries(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-13: whatever it says; the next call tries again."""
+
         (rig.root / "x" / "y").mkdir(parents=True)
-        for number, error in ((errno.EPERM, ShareDeniedError), (errno.ENOTEMPTY, ShareError)):
+        for code, error in ((errno.EPERM, ShareDeniedError), (errno.ENOTEMPTY, ShareError)):
             with monkeypatch.context() as patch:
-                patch.setattr(os, "rmdir", _refuses(number))
+                patch.setattr(os, "rmdir", _make_failing_call(code))
                 with pytest.raises(error):
                     rig.share.remove("x")
         rig.share.remove("x")
         assert list(rig.root.iterdir()) == []
 
-    def test_a_deep_tree_is_removed_in_bounded_steps(
+    def test_deep_tree_is_removed_in_bounded_steps(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-13, SHARE-19: each call goes on where the last one ended."""
-        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 50)
+        """SHARE-13, SHARE-19: each call continues where the previous one stopped."""
+        monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 50)
         (rig.root / "x" / "/".join("d" * 120)).mkdir(parents=True)
         attempts = 1
         while not rig.share.remove_many("", ["x"]):
@@ -370,7 +375,7 @@ class TestSizes:
 class TestPermissions:
     @pytest.fixture
     def guarded(self) -> Iterator[Path]:
-        """A root that others may enter, with a file and a folder that they may not."""
+        """Return a root that other users can enter, with a file and a folder that they cannot."""
         with tempfile.TemporaryDirectory() as home:
             os.chmod(home, 0o755)
             share = FolderShare.create(f"{home}/share", "core", lambda: "1")
@@ -385,7 +390,9 @@ class TestPermissions:
             os.chmod(f"{home}/share/closed", 0o755)
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_denied_is_denied_at_once(self, guarded: Path, by_descriptor: bool) -> None:
+    def test_permission_error_is_raised_without_retries(
+        self, guarded: Path, by_descriptor: bool
+    ) -> None:
         """SHARE-18."""
         pauses: list[float] = []
         share = FolderShare(str(guarded), "core", lambda: "2", pauses.append)
@@ -400,7 +407,7 @@ class TestPermissions:
             lambda share: share.make_folder("new"),
             lambda share: share.remove("unreadable"),
         ]
-        with as_nobody():
+        with as_unprivileged_user():
             for operate in operations:
                 with pytest.raises(ShareDeniedError):
                     operate(share)
@@ -409,16 +416,18 @@ class TestPermissions:
         assert pauses == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_a_root_behind_a_closed_door(self, guarded: Path, by_descriptor: bool) -> None:
+    def test_inaccessible_root_raises_denied_error(
+        self, guarded: Path, by_descriptor: bool
+    ) -> None:
         """SHARE-18."""
         share = FolderShare(str(guarded / "closed/share"), "core", lambda: "2")
         share.by_descriptor = by_descriptor
-        with as_nobody(), pytest.raises(ShareDeniedError, match="ask the owner"):
+        with as_unprivileged_user(), pytest.raises(ShareDeniedError, match="ask the drive's owner"):
             share.list_names("", 9)
 
 
 class TestRoot:
-    def test_only_create_makes_a_root(self, tmp_path: Path) -> None:
+    def test_only_create_makes_the_root(self, tmp_path: Path) -> None:
         """SHARE-17."""
         root = tmp_path / "share"
         share = FolderShare(str(root), "core", lambda: "1")
@@ -429,24 +438,24 @@ class TestRoot:
             FolderShare.create(str(root), "core", lambda: "1").write("a", b"x")
         assert share.read("a", 9) == b"x"
 
-    def test_create_makes_no_parents(self, tmp_path: Path) -> None:
+    def test_create_does_not_make_parent_folders(self, tmp_path: Path) -> None:
         """SHARE-17."""
         with pytest.raises(ShareError, match="No such file"):
             FolderShare.create(str(tmp_path / "a/b"), "core", lambda: "1")
         assert list(tmp_path.iterdir()) == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_a_file_is_no_root(self, tmp_path: Path, by_descriptor: bool) -> None:
+    def test_file_as_root_is_unavailable(self, tmp_path: Path, by_descriptor: bool) -> None:
         """SHARE-17."""
         (tmp_path / "file").touch()
         share = FolderShare(str(tmp_path / "file"), "core", lambda: "1")
         share.by_descriptor = by_descriptor
-        with pytest.raises(ShareUnavailableError, match="is the drive mounted"):
+        with pytest.raises(ShareUnavailableError, match="drive is mounted"):
             share.list_names("", 9)
 
 
-def test_no_handle_outlives_its_operation(rig: FolderRig) -> None:
-    """DRIVES: handles go stale; also when things fail."""
+def test_operations_close_all_descriptors_even_on_failure(rig: FolderRig) -> None:
+    """Descriptors go stale on network drives, so none may be kept between operations."""
     rig.share.make_folder("p/a")
     rig.share.write("p/a/x", b"x")
     rig.put_special("p/link")
@@ -463,7 +472,7 @@ def test_no_handle_outlives_its_operation(rig: FolderRig) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ESTALE, errno.ENOTCONN, errno.ETIMEDOUT])
-def test_what_a_dying_drive_says(
+def test_io_errors_raise_unavailable_error(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     """SHARE-18."""

@@ -1,4 +1,4 @@
-"""How the folder adapter writes: order, failures, kills, modes, the ways of Windows."""
+"""Writes of the folder backend: call order, failures, crashes, file modes and Windows behaviour."""
 
 from __future__ import annotations
 
@@ -35,32 +35,33 @@ def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
 
 
 class Tracer:
-    """Notes the calls that write, and does what `at` says when the step of that number comes.
+    """Records the system calls of a write, and runs `hooks[n]` at step number `n`.
 
-    Opening folders on the way down is no step. What is to happen at a close happens after it.
+    Opening parent folders does not count as a step. A hook runs before its call, except that it
+    runs after `close`.
     """
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
-        self.seen: list[str] = []
-        self.at: dict[int, Callable[[], object]] = {}
+        self.calls: list[str] = []
+        self.hooks: dict[int, Callable[[], object]] = {}
         self.files: dict[int, str] = {}
         for call in ("open", "fchmod", "write", "fsync", "close", "replace"):
             patch.setattr(os, call, self.wrap(call, getattr(os, call)))
 
     def wrap(self, call: str, real: Callable[..., Any]) -> Callable[..., Any]:
         def wrapped(*args: Any, **kwargs: Any) -> Any:
-            what = self.describe(call, args)
-            if what is None:
+            description = self.describe(call, args)
+            if description is None:
                 return real(*args, **kwargs)
-            self.seen.append(what)
-            happens = self.at.get(len(self.seen) - 1, lambda: None)
+            self.calls.append(description)
+            hook = self.hooks.get(len(self.calls) - 1, lambda: None)
             if call == "close":
                 real(*args)
-                return happens()
-            happens()
+                return hook()
+            hook()
             result = real(*args, **kwargs)
             if call == "open":
-                self.files[result] = what.removeprefix("open ")
+                self.files[result] = description.removeprefix("open ")
             return result
 
         return wrapped
@@ -76,28 +77,30 @@ class Tracer:
         return f"{call} {name}" if name else None
 
 
-def raising(error: BaseException) -> Callable[[], object]:
-    def happens() -> object:
+def make_raiser(error: BaseException) -> Callable[[], object]:
+    def raise_error() -> object:
         raise error
 
-    return happens
+    return raise_error
 
 
-steps = [
+WRITE_STEPS = [
     *("open .core.00000001", "fchmod .core.00000001", "write .core.00000001"),
     *("fsync .core.00000001", "close .core.00000001", "rename .core.00000001 a"),
     *("open a", "fsync a", "close a", "open folder", "fsync folder", "close folder"),
 ]
 
 
-def test_the_order_of_a_durable_write(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SHARE-9, SHARE-10: as in rule 5 of what drives taught us."""
+def test_write_syncs_file_then_renames_then_syncs_folder(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+
     tracer = Tracer(monkeypatch)
     rig.share.write("f/a", b"new content")
-    assert tracer.seen == steps
+    assert tracer.calls == WRITE_STEPS
 
 
-codes = [
+ERRORS_BY_CODE = [
     (errno.ENOSPC, ShareFullError),
     (errno.EDQUOT, ShareFullError),
     (errno.EROFS, ShareDeniedError),
@@ -106,107 +109,114 @@ codes = [
 ]
 
 
-@pytest.mark.parametrize(("code", "error"), codes)
-@pytest.mark.parametrize("step", range(len(steps)), ids=steps)
-def test_a_failure_at_every_step(
+@pytest.mark.parametrize(("code", "error"), ERRORS_BY_CODE)
+@pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
+def test_failure_at_any_step_leaves_old_or_new_content(
     rig: FolderRig,
     monkeypatch: pytest.MonkeyPatch,
     step: int,
     code: int,
     error: type[ShareError],
 ) -> None:
-    """SHARE-9, SHARE-18: old or new, whole; no temporary; before the rename always old."""
+    """SHARE-9, SHARE-18: no temporary file remains, and the content is old until the rename."""
     with monkeypatch.context() as patch:
         tracer = Tracer(patch)
-        tracer.at[step] = raising(OSError(code, os.strerror(code)))
-        # A drive without modes refuses fchmod, somebody else's file at the final name is no matter.
-        tolerated = code == errno.EROFS and steps[step] in ("fchmod .core.00000001", "open a")
+        tracer.hooks[step] = make_raiser(OSError(code, os.strerror(code)))
+        # A drive without file modes rejects fchmod, and the final name may already hold another
+        # user's file. Neither is an error.
+        tolerated = code == errno.EROFS and WRITE_STEPS[step] in ("fchmod .core.00000001", "open a")
         if tolerated:
             rig.share.write("f/a", b"new content")
         else:
             with pytest.raises(error, match="f/a"):
                 rig.share.write("f/a", b"new content")
-    renamed = any(seen.startswith("rename") for seen in tracer.seen)
+    renamed = any(call.startswith("rename") for call in tracer.calls)
     assert renamed == (tolerated or step >= 5)
-    new = tolerated or step > 5
-    assert rig.share.read("f/a", 99) == (b"new content" if new else b"old content")
+    has_new_content = tolerated or step > 5
+    assert rig.share.read("f/a", 99) == (b"new content" if has_new_content else b"old content")
     assert os.listdir(rig.root / "f") == ["a"]
     rig.share.write("f/a", b"next content")
     assert rig.share.read("f/a", 99) == b"next content"
 
 
-def test_an_interrupt_leaves_no_temporary(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupt_leaves_no_temporary_file(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """SHARE-9."""
     for step in range(1, 6):
         with monkeypatch.context() as patch:
-            Tracer(patch).at[step] = raising(KeyboardInterrupt())
+            Tracer(patch).hooks[step] = make_raiser(KeyboardInterrupt())
             with pytest.raises(KeyboardInterrupt):
                 rig.share.write("f/a", b"new content")
         assert os.listdir(rig.root / "f") == ["a"]
 
 
-@pytest.mark.parametrize("step", range(len(steps)), ids=steps)
-def test_a_kill_at_every_step(rig: FolderRig, step: int) -> None:
-    """SHARE-9: whatever a killed process leaves, readers see the old content or the new one."""
+@pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
+def test_kill_at_any_step_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
+
     child = os.fork()
     if child == 0:
         with pytest.MonkeyPatch.context() as patch:
-            Tracer(patch).at[step] = lambda: os._exit(9)
+            Tracer(patch).hooks[step] = lambda: os._exit(9)
             try:
                 rig.share.write("f/a", b"new content")
             finally:
-                os._exit(0)  # never back into pytest
+                os._exit(0)  # The child must never return into pytest.
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 9
     assert rig.share.read("f/a", 99) == (b"new content" if step > 5 else b"old content")
     assert rig.share.list_names("f", 9) == ["a"]
-    rig.share.write("f/a", b"next content")  # in spite of a temporary of the same name
+    rig.share.write("f/a", b"next content")  # A temporary file of this name may remain.
     assert rig.share.read("f/a", 99) == b"next content"
 
 
-def test_writes_that_come_in_pieces(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SHARE-9: a short write is no error and no end."""
-    real = os.write
-    monkeypatch.setattr(os, "write", lambda fd, data: real(fd, bytes(data)[:3]))
+def test_short_writes_are_continued(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
+
+    real_write = os.write
+    monkeypatch.setattr(os, "write", lambda fd, data: real_write(fd, bytes(data)[:3]))
     rig.share.write("f/a", b"0123456789")
     assert rig.share.read("f/a", 99) == b"0123456789"
 
 
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOTSUP, errno.ENOSYS])
-def test_a_drive_that_knows_no_sync(
+def test_write_succeeds_when_fsync_is_unsupported(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """SHARE-10: as far as the drive has a way to say so."""
+
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", lambda fd: raising(OSError(code, os.strerror(code)))())
+        patch.setattr(os, "fsync", lambda fd: make_raiser(OSError(code, os.strerror(code)))())
         rig.share.write("f/a", b"new")
         rig.share.make_folder("g")
     assert rig.share.read("f/a", 99) == b"new"
 
 
-def test_folders_are_durable_too(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SHARE-10: the folder above each new one is synced."""
+def test_make_folder_syncs_parent_of_each_new_folder(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+
     tracer = Tracer(monkeypatch)
     rig.share.make_folder("f/g/h")
-    assert tracer.seen.count("fsync folder") == 2
+    assert tracer.calls.count("fsync folder") == 2
 
 
-def test_a_message_that_is_fetched_at_once(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SHARE-9: gone between the rename and the sync of the final name means delivered."""
-    Tracer(monkeypatch).at[6] = lambda: os.unlink(rig.root / "f/a")
+def test_write_succeeds_when_file_is_removed_right_after_rename(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SHARE-9: a file that disappears between the rename and the final sync was delivered."""
+    Tracer(monkeypatch).hooks[6] = lambda: os.unlink(rig.root / "f/a")
     rig.share.write("f/a", b"message")
     assert os.listdir(rig.root / "f") == []
 
 
-def test_a_folder_that_vanishes_or_loses_our_temporary(
+def test_lost_temporary_file_is_not_reported_as_missing_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-15: a lost temporary is no missing folder, which would mean "no inbox"."""
+    """SHARE-15: callers interpret a missing folder as "the recipient has no inbox"."""
     with monkeypatch.context() as patch:
-        Tracer(patch).at[5] = lambda: os.unlink(rig.root / "f/.core.00000001")
+        Tracer(patch).hooks[5] = lambda: os.unlink(rig.root / "f/.core.00000001")
         with pytest.raises(ShareUnavailableError, match="temporary"):
             rig.share.write("f/a", b"x")
     with monkeypatch.context() as patch:
-        Tracer(patch).at[0] = lambda: (rig.root / "f").rename(rig.root / "g")
+        Tracer(patch).hooks[0] = lambda: (rig.root / "f").rename(rig.root / "g")
         if rig.folder.by_descriptor:
             rig.share.write("f/a", b"followed its folder")
             assert rig.share.read("g/a", 99) == b"followed its folder"
@@ -215,8 +225,8 @@ def test_a_folder_that_vanishes_or_loses_our_temporary(
                 rig.share.write("f/a", b"x")
 
 
-def test_temporary_names_that_are_taken(tmp_path: Path) -> None:
-    """SHARE-9: O_EXCL, a few new names, then an error; never somebody else's file."""
+def test_taken_temporary_name_is_retried_and_never_overwritten(tmp_path: Path) -> None:
+
     nonces = itertools.chain("1112", itertools.repeat("1"))
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: next(nonces))
     taken = tmp_path / "s/.core.1"
@@ -228,10 +238,10 @@ def test_temporary_names_that_are_taken(tmp_path: Path) -> None:
     assert not (tmp_path / "secret").exists()
 
 
-def test_an_unsafe_writer_or_nonce_is_our_own_mistake(tmp_path: Path) -> None:
+def test_unsafe_nonce_raises_value_error(tmp_path: Path) -> None:
     """SHARE-1."""
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: "../x")
-    with pytest.raises(ValueError, match="not a safe"):
+    with pytest.raises(ValueError, match="unsafe shared-folder path"):
         share.write("a", b"x")
 
 
@@ -242,8 +252,8 @@ class TestModes:
         yield
         os.umask(before)
 
-    def mode(self, at: Path) -> str:
-        return oct(stat.S_IMODE(at.stat().st_mode))
+    def mode(self, path: Path) -> str:
+        return oct(stat.S_IMODE(path.stat().st_mode))
 
     def test_modes_do_not_depend_on_the_umask(self, rig: FolderRig) -> None:
         """SHARE-12."""
@@ -256,13 +266,13 @@ class TestModes:
         for folder in ("p", "p/core", "p/core/outbox", "p/core/outbox/feed"):
             assert int(self.mode(rig.root / folder), 8) & 0o755 == 0o755
 
-    def test_others_can_enter_what_its_founder_made(self, tmp_path: Path) -> None:
-        """SHARE-12: the root as well, or nobody else could ever join."""
+    def test_new_root_is_accessible_to_other_users(self, tmp_path: Path) -> None:
+        """SHARE-12: otherwise no other user could join the network."""
         FolderShare.create(str(tmp_path / "new"), "core", lambda: "x")
         assert int(self.mode(tmp_path / "new"), 8) & 0o755 == 0o755
 
-    def test_what_a_killed_process_left_is_opened_up(self, rig: FolderRig) -> None:
-        """SHARE-12: made, but not yet opened to others; bits of the owner's choice stay."""
+    def test_make_folder_adds_missing_permissions_to_existing_folder(self, rig: FolderRig) -> None:
+        """SHARE-12: a crash can leave a folder private. Extra bits set by the owner are kept."""
         (rig.root / "inbox").mkdir(mode=0o700)
         os.chmod(rig.root / "inbox", 0o2770)
         rig.share.make_folder("inbox")
@@ -271,9 +281,11 @@ class TestModes:
         assert self.mode(rig.root / "inbox") == "0o3777"
 
 
-def test_modes_that_cannot_be_set(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SHARE-12: "where the drive knows modes"."""
-    denied = raising(OSError(errno.EPERM, "Operation not permitted"))
+def test_write_succeeds_when_drive_rejects_chmod(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+
+    denied = make_raiser(OSError(errno.EPERM, "Operation not permitted"))
     with monkeypatch.context() as patch:
         patch.setattr(os, "fchmod", lambda fd, mode: denied())
         rig.share.make_folder("inbox", shared=True)
@@ -281,7 +293,7 @@ def test_modes_that_cannot_be_set(rig: FolderRig, monkeypatch: pytest.MonkeyPatc
     assert rig.share.read("inbox/a", 9) == b"x"
 
 
-without_posix = """
+WITHOUT_POSIX_SCRIPT = """
 import os, stat, sys
 for name in "O_NOFOLLOW O_NONBLOCK O_DIRECTORY O_CLOEXEC O_NOCTTY O_PATH fchmod".split():
     delattr(os, name)
@@ -292,20 +304,20 @@ from soma_registry.folder import FolderShare
 share = FolderShare.create(sys.argv[1], "core", lambda: "1")
 assert not share.by_descriptor
 share.make_folder("p/inbox", shared=True)
-share.place("p/inbox/a", b"message")
+share.write("p/inbox/a", b"message")
 assert share.read_many(["p/inbox/a"], 9) == [b"message"]
-assert share.entries("p/inbox", 9) == [("a", 7)]
+assert share.list_entries("p/inbox", 9) == [("a", 7)]
 share.remove("p")
-assert share.names("", 9) == []
+assert share.list_names("", 9) == []
 """
 
 
 class TestWindows:
-    """What can be tried without Windows: calls it lacks, and what it says of open files."""
+    """Windows behaviour that can be simulated elsewhere: missing calls and sharing violations."""
 
-    def test_a_system_that_lacks_what_is_posix(self, root: Path, tmp_path: Path) -> None:
-        """Imports, and keeps the contract by path."""
-        command = [sys.executable, "-c", without_posix, str(tmp_path / "share")]
+    def test_share_works_without_posix_only_apis(self, root: Path, tmp_path: Path) -> None:
+
+        command = [sys.executable, "-c", WITHOUT_POSIX_SCRIPT, str(tmp_path / "share")]
         subprocess.run(command, cwd=root, check=True, timeout=60)
 
     @pytest.fixture
@@ -315,11 +327,13 @@ class TestWindows:
         rig.folder._sleep = pauses.append
         return pauses
 
-    def in_use(self, winerror: int, times: float, real: Callable[..., Any]) -> Callable[..., Any]:
-        left = itertools.count()
+    def fail_as_in_use(
+        self, winerror: int, times: float, real: Callable[..., Any]
+    ) -> Callable[..., Any]:
+        calls = itertools.count()
 
         def wrapped(*args: Any, **kwargs: Any) -> Any:
-            if next(left) >= times:
+            if next(calls) >= times:
                 return real(*args, **kwargs)
             error = PermissionError(errno.EACCES, "in use")
             error.winerror = winerror  # type: ignore[attr-defined]
@@ -327,7 +341,7 @@ class TestWindows:
 
         return wrapped
 
-    def test_neither_folders_nor_modes_can_be_opened(
+    def test_share_works_without_directory_descriptors_or_fchmod(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-9, SHARE-14."""
@@ -341,34 +355,34 @@ class TestWindows:
         assert rig.share.list_names("", 9) == ["f"]
         assert pauses == []
 
-    def test_open_files_are_waited_for(
+    def test_sharing_violation_is_retried(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-18: a reader that has the file open is done in a moment."""
+        """SHARE-18: a reader holds the file open only briefly."""
         with monkeypatch.context() as patch:
-            patch.setattr(os, "replace", self.in_use(5, 2, os.replace))
+            patch.setattr(os, "replace", self.fail_as_in_use(5, 2, os.replace))
             rig.share.write("f/a", b"new")
         assert rig.share.read("f/a", 9) == b"new"
         assert len(pauses) == 2
         with monkeypatch.context() as patch:
-            patch.setattr(os, "open", self.in_use(32, 1, os.open))
+            patch.setattr(os, "open", self.fail_as_in_use(32, 1, os.open))
             assert rig.share.read_many(["f/a"], 9) == [b"new"]
         with monkeypatch.context() as patch:
-            patch.setattr(os, "unlink", self.in_use(33, 1, os.unlink))
+            patch.setattr(os, "unlink", self.fail_as_in_use(33, 1, os.unlink))
             rig.share.remove("f/a")
         assert rig.share.list_names("f", 9) == []
 
     @pytest.mark.parametrize("code", [errno.EACCES, errno.EBUSY])
-    def test_so_are_those_of_a_windows_drive(
+    def test_sharing_violation_on_mounted_windows_drive_is_retried(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch, code: int
     ) -> None:
-        """SHARE-18: a client that is no Windows has no better word for it."""
+        """SHARE-18: clients on other systems report it as EACCES or EBUSY."""
 
         def in_use(times: int, real: Callable[..., Any]) -> Callable[..., Any]:
-            left = itertools.count()
+            calls = itertools.count()
 
             def wrapped(*args: Any, **kwargs: Any) -> Any:
-                if next(left) >= times:
+                if next(calls) >= times:
                     return real(*args, **kwargs)
                 raise OSError(code, os.strerror(code))
 
@@ -387,7 +401,7 @@ class TestWindows:
     @pytest.mark.parametrize(
         ("winerror", "error"), [(5, ShareDeniedError), (32, ShareUnavailableError)]
     )
-    def test_but_not_for_ever(
+    def test_sharing_violation_retries_are_bounded(
         self,
         rig: FolderRig,
         pauses: list[float],
@@ -395,11 +409,11 @@ class TestWindows:
         winerror: int,
         error: type[ShareError],
     ) -> None:
-        """SHARE-9, SHARE-18: then the next tick; 5 may as well be a lack of permission."""
+        """SHARE-9, SHARE-18: Windows error 5 may also mean a real lack of permission."""
         with monkeypatch.context() as patch:
             for call in ("replace", "unlink"):
                 real = getattr(os, call)
-                patch.setattr(os, call, self.in_use(winerror, float("inf"), real))
+                patch.setattr(os, call, self.fail_as_in_use(winerror, float("inf"), real))
             with pytest.raises(error):
                 rig.share.write("f/a", b"new")
             with pytest.raises(error):
@@ -409,46 +423,46 @@ class TestWindows:
         assert rig.share.read("f/a", 99) == b"old content"
         assert rig.share.list_names("f", 9) == ["a"]
 
-    def test_place_onto_a_folder(
+    def test_write_onto_folder_raises_special_file_error(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-11: Windows calls it denied."""
+        """SHARE-11: Windows reports this case as access denied."""
         rig.share.make_folder("f/folder")
-        monkeypatch.setattr(os, "replace", self.in_use(5, float("inf"), os.replace))
+        monkeypatch.setattr(os, "replace", self.fail_as_in_use(5, float("inf"), os.replace))
         with pytest.raises(SpecialFileError):
             rig.share.write("f/folder", b"x")
 
-    def test_a_file_replaced_while_it_is_opened(
+    def test_read_retries_when_file_changes_between_lstat_and_open(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-2: by path, what was looked at must be what was opened."""
+        """SHARE-2: when accessing by path, the opened file must be the one that was checked."""
         other = os.stat(rig.target)
-        real = os.lstat
-        looks = itertools.count()
+        real_lstat = os.lstat
+        lstat_calls = itertools.count()
 
         def lstat(path: Any, **kwargs: Any) -> os.stat_result:
-            is_first = str(path).endswith("f/a") and next(looks) == 0
-            return other if is_first else real(path, **kwargs)
+            is_first = str(path).endswith("f/a") and next(lstat_calls) == 0
+            return other if is_first else real_lstat(path, **kwargs)
 
         monkeypatch.setattr(os, "lstat", lstat)
         assert rig.share.read("f/a", 99) == b"old content"
-        looks = itertools.count()
+        lstat_calls = itertools.count()
         assert rig.share.read_many(["f/a"], 99) == [b"old content"]
 
 
 @pytest.mark.parametrize("many", [False, True])
 @pytest.mark.parametrize("failures", [1, 9])
-def test_a_stale_handle_is_tried_once_more(
+def test_stale_nfs_handle_is_retried_a_few_times(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, many: bool, failures: int
 ) -> None:
-    """SHARE-18: NFS after a replace; a few looks without a pause, then the next tick."""
-    real = os.read
-    done = itertools.count(1)
+    """SHARE-18: NFS returns ESTALE after a file was replaced."""
+    real_read = os.read
+    attempts = itertools.count(1)
 
     def read(fd: int, count: int) -> bytes:
-        if next(done) <= failures:
+        if next(attempts) <= failures:
             raise OSError(errno.ESTALE, os.strerror(errno.ESTALE))
-        return real(fd, count)
+        return real_read(fd, count)
 
     monkeypatch.setattr(os, "read", read)
     if many:
@@ -463,4 +477,4 @@ def test_a_stale_handle_is_tried_once_more(
         assert answer == b"old content"
     else:
         assert isinstance(answer, ShareUnavailableError)
-    assert next(done) <= 4
+    assert next(attempts) <= 4

@@ -1,4 +1,4 @@
-"""The port's promises, one by one, for every adapter. Rule ids: registry/soma_registry/interface.py."""
+"""The contract of `Share`, tested on every backend. Rule ids are in `soma_registry.interface`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from soma_protocol.errors import (
 from soma_registry.interface import MAX_NAME_CHARS, MAX_PATH_CHARS, Entry, Share, content_digest
 from tests.contract.rigs import Rig
 
-bad_paths = [
+UNSAFE_PATHS = [
     *(
         "/a",
         "a/",
@@ -36,24 +36,24 @@ bad_paths = [
     *("ä", "dot.", "a/dot./b", "..a", "con", "NUL.json", "a/com1/b", "lpt9.x", "a" * 200),
     "/".join(["a" * 60] * 5),
 ]
-good_paths = ["a", "A-b_c.d", "console", "a.con", "com", "cot1", ".stignore", "-", "_", "a..b", "1"]
+SAFE_PATHS = ["a", "A-b_c.d", "console", "a.con", "com", "cot1", ".stignore", "-", "_", "a..b", "1"]
 
 Operation = Callable[[Share, str], object]
-on_files: dict[str, Operation] = {
+FILE_OPERATIONS: dict[str, Operation] = {
     "read": lambda share, path: share.read(path, 9),
     "read_many": lambda share, path: raise_first(share.read_many([path], 9)),
-    "read_part": lambda share, path: share.read_range(path, 0, 9),
-    "place": lambda share, path: share.write(path, b"x"),
-    "place_file": lambda share, path: share.write_chunks(path, [b"x", b"y"]),
+    "read_range": lambda share, path: share.read_range(path, 0, 9),
+    "write": lambda share, path: share.write(path, b"x"),
+    "write_chunks": lambda share, path: share.write_chunks(path, [b"x", b"y"]),
     "remove": lambda share, path: share.remove(path),
 }
-on_folders: dict[str, Operation] = {
-    "entries": lambda share, path: share.list_entries(path, 9),
-    "names": lambda share, path: share.list_names(path, 9),
-    "clear": lambda share, path: share.remove_many(path, ["x"]),
+FOLDER_OPERATIONS: dict[str, Operation] = {
+    "list_entries": lambda share, path: share.list_entries(path, 9),
+    "list_names": lambda share, path: share.list_names(path, 9),
+    "remove_many": lambda share, path: share.remove_many(path, ["x"]),
     "make_folder": lambda share, path: share.make_folder(path),
 }
-every_operation = {**on_files, **on_folders}
+ALL_OPERATIONS = {**FILE_OPERATIONS, **FOLDER_OPERATIONS}
 
 
 def raise_first(results: list[bytes | ShareError | None]) -> bytes | None:
@@ -62,29 +62,29 @@ def raise_first(results: list[bytes | ShareError | None]) -> bytes | None:
     return results[0]
 
 
-def operations(table: dict[str, Operation]) -> pytest.MarkDecorator:
+def parametrize_operations(table: dict[str, Operation]) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("operate", table.values(), ids=table.keys())
 
 
 class TestPaths:
-    @operations(every_operation)
-    def test_an_unsafe_path_is_our_own_mistake(self, share: Share, operate: Operation) -> None:
+    @parametrize_operations(ALL_OPERATIONS)
+    def test_unsafe_path_raises_value_error(self, share: Share, operate: Operation) -> None:
         """SHARE-1."""
-        for path in bad_paths:
-            with pytest.raises(ValueError, match="not a safe path"):
+        for path in UNSAFE_PATHS:
+            with pytest.raises(ValueError, match="unsafe shared-folder path"):
                 operate(share, path)
         assert share.list_names("", 99) == []
 
-    @operations({**on_files, "make_folder": on_folders["make_folder"]})
-    def test_the_root_is_no_path_but_for_listings(self, share: Share, operate: Operation) -> None:
+    @parametrize_operations({**FILE_OPERATIONS, "make_folder": FOLDER_OPERATIONS["make_folder"]})
+    def test_empty_path_is_valid_only_for_listings(self, share: Share, operate: Operation) -> None:
         """SHARE-1."""
-        with pytest.raises(ValueError, match="not a safe path"):
+        with pytest.raises(ValueError, match="unsafe shared-folder path"):
             operate(share, "")
         assert share.list_entries("", 9) == []
 
-    def test_safe_paths_are_taken(self, share: Share) -> None:
+    def test_safe_paths_are_accepted(self, share: Share) -> None:
         """SHARE-1."""
-        for path in [*good_paths, "a" * MAX_NAME_CHARS]:
+        for path in [*SAFE_PATHS, "a" * MAX_NAME_CHARS]:
             share.write(path, path.encode())
             assert share.read(path, 200) == path.encode()
             share.remove(path)
@@ -93,17 +93,21 @@ class TestPaths:
         share.make_folder(deep)
         assert share.list_names(deep, 9) == []
 
-    @operations(every_operation)
-    def test_no_special_file_is_followed_on_the_way(self, rig: Rig, operate: Operation) -> None:
+    @parametrize_operations(ALL_OPERATIONS)
+    def test_special_file_as_parent_folder_is_not_followed(
+        self, rig: Rig, operate: Operation
+    ) -> None:
         """SHARE-2, SHARE-16."""
-        for name in ("one", "two", "three", "four"):  # one of each kind that the rig can make
+        for name in ("one", "two", "three", "four"):  # The rig cycles through four kinds.
             rig.put_special(name)
             for path in (f"{name}/x", f"{name}/x/y"):
                 with pytest.raises(SpecialFileError, match=name):
                     operate(rig.share, path)
 
-    @operations(every_operation)
-    def test_a_file_on_the_way_is_no_folder(self, share: Share, operate: Operation) -> None:
+    @parametrize_operations(ALL_OPERATIONS)
+    def test_file_as_parent_folder_raises_special_file_error(
+        self, share: Share, operate: Operation
+    ) -> None:
         """SHARE-16."""
         share.write("file", b"x")
         with pytest.raises(SpecialFileError):
@@ -111,7 +115,7 @@ class TestPaths:
 
 
 class TestListings:
-    def test_names_are_sorted_and_capped_to_the_smallest(self, share: Share) -> None:
+    def test_listing_returns_first_names_in_sorted_order(self, share: Share) -> None:
         """SHARE-3."""
         share.make_folder("f")
         for name in ("b", "a10", "a9", "B", "_", "a"):
@@ -122,24 +126,26 @@ class TestListings:
         assert share.list_names("f", 0) == []
         assert share.list_entries("f", 0) == []
 
-    def test_who_lists_says_what_comes_first(self, share: Share) -> None:
-        """SHARE-3: and what is left out; each name is asked for once, before it is counted."""
+    def test_rank_function_orders_and_filters_listing(self, share: Share) -> None:
+        """SHARE-3: each name is ranked once, before the limit applies."""
         share.make_folder("f")
         for name in ("b", "a10", "a9", "x1", "c"):
             share.write(f"f/{name}", b"x")
-        asked: list[str] = []
+        ranked: list[str] = []
 
         def rank(name: str) -> tuple[bool, int] | None:
-            asked.append(name)
+            ranked.append(name)
             return None if name == "c" else (name[0] != "x", int(name[1:] or 0))
 
         assert share.list_names("f", 3, rank) == ["x1", "b", "a9"]
-        assert sorted(asked) == ["a10", "a9", "b", "c", "x1"]
+        assert sorted(ranked) == ["a10", "a9", "b", "c", "x1"]
         assert share.list_entries("f", 2, rank) == [Entry("x1", 1), Entry("b", 1)]
         assert share.list_names("f", 9, lambda name: None) == []
         assert share.list_entries("f", 9, lambda name: "same") == share.list_entries("f", 9)
 
-    def test_hidden_and_unsafe_names_are_left_out_uncounted(self, rig: Rig) -> None:
+    def test_hidden_and_unsafe_names_are_omitted_and_do_not_count_toward_limit(
+        self, rig: Rig
+    ) -> None:
         """SHARE-3."""
         rig.share.make_folder("f")
         rig.put_unlisted("f")
@@ -147,17 +153,17 @@ class TestListings:
         assert rig.share.list_names("f", 1) == ["z"]
         assert rig.share.list_entries("f", 1) == [Entry("z", 1)]
 
-    def test_who_lists_can_count_what_no_listing_shows(self, rig: Rig) -> None:
-        """SHARE-3: he is asked for those names, too, and they are left out whatever he says."""
+    def test_rank_function_sees_unsafe_names_but_cannot_include_them(self, rig: Rig) -> None:
+
         rig.share.make_folder("f")
         rig.put_unlisted("f")
         rig.share.write("f/z", b"x")
         for listing in (rig.share.list_names, rig.share.list_entries):
-            asked: list[str] = []
-            found = listing("f", 9, lambda name, asked=asked: asked.append(name) or name)  # type: ignore[misc]
-            assert len(found) == 1
-            assert len(asked) == len(set(asked)) > 5
-            assert {"z", ".core.1f", "a b"} < set(asked)
+            ranked: list[str] = []
+            listed = listing("f", 9, lambda name, ranked=ranked: ranked.append(name) or name)  # type: ignore[misc]
+            assert len(listed) == 1
+            assert len(ranked) == len(set(ranked)) > 5
+            assert {"z", ".core.1f", "a b"} < set(ranked)
 
     def test_only_regular_files_have_a_size(self, rig: Rig) -> None:
         """SHARE-4."""
@@ -169,7 +175,7 @@ class TestListings:
         assert rig.share.list_entries("", 9) == expected
         assert rig.share.list_names("", 9) == [name for name, _ in expected]
 
-    def test_what_is_no_folder_cannot_be_listed(self, rig: Rig) -> None:
+    def test_listing_non_folder_raises(self, rig: Rig) -> None:
         """SHARE-15, SHARE-16."""
         rig.share.write("file", b"x")
         rig.put_special("special")
@@ -183,12 +189,12 @@ class TestListings:
 
 class TestReading:
     @pytest.mark.parametrize("data", [b"", b"\0", b"\r\n\x1a", bytes(range(256)) * 9000])
-    def test_what_was_placed_is_read(self, share: Share, data: bytes) -> None:
+    def test_read_returns_written_bytes(self, share: Share, data: bytes) -> None:
         """SHARE-5."""
         share.write("a", data)
         assert share.read("a", len(data)) == data
 
-    def test_only_regular_files_are_read(self, rig: Rig) -> None:
+    def test_read_rejects_folders_and_special_files(self, rig: Rig) -> None:
         """SHARE-2, SHARE-6, SHARE-16."""
         rig.share.make_folder("folder")
         for name in ("one", "two", "three", "four"):
@@ -197,21 +203,21 @@ class TestReading:
             with pytest.raises(SpecialFileError, match=name):
                 rig.share.read(name, 9)
 
-    def test_the_limit_is_the_last_size_that_is_read(self, share: Share) -> None:
+    def test_read_limit_is_inclusive(self, share: Share) -> None:
         """SHARE-7."""
         share.write("a", b"12345")
         assert share.read("a", 5) == b"12345"
-        with pytest.raises(OversizedError, match="more than 4 bytes"):
+        with pytest.raises(OversizedError, match="larger than 4 bytes"):
             share.read("a", 4)
 
-    def test_missing_is_missing_at_every_depth(self, share: Share) -> None:
+    def test_missing_file_or_parent_raises_missing_error(self, share: Share) -> None:
         """SHARE-15."""
         share.make_folder("f")
         for path in ("a", "f/a", "g/a", "g/h/a"):
             with pytest.raises(MissingError, match=path):
                 share.read(path, 9)
 
-    def test_many_are_answered_in_order_with_errors_in_place(self, rig: Rig) -> None:
+    def test_read_many_returns_results_and_errors_in_request_order(self, rig: Rig) -> None:
         """SHARE-8."""
         share = rig.share
         share.make_folder("p/b/c")
@@ -242,7 +248,7 @@ class TestReading:
         ]
         assert share.read_many([], 9) == []
 
-    def test_what_is_known_by_its_digest_is_no_news(self, share: Share) -> None:
+    def test_read_many_returns_none_for_unchanged_digest(self, share: Share) -> None:
         """SHARE-8."""
         share.write("same", b"same content")
         share.write("new", b"new content")
@@ -255,23 +261,23 @@ class TestReading:
         assert results[3:] == [b"same content"] * 2
         assert isinstance(share.read_many(["same"], 11, [same])[0], OversizedError)
 
-    def test_known_has_one_for_each_path(self, share: Share) -> None:
+    def test_read_many_requires_one_digest_per_path(self, share: Share) -> None:
         """SHARE-8."""
         with pytest.raises(ValueError, match=r"shorter|longer"):
             share.read_many(["a", "b"], 9, [None])
         with pytest.raises(ValueError, match=r"shorter|longer"):
             share.read_many(["a"], 9, [])
 
-    def test_parts_of_a_file_are_read(self, share: Share) -> None:
-        """SHARE-21: from anywhere, fewer only at the end, none beyond it."""
+    def test_read_range_returns_slice_truncated_at_end_of_file(self, share: Share) -> None:
+
         share.write("a", b"0123456789")
-        parts = [share.read_range("a", at, 4) for at in (0, 4, 8, 10, 99)]
+        parts = [share.read_range("a", offset, 4) for offset in (0, 4, 8, 10, 99)]
         assert parts == [b"0123", b"4567", b"89", b"", b""]
         assert share.read_range("a", 2, 0) == b""
         with pytest.raises(MissingError, match="no/such"):
             share.read_range("no/such", 0, 4)
 
-    def test_only_parts_of_regular_files_are_read(self, rig: Rig) -> None:
+    def test_read_range_rejects_folders_and_special_files(self, rig: Rig) -> None:
         """SHARE-21, SHARE-2, SHARE-6."""
         rig.share.make_folder("folder")
         for name in ("one", "two", "three", "four"):
@@ -282,12 +288,12 @@ class TestReading:
 
 
 class TestWriting:
-    def test_a_file_is_placed_in_parts(self, rig: Rig) -> None:
-        """SHARE-20: as `place` does it."""
+    def test_write_chunks_behaves_like_write(self, rig: Rig) -> None:
+
         share = rig.share
         share.write_chunks("a", [])
         assert share.read("a", 9) == b""
-        share.write_chunks("a", (bytes([n]) * 3 for n in range(65, 68)))
+        share.write_chunks("a", (bytes([byte]) * 3 for byte in range(65, 68)))
         assert share.read("a", 9) == b"AAABBBCCC"
         rig.put_special("special")
         share.write_chunks("special", [b"mine"])
@@ -299,8 +305,8 @@ class TestWriting:
             share.write_chunks("no/such", [b"x"])
         assert share.list_names("", 9) == ["a", "f", "special"]
 
-    def test_parts_that_fail_change_nothing(self, share: Share) -> None:
-        """SHARE-20: what they raise comes through, and no temporary stays."""
+    def test_failing_chunk_iterator_propagates_and_changes_nothing(self, share: Share) -> None:
+
         share.write("a", b"old")
 
         def failing() -> Iterator[bytes]:
@@ -315,28 +321,28 @@ class TestWriting:
             share.write_chunks("f/new", failing())
         share.remove("f")
 
-    def test_place_creates_and_replaces(self, share: Share) -> None:
+    def test_write_creates_and_replaces_file(self, share: Share) -> None:
         """SHARE-9."""
         share.write("a", b"a longer first content")
         share.write("a", b"second")
         assert share.read("a", 99) == b"second"
         assert share.list_names("", 9) == ["a"]
 
-    def test_place_never_makes_a_folder(self, share: Share) -> None:
+    def test_write_does_not_create_parent_folders(self, share: Share) -> None:
         """SHARE-15."""
         for path in ("f/a", "f/g/a"):
             with pytest.raises(MissingError, match=path):
                 share.write(path, b"x")
         assert share.list_names("", 9) == []
 
-    def test_place_replaces_special_files(self, rig: Rig) -> None:
+    def test_write_replaces_special_files(self, rig: Rig) -> None:
         """SHARE-11."""
         for name in ("one", "two", "three", "four"):
             rig.put_special(name)
             rig.share.write(name, b"mine")
             assert rig.share.read(name, 9) == b"mine"
 
-    def test_place_onto_a_folder_fails_and_leaves_it(self, share: Share) -> None:
+    def test_write_onto_folder_fails_and_keeps_folder(self, share: Share) -> None:
         """SHARE-11."""
         share.make_folder("f")
         share.make_folder("g/h")
@@ -346,7 +352,7 @@ class TestWriting:
         assert share.list_names("", 9) == ["f", "g"]
         assert share.list_names("g", 9) == ["h"]
 
-    def test_remove_takes_away_whatever_stands_there(self, rig: Rig) -> None:
+    def test_remove_deletes_files_folders_and_special_files(self, rig: Rig) -> None:
         """SHARE-13."""
         share = rig.share
         share.write("file", b"x")
@@ -363,38 +369,40 @@ class TestWriting:
         with pytest.raises(MissingError):
             share.remove("file")
 
-    def test_clear_takes_away_what_no_path_can_name(self, rig: Rig) -> None:
-        """SHARE-19: by the names that a listing's rank was told."""
+    def test_remove_many_deletes_hidden_and_unsafe_names(self, rig: Rig) -> None:
+        """SHARE-19: the caller learns these names through the listing's rank function."""
         share = rig.share
-        told = list[str]()
+        all_names = list[str]()
         share.make_folder("f/full/deep")
         rig.put_unlisted("f")
         rig.put_unlisted("f/full")
         rig.put_special("f/special")
         for path in ("f/kept", "neighbour"):
             share.write(path, b"x")
-        share.list_names("f", 1, told.append)
-        told.remove("kept")
-        assert share.remove_many("f", ["missing", *told, *told]) == len(told)
-        left = list[str]()
-        share.list_names("f", 1, left.append)
-        assert left == ["kept"]
+        share.list_names("f", 1, all_names.append)
+        all_names.remove("kept")
+        assert share.remove_many("f", ["missing", *all_names, *all_names]) == len(all_names)
+        remaining = list[str]()
+        share.list_names("f", 1, remaining.append)
+        assert remaining == ["kept"]
         assert share.read("neighbour", 9) == b"x"
         assert share.remove_many("f", []) == 0
         with pytest.raises(MissingError):
             share.remove_many("g", ["x"])
 
     @pytest.mark.parametrize("name", ["", ".", "..", "../neighbour", "a/b", "/", "a\0b"])
-    def test_clear_leaves_its_folder_never(self, share: Share, name: str) -> None:
-        """SHARE-19: and nothing is gone before that is seen."""
+    def test_remove_many_rejects_escaping_name_before_deleting_anything(
+        self, share: Share, name: str
+    ) -> None:
+
         for path in ("f/a/b", "f/c", "neighbour"):
             share.make_folder(path.rpartition("/")[0] or "f")
             share.write(path, b"x")
-        with pytest.raises(ValueError, match="not a name"):
+        with pytest.raises(ValueError, match="not a single file name"):
             share.remove_many("f", ["c", name])
         assert share.read("f/c", 9) == share.read("f/a/b", 9) == share.read("neighbour", 9) == b"x"
 
-    def test_make_folder_makes_parents_and_may_be_repeated(self, share: Share) -> None:
+    def test_make_folder_creates_parents_and_is_idempotent(self, share: Share) -> None:
         """SHARE-14."""
         share.make_folder("a/b/c")
         share.write("a/b/c/x", b"x")
@@ -402,7 +410,7 @@ class TestWriting:
         share.make_folder("a")
         assert share.read("a/b/c/x", 9) == b"x"
 
-    def test_make_folder_replaces_nothing(self, rig: Rig) -> None:
+    def test_make_folder_does_not_replace_files(self, rig: Rig) -> None:
         """SHARE-16."""
         rig.share.write("file", b"x")
         rig.put_special("special")
@@ -413,8 +421,8 @@ class TestWriting:
 
 
 class TestRoot:
-    @operations(every_operation)
-    def test_a_root_that_is_gone_is_unavailable_and_stays_gone(
+    @parametrize_operations(ALL_OPERATIONS)
+    def test_missing_root_is_unavailable_and_not_recreated(
         self, rig: Rig, operate: Operation
     ) -> None:
         """SHARE-17."""

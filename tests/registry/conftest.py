@@ -1,4 +1,4 @@
-"""A share with the folders of two peers."""
+"""Fixtures for a share that holds the folders of two peers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from soma_registry.memory import MemoryShare
 
 
 def populate_share(share: Share) -> None:
-    """A marker, the common folders, and those of core and scout."""
+    """Create a marker, the network's folders and the folders of core and scout."""
     steward_documents.create_network_folders(share)
     share.write(layout.MARKER, b"{}")
     for name in ("core", "scout"):
@@ -22,7 +22,7 @@ def populate_share(share: Share) -> None:
 
 @pytest.fixture
 def share() -> MemoryShare:
-    """In memory."""
+    """Return a populated in-memory share."""
     share = MemoryShare()
     populate_share(share)
     return share
@@ -30,7 +30,7 @@ def share() -> MemoryShare:
 
 @pytest.fixture
 def folder(tmp_path: Path) -> FolderShare:
-    """A real folder; `tmp_path` is its root."""
+    """Return a populated folder share whose root is `tmp_path`."""
     numbers = iter(range(10**6))
     share = FolderShare(str(tmp_path), "core", lambda: str(next(numbers)))
     populate_share(share)

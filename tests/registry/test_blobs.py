@@ -1,4 +1,4 @@
-"""Attachments on the share, below their author's own folder."""
+"""Attachment blobs, which are stored in their author's folder."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ B = "b" * 64
 C = "c" * 64
 
 
-def test_what_is_offered_is_listed_with_its_size(share: MemoryShare) -> None:
-    """LAYOUT-1, ATT-3: the folder is made when it is first needed."""
+def test_published_blob_is_listed_with_size_until_removed(share: MemoryShare) -> None:
+    """LAYOUT-1, ATT-3."""
     assert blobs.get_blob_sizes(share, "core", {A}) == {}
     assert blobs.scan_own_blobs(share, "core") == {}
     for name, data in ((A, b"one"), (B, b"")):
@@ -27,8 +27,8 @@ def test_what_is_offered_is_listed_with_its_size(share: MemoryShare) -> None:
     assert blobs.scan_own_blobs(share, "core") == {B: 0}
 
 
-def test_the_owner_makes_way(share: MemoryShare) -> None:
-    """LAYOUT-7: a file where the folder belongs, a folder where a file belongs."""
+def test_owner_removes_obstacles_to_its_blobs(share: MemoryShare) -> None:
+    """LAYOUT-7."""
     share.write("peers/core/blobs", b"in the way")
     assert blobs.get_blob_sizes(share, "core", {A}) == {}
     assert blobs.scan_own_blobs(share, "core") == {}
@@ -39,8 +39,8 @@ def test_the_owner_makes_way(share: MemoryShare) -> None:
     assert blobs.scan_own_blobs(share, "core") == {A: 4}
 
 
-def test_other_names_are_cleared_away(share: MemoryShare) -> None:
-    """ATT-8: nobody reads them, and nothing else would remove them."""
+def test_scan_removes_files_that_are_not_blobs(share: MemoryShare) -> None:
+    """ATT-8."""
     share.make_folder("peers/core/blobs")
     for name in ("README", "A" * 64, "a" * 63, f"{A}.part"):
         share.write(f"peers/core/blobs/{name}", b"junk")
@@ -50,13 +50,13 @@ def test_other_names_are_cleared_away(share: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize("name", ["a" * 63, "a" * 65, "A" * 64, "g" * 64, f"{A}\n", ""])
-def test_names_are_exactly_of_the_form(name: str) -> None:
+def test_blob_name_must_be_lowercase_sha256(name: str) -> None:
     """LAYOUT-2."""
     assert not layout.is_blob_file(name)
     assert layout.is_blob_file(A)
 
 
-def test_what_is_gone_is_no_error_when_it_goes(share: MemoryShare) -> None:
+def test_removing_missing_blob_succeeds(share: MemoryShare) -> None:
     with pytest.raises(MissingError):
         share.read_range(blobs.blob_path("core", A), 0, 1)
     blobs.remove_blob(share, "core", A)

@@ -1,4 +1,4 @@
-"""Inboxes: messages by name, whatever else lies there."""
+"""Delivering, listing and reading pages in inboxes that may also hold junk."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ TEN = PageName("core", "abcdefg2", 10)
 OTHER = PageName("ada", "zzzzzzz7", 3)
 
 
-def test_a_delivered_message_is_found_and_fetched(share: MemoryShare) -> None:
-    """LAYOUT-1: under the name of its author, epoch and seq; twice is once."""
+def test_delivery_is_idempotent_and_page_can_be_read(share: MemoryShare) -> None:
+    """LAYOUT-1."""
     for _ in range(2):
         inbox.deliver_page(share, "scout", ONE, b"one")
     assert inbox.list_inbox(share, "scout") == ([ONE], 0, 0)
@@ -26,15 +26,15 @@ def test_a_delivered_message_is_found_and_fetched(share: MemoryShare) -> None:
     assert share.read("peers/scout/inbox/core.abcdefg2.1.page", 3) == b"one"
 
 
-def test_messages_are_sorted_by_author_epoch_and_number(share: MemoryShare) -> None:
-    """LAYOUT-6: numbers, not as text."""
+def test_pages_are_sorted_by_author_epoch_and_numeric_seq(share: MemoryShare) -> None:
+    """LAYOUT-6."""
     for page in (TEN, ONE, OTHER, PageName("core", "abcdefg2", 2)):
         inbox.deliver_page(share, "scout", page, b"x")
     assert inbox.list_inbox(share, "scout")[0] == [OTHER, ONE, PageName("core", "abcdefg2", 2), TEN]
 
 
-def test_junk_is_left_alone_while_there_is_room(share: MemoryShare) -> None:
-    """LAYOUT-2: it is nobody's, and nobody's business."""
+def test_listing_counts_junk_without_removing_it(share: MemoryShare) -> None:
+    """LAYOUT-2."""
     inbox.deliver_page(share, "scout", ONE, b"x")
     share.write("peers/scout/inbox/core.abcdefg2.1.page.bak", b"x")
     share.write("peers/scout/inbox/readme.txt", b"x")
@@ -43,8 +43,8 @@ def test_junk_is_left_alone_while_there_is_room(share: MemoryShare) -> None:
     assert share.read("peers/scout/inbox/readme.txt", 1) == b"x"
 
 
-def test_what_stands_at_a_message_s_name(share: MemoryShare) -> None:
-    """PAGE-13: a folder has no size, is no message, and can be discarded."""
+def test_folder_at_page_name_is_unreadable_but_removable(share: MemoryShare) -> None:
+    """PAGE-13."""
     share.make_folder("peers/scout/inbox/core.abcdefg2.1.page/inside")
     inbox.deliver_page(share, "scout", TEN, b"12345")
     inbox.deliver_page(share, "scout", OTHER, b"123")
@@ -58,8 +58,8 @@ def test_what_stands_at_a_message_s_name(share: MemoryShare) -> None:
         inbox.remove_page(share, "scout", ONE)
 
 
-def test_a_message_is_as_large_as_a_page_and_no_larger(share: MemoryShare) -> None:
-    """PAGE-13: what is larger is never read."""
+def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
+    """PAGE-13."""
     inbox.deliver_page(share, "scout", ONE, b"x" * limits.page_bytes_max)
     assert len(inbox.read_page(share, "scout", ONE)) == limits.page_bytes_max
     inbox.deliver_page(share, "scout", ONE, b"x" * (limits.page_bytes_max + 1))
@@ -67,43 +67,43 @@ def test_a_message_is_as_large_as_a_page_and_no_larger(share: MemoryShare) -> No
         inbox.read_page(share, "scout", ONE)
 
 
-def test_messages_that_fill_an_inbox_are_no_junk(
+def test_pages_beyond_tick_limit_are_deferred_not_removed(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8: a crowd of messages is said, and not touched."""
-    monkeypatch.setattr(inbox, "messages_max", 2)
+    """LAYOUT-8."""
+    monkeypatch.setattr(inbox, "MAX_PAGES_PER_TICK", 2)
     for seq in (1, 2, 10):
         inbox.deliver_page(share, "scout", PageName("core", "abcdefg2", seq), b"x")
-    found = inbox.list_inbox(share, "scout")
-    assert [page.seq for page in found.pages] == [1, 2], "by number, not by text"
-    assert (found.deferred_count, found.junk_count) == (1, 0)
+    listing = inbox.list_inbox(share, "scout")
+    assert [page.seq for page in listing.pages] == [1, 2], "pages must be sorted numerically"
+    assert (listing.deferred_count, listing.junk_count) == (1, 0)
     assert len(share.list_names(layout.inbox_folder("scout"), 99)) == 3
 
 
-def test_messages_that_are_awaited_come_first(
+def test_expected_pages_are_listed_before_a_flood(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8: also where a flood of well-formed names is larger than what a tick reads."""
-    monkeypatch.setattr(inbox, "messages_max", 2)
+    """LAYOUT-8."""
+    monkeypatch.setattr(inbox, "MAX_PAGES_PER_TICK", 2)
     for seq in (1, 2, 3, 9):
         inbox.deliver_page(share, "scout", PageName("ada", "abcdefg2", seq), b"x")
     inbox.deliver_page(share, "scout", ONE, b"x")
-    found = inbox.list_inbox(share, "scout", lambda page: page.author == "core")
-    assert found == ([ONE, PageName("ada", "abcdefg2", 1)], 3, 0)
+    listing = inbox.list_inbox(share, "scout", lambda page: page.author == "core")
+    assert listing == ([ONE, PageName("ada", "abcdefg2", 1)], 3, 0)
 
 
-def test_messages_are_found_by_listing(share: MemoryShare) -> None:
-    """LAYOUT-6: nobody is asked for a name that was not listed."""
-    watched = FaultyShare(share)
-    inbox.list_inbox(watched, "scout")
-    inbox.list_author_pages(watched, "scout", "core")
-    assert {call.op for call in watched.calls} == {"names", "entries"}
+def test_pages_are_found_by_listing_only(share: MemoryShare) -> None:
+    """LAYOUT-6."""
+    recorder = FaultyShare(share)
+    inbox.list_inbox(recorder, "scout")
+    inbox.list_author_pages(recorder, "scout", "core")
+    assert {call.op for call in recorder.calls} == {"names", "entries"}
 
 
-def test_delivering_writes_one_file_that_bears_the_author_s_name(share: MemoryShare) -> None:
-    """LAYOUT-4: in the inbox of another, and nothing besides."""
-    watched = FaultyShare(share)
-    inbox.deliver_page(watched, "scout", ONE, b"x")
-    assert [(call.op, call.path) for call in watched.calls] == [
+def test_delivery_writes_only_one_file_named_after_author(share: MemoryShare) -> None:
+    """LAYOUT-4."""
+    recorder = FaultyShare(share)
+    inbox.deliver_page(recorder, "scout", ONE, b"x")
+    assert [(call.op, call.path) for call in recorder.calls] == [
         ("place", "peers/scout/inbox/core.abcdefg2.1.page")
     ]

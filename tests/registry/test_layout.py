@@ -1,4 +1,4 @@
-"""Names on the share: what is written is what is recognised, and nothing else is."""
+"""File names on the share: generated names parse, and no others do."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from soma_registry.interface import check_path
 from soma_registry.layout import PageName
 from tests.support.strategies import base32, clusters, hashes, names, seqs
 
-LETTER = PageName("core", "abcdefg2", 17)
+PAGE_NAME = PageName("core", "abcdefg2", 17)
 
 
-def test_where_everything_stands() -> None:
-    """LAYOUT-1: the tree of SPEC.md, by name."""
+def test_paths_match_specification() -> None:
+    """LAYOUT-1."""
     digest = "0123456789abcdef" * 4
     assert layout.MARKER == "NETWORK.json"
     assert layout.document_path("soma/root/1", 1, digest) == "charter/1.root.01234567.json"
@@ -31,13 +31,13 @@ def test_where_everything_stands() -> None:
     assert layout.mail_folder("core", "scout") == "peers/core/outbox/mail/scout"
     assert layout.receipts_folder("core", "lab.eu") == "peers/core/receipts/lab.eu"
     assert layout.receipt_path("core", "lab.eu", "scout") == "peers/core/receipts/lab.eu/scout.json"
-    assert layout.inbox_file_name(LETTER) == "core.abcdefg2.17.page"
-    assert layout.outbox_file_name(LETTER) == "abcdefg2.17.page"
+    assert layout.inbox_file_name(PAGE_NAME) == "core.abcdefg2.17.page"
+    assert layout.outbox_file_name(PAGE_NAME) == "abcdefg2.17.page"
 
 
 @given(names, base32, seqs)
-def test_page_names_are_read_as_they_were_written(name: str, epoch: str, seq: int) -> None:
-    """LAYOUT-1, LAYOUT-2: author, beginning of the epoch, seq."""
+def test_page_file_names_round_trip(name: str, epoch: str, seq: int) -> None:
+    """LAYOUT-1, LAYOUT-2."""
     page = PageName(name, epoch[:8], seq)
     assert layout.parse_inbox_file_name(layout.inbox_file_name(page)) == page
     assert layout.parse_outbox_file_name(layout.outbox_file_name(page), name) == page
@@ -46,19 +46,21 @@ def test_page_names_are_read_as_they_were_written(name: str, epoch: str, seq: in
 
 
 @given(st.sampled_from(["root", "charter", "roster", "order"]), seqs, hashes)
-def test_documents_are_recognised_by_their_names(word: str, number: int, digest: str) -> None:
-    """LAYOUT-1, LAYOUT-2: each in its own folder, in the other one not."""
-    folder, _, name = layout.document_path(f"soma/{word}/1", number, digest).partition("/")
-    assert layout.is_order_file(name) is (word == "order")
-    assert layout.is_document_file(name) is (word != "order")
-    assert folder == (layout.ORDERS if word == "order" else layout.CHARTER)
+def test_document_name_is_recognised_only_for_its_folder(
+    kind: str, number: int, digest: str
+) -> None:
+    """LAYOUT-1, LAYOUT-2."""
+    folder, _, name = layout.document_path(f"soma/{kind}/1", number, digest).partition("/")
+    assert layout.is_order_file(name) is (kind == "order")
+    assert layout.is_document_file(name) is (kind != "order")
+    assert folder == (layout.ORDERS if kind == "order" else layout.CHARTER)
 
 
 @given(names, names, clusters, base32, seqs)
-def test_every_path_is_one_that_a_share_takes(
+def test_every_generated_path_is_safe(
     name: str, other: str, cluster: str, epoch: str, seq: int
 ) -> None:
-    """LAYOUT-1, SHARE-1: the longest names, too, fit on every drive."""
+    """LAYOUT-1."""
     page = PageName(name, epoch[:8], seq)
     for path in (
         layout.card_path(name),
@@ -104,14 +106,14 @@ JUNK = [
 
 
 @pytest.mark.parametrize("name", JUNK)
-def test_other_names_are_nobody_s(name: str) -> None:
-    """LAYOUT-2: copies that sync tools make, temporaries, other spellings."""
+def test_malformed_page_name_is_ignored(name: str) -> None:
+    """LAYOUT-2: this covers temporary files and the conflict copies of sync tools."""
     assert layout.parse_inbox_file_name(name) is None
     assert layout.parse_outbox_file_name(name.removeprefix("core."), "core") is None
 
 
-def test_as_long_as_numbers_may_be() -> None:
-    """LAYOUT-2: sixteen digits hold every seq there is."""
+def test_largest_seq_and_longest_author_are_parsed() -> None:
+    """LAYOUT-2."""
     assert len(str(int_abs_max)) == 16
     page = layout.parse_inbox_file_name(f"core.abcdefg2.{int_abs_max}.page")
     assert page == PageName("core", "abcdefg2", int_abs_max)
@@ -143,7 +145,7 @@ def test_as_long_as_numbers_may_be() -> None:
         "",
     ],
 )
-def test_other_names_are_no_documents(name: str) -> None:
-    """LAYOUT-2: in neither folder."""
+def test_malformed_document_name_is_ignored(name: str) -> None:
+    """LAYOUT-2."""
     assert not layout.is_document_file(name)
     assert not layout.is_order_file(name)

@@ -1,4 +1,4 @@
-"""Outboxes: feed and mail, below their author's own folder."""
+"""Feed and mail outboxes, which are stored in their author's folder."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from soma_registry.memory import MemoryShare
 ONE, TWO, TEN = (PageName("core", "abcdefg2", seq) for seq in (1, 2, 10))
 
 
-def own_sizes(share: Share, to: str | None) -> dict[PageName, int | None]:
+def get_own_sizes(share: Share, to: str | None) -> dict[PageName, int | None]:
     return outbox.list_own_page_sizes(share, "core", to, lambda page: True).sizes
 
 
 @pytest.mark.parametrize(
     ("to", "folder"), [(None, "peers/core/outbox/feed"), ("scout", "peers/core/outbox/mail/scout")]
 )
-def test_what_is_offered_is_found_and_fetched(
+def test_published_pages_are_listed_in_order_until_removed(
     share: MemoryShare, to: str | None, folder: str
 ) -> None:
-    """LAYOUT-1: sorted by number, until it is withdrawn."""
+    """LAYOUT-1."""
     assert outbox.outbox_folder("core", to) == folder
     assert outbox.list_pages(share, "core", to) == []
-    assert own_sizes(share, to) == {}
+    assert get_own_sizes(share, to) == {}
     for page, data in ((TEN, b"ten"), (ONE, b"one"), (TWO, b""), (ONE, b"1")):
         outbox.publish_page(share, to, page, data)
     assert outbox.list_pages(share, "core", to) == [ONE, TWO, TEN]
-    assert own_sizes(share, to) == {ONE: 1, TWO: 0, TEN: 3}
+    assert get_own_sizes(share, to) == {ONE: 1, TWO: 0, TEN: 3}
     assert outbox.read_page(share, to, ONE) == b"1"
     assert share.read(f"{folder}/abcdefg2.1.page", 9) == b"1"
     for _ in range(2):
@@ -40,29 +40,29 @@ def test_what_is_offered_is_found_and_fetched(
     assert outbox.list_pages(share, "core", to) == [TWO, TEN]
 
 
-def test_mail_for_one_is_not_mail_for_another(share: MemoryShare) -> None:
-    """SEND-7: each recipient has a folder of its own."""
+def test_each_recipient_has_a_separate_mail_folder(share: MemoryShare) -> None:
+    """SEND-7."""
     outbox.publish_page(share, "scout", ONE, b"x")
     assert outbox.list_pages(share, "core", "ada") == []
     assert outbox.list_pages(share, "core", None) == []
     assert outbox.list_pages(share, "scout", "core") == []
 
 
-def test_junk_and_special_files(share: MemoryShare) -> None:
-    """LAYOUT-2: other names are ignored; what is no file has no size."""
-    share.write("peers/core/outbox/feed/core.abcdefg2.1.page", b"x")  # the form of an inbox
+def test_junk_is_ignored_and_folder_at_page_name_is_replaced(share: MemoryShare) -> None:
+    """LAYOUT-2."""
+    share.write("peers/core/outbox/feed/core.abcdefg2.1.page", b"x")  # an inbox file name
     share.write("peers/core/outbox/feed/abcdefg2.1.page.bak", b"x")
     share.make_folder("peers/core/outbox/feed/abcdefg2.2.page")
     assert outbox.list_pages(share, "core", None) == [TWO]
-    assert own_sizes(share, None) == {TWO: None}
+    assert get_own_sizes(share, None) == {TWO: None}
     with pytest.raises(SpecialFileError):
         outbox.read_page(share, None, TWO)
-    outbox.publish_page(share, None, TWO, b"mine")  # its owner makes way
-    assert own_sizes(share, None) == {TWO: 4}
+    outbox.publish_page(share, None, TWO, b"mine")  # The owner removes the folder.
+    assert get_own_sizes(share, None) == {TWO: 4}
 
 
-def test_a_page_is_as_large_as_a_page_and_no_larger(share: MemoryShare) -> None:
-    """ENV-1: what is larger is never read."""
+def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
+    """ENV-1."""
     outbox.publish_page(share, None, ONE, b"x" * limits.page_bytes_max)
     assert len(outbox.read_page(share, None, ONE)) == limits.page_bytes_max
     outbox.publish_page(share, None, ONE, b"x" * (limits.page_bytes_max + 1))
@@ -70,20 +70,22 @@ def test_a_page_is_as_large_as_a_page_and_no_larger(share: MemoryShare) -> None:
         outbox.read_page(share, None, ONE)
 
 
-def test_only_the_own_folder_is_written(share: MemoryShare) -> None:
-    """LAYOUT-4: offering to somebody touches nothing of his."""
-    watched = FaultyShare(share)
+def test_publishing_writes_only_to_own_folder(share: MemoryShare) -> None:
+    """LAYOUT-4."""
+    recorder = FaultyShare(share)
     for to in (None, "scout"):
-        outbox.publish_page(watched, to, ONE, b"x")
-        outbox.remove_page(watched, to, ONE)
-    written = {call.path for call in watched.calls if call.op in ("place", "remove", "make_folder")}
+        outbox.publish_page(recorder, to, ONE, b"x")
+        outbox.remove_page(recorder, to, ONE)
+    written = {
+        call.path for call in recorder.calls if call.op in ("place", "remove", "make_folder")
+    }
     assert written
     assert all(path.startswith(f"{layout.peer_folder('core')}/outbox/") for path in written)
 
 
-def test_pages_are_found_by_listing(share: MemoryShare) -> None:
-    """LAYOUT-6: nobody is asked for a name that was not listed."""
-    watched = FaultyShare(share)
-    outbox.list_pages(watched, "core", None)
-    own_sizes(watched, "scout")
-    assert {call.op for call in watched.calls} == {"names", "entries"}
+def test_pages_are_found_by_listing_only(share: MemoryShare) -> None:
+    """LAYOUT-6."""
+    recorder = FaultyShare(share)
+    outbox.list_pages(recorder, "core", None)
+    get_own_sizes(recorder, "scout")
+    assert {call.op for call in recorder.calls} == {"names", "entries"}

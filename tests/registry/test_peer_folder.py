@@ -1,4 +1,4 @@
-"""Peers on the share: cards, heartbeats, the canary, walked by names that others give."""
+"""Cards, heartbeats and the write probe in a peer's folder."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from soma_registry.interface import content_digest
 from soma_registry.memory import MemoryShare
 
 
-def test_a_card_is_placed_and_fetched(share: MemoryShare) -> None:
-    """LAYOUT-1: and is as large as a document, no larger."""
+def test_card_round_trips_up_to_size_limit(share: MemoryShare) -> None:
+    """LAYOUT-1."""
     with pytest.raises(MissingError):
         peer_folder.fetch_card(share, "core")
     peer_folder.write_card(share, "core", b"x" * limits.document_bytes_max)
@@ -23,57 +23,57 @@ def test_a_card_is_placed_and_fetched(share: MemoryShare) -> None:
         peer_folder.fetch_card(share, "core")
 
 
-def test_heartbeats_are_fetched_in_the_order_of_the_names(share: MemoryShare) -> None:
-    """LAYOUT-3: of the peers that the caller names, errors in their places."""
+def test_heartbeats_and_errors_are_returned_in_request_order(share: MemoryShare) -> None:
+    """LAYOUT-3."""
     for name in ("scout", "core"):
         peer_folder.write_heartbeat(share, name, name.encode())
     share.make_folder("peers/intruder")
     share.write("peers/intruder/heartbeat.json", b"me too")
-    found = peer_folder.fetch_heartbeats(share, ["scout", "nobody", "core"], [None, None, None])
-    assert (found[0], found[2]) == (b"scout", b"core")
-    assert isinstance(found[1], MissingError)
+    results = peer_folder.fetch_heartbeats(share, ["scout", "nobody", "core"], [None, None, None])
+    assert (results[0], results[2]) == (b"scout", b"core")
+    assert isinstance(results[1], MissingError)
 
 
-def test_an_unchanged_heartbeat_is_no_news(share: MemoryShare) -> None:
-    """SHARE-8: so that nothing is verified again."""
+def test_unchanged_heartbeat_is_returned_as_none(share: MemoryShare) -> None:
+    """SHARE-8: it then needs no second verification."""
     peer_folder.write_heartbeat(share, "core", b"beat")
     known = content_digest(b"beat")
     assert peer_folder.fetch_heartbeats(share, ["core"], [known]) == [None]
     peer_folder.write_heartbeat(share, "core", b"boat")
-    (other,) = peer_folder.fetch_heartbeats(share, ["core"], [known])
-    assert other == b"boat"
+    (changed,) = peer_folder.fetch_heartbeats(share, ["core"], [known])
+    assert changed == b"boat"
 
 
-def test_an_oversized_heartbeat_is_an_error_in_its_place(share: MemoryShare) -> None:
-    """ENV-1: one peer's flood keeps nobody else from being heard."""
+def test_oversized_heartbeat_does_not_affect_others(share: MemoryShare) -> None:
+    """ENV-1."""
     peer_folder.write_heartbeat(share, "core", b"x" * (limits.document_bytes_max + 1))
     peer_folder.write_heartbeat(share, "scout", b"x" * limits.document_bytes_max)
-    found = peer_folder.fetch_heartbeats(share, ["core", "scout"], [None, None])
-    assert isinstance(found[0], OversizedError)
-    assert isinstance(found[1], bytes)
+    results = peer_folder.fetch_heartbeats(share, ["core", "scout"], [None, None])
+    assert isinstance(results[0], OversizedError)
+    assert isinstance(results[1], bytes)
 
 
-def test_nobody_lists_peers(share: MemoryShare) -> None:
-    """LAYOUT-3: whoever makes a folder there is not thereby a peer."""
-    watched = FaultyShare(share)
-    peer_folder.fetch_heartbeats(watched, ["core"], [None])
-    peer_folder.write_heartbeat(watched, "core", b"x")
-    peer_folder.write_card(watched, "core", b"x")
-    peer_folder.fetch_card(watched, "core")
-    assert not [call for call in watched.calls if call.path in ("", "peers")]
+def test_peers_folder_is_never_listed(share: MemoryShare) -> None:
+    """LAYOUT-3: membership comes from the roster, not from the existence of a folder."""
+    recorder = FaultyShare(share)
+    peer_folder.fetch_heartbeats(recorder, ["core"], [None])
+    peer_folder.write_heartbeat(recorder, "core", b"x")
+    peer_folder.write_card(recorder, "core", b"x")
+    peer_folder.fetch_card(recorder, "core")
+    assert not [call for call in recorder.calls if call.path in ("", "peers")]
 
 
-def test_only_the_own_folder_is_written(share: MemoryShare) -> None:
-    """LAYOUT-4: card, heartbeat and canary."""
-    watched = FaultyShare(share)
-    peer_folder.write_heartbeat(watched, "core", b"x")
-    peer_folder.write_card(watched, "core", b"x")
-    peer_folder.probe_write(watched, "core", b"la")
-    assert all(call.path.startswith("peers/core/") for call in watched.calls)
+def test_card_heartbeat_and_probe_write_only_to_own_folder(share: MemoryShare) -> None:
+    """LAYOUT-4."""
+    recorder = FaultyShare(share)
+    peer_folder.write_heartbeat(recorder, "core", b"x")
+    peer_folder.write_card(recorder, "core", b"x")
+    peer_folder.probe_write(recorder, "core", b"la")
+    assert all(call.path.startswith("peers/core/") for call in recorder.calls)
 
 
-def test_a_canary_leaves_nothing_behind(share: MemoryShare) -> None:
-    """TICK-5: written, read back, removed."""
+def test_write_probe_leaves_no_file(share: MemoryShare) -> None:
+    """TICK-5."""
     before = share.list_names("peers/core", 99)
     assert peer_folder.probe_write(share, "core", b"la")
     assert share.list_names("peers/core", 99) == before
@@ -82,16 +82,18 @@ def test_a_canary_leaves_nothing_behind(share: MemoryShare) -> None:
 @pytest.mark.parametrize(
     ("fault", "op"), [("damaged", "read"), ("stale", "read"), ("lost", "place")]
 )
-def test_a_share_that_lies_is_heard(share: MemoryShare, fault: str, op: str) -> None:
-    """TICK-5: what is read is an old song, or none of ours."""
-    lying = FaultyShare(share, [Fault(name=fault, op=op, at=2 if op == "place" else 1)])
-    lying.write("peers/core/canary", b"do")
-    assert not peer_folder.probe_write(lying, "core", b"la")
-    assert lying.injected
+def test_write_probe_detects_damaged_stale_and_lost_writes(
+    share: MemoryShare, fault: str, op: str
+) -> None:
+    """TICK-5."""
+    faulty = FaultyShare(share, [Fault(name=fault, op=op, at=2 if op == "place" else 1)])
+    faulty.write("peers/core/canary", b"do")
+    assert not peer_folder.probe_write(faulty, "core", b"la")
+    assert faulty.injected
 
 
-def test_a_share_that_cannot_be_written_is_an_error(share: MemoryShare) -> None:
-    """TICK-5: which says what is wrong."""
+def test_write_probe_raises_when_share_is_read_only(share: MemoryShare) -> None:
+    """TICK-5."""
     with pytest.raises(ShareDeniedError):
         peer_folder.probe_write(
             FaultyShare(share, [Fault(name="denied", op="place", times=-1)]), "core", b"la"

@@ -1,4 +1,4 @@
-"""The own folder: whatever others put in its way is cleared, and nothing outside it is touched."""
+"""A peer removes obstacles inside its own folder and touches nothing outside it."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.registry.conftest import populate_share
 PATH = "peers/core/outbox/mail/scout/abcdefg2.1.page"
 
 
-def test_what_is_placed_stands_there(share: MemoryShare) -> None:
-    """LAYOUT-1: its folders are made when they are first needed."""
+def test_write_creates_missing_folders(share: MemoryShare) -> None:
+    """LAYOUT-1."""
     for data in (b"one", b"two"):
         peer_folder.write_own_file(share, "core", PATH, data)
         assert share.read(PATH, 9) == data
@@ -29,8 +29,8 @@ def test_what_is_placed_stands_there(share: MemoryShare) -> None:
     "obstacle",
     ["peers/core", "peers/core/outbox", "peers/core/outbox/mail", "peers/core/outbox/mail/scout"],
 )
-def test_a_file_in_the_way_of_a_folder_is_cleared(share: MemoryShare, obstacle: str) -> None:
-    """LAYOUT-7: junk in the own folder does not stop a peer at every tick from then on."""
+def test_file_in_place_of_folder_is_removed(share: MemoryShare, obstacle: str) -> None:
+    """LAYOUT-7: otherwise one junk file would make every tick fail."""
     if obstacle != "peers/core/outbox/mail/scout":
         share.remove(obstacle)
     share.write(obstacle, b"in the way")
@@ -38,48 +38,48 @@ def test_a_file_in_the_way_of_a_folder_is_cleared(share: MemoryShare, obstacle: 
     assert share.read(PATH, 9) == b"mine"
 
 
-def test_a_folder_in_the_way_of_a_file_is_cleared(share: MemoryShare) -> None:
-    """LAYOUT-7: with all that it holds."""
+def test_folder_in_place_of_file_is_removed(share: MemoryShare) -> None:
+    """LAYOUT-7."""
     share.make_folder(f"{PATH}/inside")
     peer_folder.write_own_file(share, "core", PATH, b"mine")
     assert share.read(PATH, 9) == b"mine"
 
 
-def test_nothing_of_others_is_cleared(share: MemoryShare) -> None:
-    """LAYOUT-4: only what stands below the own folder."""
+def test_files_of_other_peers_are_not_removed(share: MemoryShare) -> None:
+    """LAYOUT-4."""
     share.write("peers/scout/notes", b"theirs")
     share.remove("peers/core")
     share.write("peers/core", b"in the way")
-    watched = FaultyShare(share)
-    peer_folder.write_own_file(watched, "core", PATH, b"mine")
-    removed = [call.path for call in watched.calls if call.op == "remove"]
+    recorder = FaultyShare(share)
+    peer_folder.write_own_file(recorder, "core", PATH, b"mine")
+    removed = [call.path for call in recorder.calls if call.op == "remove"]
     assert removed == ["peers/core"]
     assert share.read("peers/scout/notes", 9) == b"theirs"
 
 
-def test_an_empty_mount_point_is_not_filled(share: MemoryShare) -> None:
-    """TICK-4: where the marker is gone nothing is made, not even a folder."""
+def test_nothing_is_created_in_empty_mount_point(share: MemoryShare) -> None:
+    """TICK-4."""
     share.remove(layout.MARKER)
     share.remove("peers")
-    with pytest.raises(ShareUnavailableError, match="drive may be away"):
+    with pytest.raises(ShareUnavailableError, match="drive may be unmounted"):
         peer_folder.write_own_file(share, "core", PATH, b"mine")
-    with pytest.raises(ShareUnavailableError, match="drive may be away"):
+    with pytest.raises(ShareUnavailableError, match="drive may be unmounted"):
         peer_folder.ensure_peer_folders(share, "core")
     with pytest.raises(MissingError):
         share.list_names("peers", 9)
 
 
-def test_what_cannot_be_cleared_is_an_error(share: MemoryShare) -> None:
-    """SHARE-18: a lack of permission stays one."""
+def test_unremovable_obstacle_raises_denied_error(share: MemoryShare) -> None:
+
     share.remove("peers/core/outbox")
     share.write("peers/core/outbox", b"in the way")
-    stubborn = FaultyShare(share, [Fault(name="denied", op="remove", times=-1)])
+    faulty = FaultyShare(share, [Fault(name="denied", op="remove", times=-1)])
     with pytest.raises(ShareDeniedError):
-        peer_folder.write_own_file(stubborn, "core", PATH, b"mine")
+        peer_folder.write_own_file(faulty, "core", PATH, b"mine")
 
 
-def test_all_folders_of_a_peer(share: MemoryShare) -> None:
-    """LAYOUT-7: made again where they are missing, without harm where they stand."""
+def test_ensure_peer_folders_repairs_and_is_idempotent(share: MemoryShare) -> None:
+    """LAYOUT-7."""
     share.write("peers/core/outbox/feed/abcdefg2.1.page", b"kept")
     share.remove("peers/core/inbox")
     share.write("peers/core/inbox", b"in the way")
@@ -93,42 +93,42 @@ def test_all_folders_of_a_peer(share: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize("part", ["inbox", "outbox/feed", "outbox", ""])
-def test_a_peer_without_its_folders_is_not_whole(share: MemoryShare, part: str) -> None:
-    """LAYOUT-7: a missing inbox is noticed, and is no empty one."""
+def test_missing_required_folder_is_detected(share: MemoryShare, part: str) -> None:
+    """LAYOUT-7."""
     assert peer_folder.has_required_folders(share, "core")
     share.remove(f"peers/core/{part}".rstrip("/"))
     assert not peer_folder.has_required_folders(share, "core")
 
 
-class Startled(MemoryShare):
-    """A share that finds something in the way once, which is gone when one looks."""
+class TransientObstacleShare(MemoryShare):
+    """A share whose next `failures_left` calls of `make_folder` report a nonexistent obstacle."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.finds = 0
+        self.failures_left = 0
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        if self.finds:
-            self.finds -= 1
+        if self.failures_left:
+            self.failures_left -= 1
             raise SpecialFileError(f"{path}: something is in the way")
         super().make_folder(path, shared)
 
 
 @pytest.mark.parametrize("path", ["peers/core/outbox", "peers/core/outbox/new/deeper"])
-def test_what_is_gone_again_is_no_obstacle(path: str) -> None:
-    """LAYOUT-7: a folder is made where it is missing, and left where it stands."""
-    share = Startled()
+def test_transient_obstacle_is_retried_once(path: str) -> None:
+    """LAYOUT-7."""
+    share = TransientObstacleShare()
     populate_share(share)
-    share.finds = 1
+    share.failures_left = 1
     peer_folder.ensure_own_folder(share, "core", path)
     assert share.list_names(path, 9) == (["feed", "mail"] if path.endswith("outbox") else [])
-    share.finds = 2
+    share.failures_left = 2
     with pytest.raises(SpecialFileError):
         peer_folder.ensure_own_folder(share, "core", path)
 
 
-def test_what_is_in_the_way_above_the_own_folder_is_a_person_s(share: MemoryShare) -> None:
-    """LAYOUT-4: `peers` itself is nobody's to clear."""
+def test_obstacle_above_own_folder_is_not_removed(share: MemoryShare) -> None:
+    """LAYOUT-4."""
     share.remove("peers")
     share.write("peers", b"in the way")
     with pytest.raises(SpecialFileError):

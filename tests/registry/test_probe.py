@@ -1,4 +1,4 @@
-"""What a drive does is found out by doing it there; what that means is said in words."""
+"""Probing a drive's capabilities, and describing its weaknesses."""
 
 from __future__ import annotations
 
@@ -28,80 +28,92 @@ GOOD = DriveCapabilities(
 )
 
 
-def tried(folder: Path) -> DriveCapabilities:
+def run_probe(folder: Path) -> DriveCapabilities:
     return probe_drive(str(folder), count().__next__)
 
 
-def test_a_local_disk_has_nothing_to_tell(tmp_path: Path) -> None:
-    found = tried(tmp_path)
-    assert found.mtime_resolution_ns <= 1_000
-    assert found.supports_change_events
-    assert list_drive_weaknesses(found) == []
+def test_local_disk_has_no_weaknesses(tmp_path: Path) -> None:
+    capabilities = run_probe(tmp_path)
+    assert capabilities.mtime_resolution_ns <= 1_000
+    assert capabilities.supports_change_events
+    assert list_drive_weaknesses(capabilities) == []
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_a_probe_that_died_left_is_no_obstacle(tmp_path: Path) -> None:
+def test_leftovers_of_crashed_probe_are_removed(tmp_path: Path) -> None:
     (tmp_path / PROBE_FOLDER).mkdir()
     (tmp_path / PROBE_FOLDER / "file-0").write_bytes(b"old")
-    assert list_drive_weaknesses(tried(tmp_path)) == []
+    assert list_drive_weaknesses(run_probe(tmp_path)) == []
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_drive_that_refuses_is_an_error_of_the_share(tmp_path: Path) -> None:
+def test_file_in_place_of_probe_folder_raises(tmp_path: Path) -> None:
     (tmp_path / PROBE_FOLDER).write_bytes(b"in the way")
     with pytest.raises(OSError, match="File exists") as raised:
         os.mkdir(tmp_path / PROBE_FOLDER)
     assert raised.value.errno == errno.EEXIST
     with pytest.raises(Exception, match=PROBE_FOLDER):
-        tried(tmp_path)
+        run_probe(tmp_path)
 
 
-def test_a_drive_without_permission(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_read_only_drive_raises_denied_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
     monkeypatch.setattr(os, "mkdir", refuse)
     with pytest.raises(ShareDeniedError):
-        tried(tmp_path)
+        run_probe(tmp_path)
 
 
-def refuses(code: int) -> Any:
+def make_failing_call(code: int) -> Any:
     def call(*_: object, **__: object) -> None:
         raise OSError(code, os.strerror(code))
 
     return call
 
 
-def test_a_drive_that_knows_no_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "fsync", refuses(errno.EINVAL))
-    assert list_drive_weaknesses(tried(tmp_path)) == ["it does not say when data is safe"]
-
-
-def test_a_drive_with_coarse_dates_that_ignores_case(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    real = os.utime
-    exists = os.path.exists
-    monkeypatch.setattr(os, "utime", lambda path, ns: real(path, ns=(0, ns[1] // 10**10 * 10**10)))
-    monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
-    assert list_drive_weaknesses(tried(tmp_path)) == [
-        "names that differ in case only are one",
-        "files are dated to 2 s",
+def test_missing_fsync_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "fsync", make_failing_call(errno.EINVAL))
+    assert list_drive_weaknesses(run_probe(tmp_path)) == [
+        "the drive does not confirm that writes are durable"
     ]
 
 
-def test_a_drive_on_which_both_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(probing, "_flags", os.O_WRONLY | os.O_CREAT)
-    assert list_drive_weaknesses(tried(tmp_path)) == ["two machines can create one file at once"]
+def test_coarse_timestamps_and_case_insensitivity_are_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real_utime = os.utime
+    exists = os.path.exists
+    monkeypatch.setattr(
+        os, "utime", lambda path, ns: real_utime(path, ns=(0, ns[1] // 10**10 * 10**10))
+    )
+    monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
+    assert list_drive_weaknesses(run_probe(tmp_path)) == [
+        "file names are case-insensitive",
+        "file timestamps have a resolution of 2 s",
+    ]
 
 
-def test_a_slow_drive(tmp_path: Path) -> None:
-    found = probe_drive(str(tmp_path), count(0, 150).__next__)
-    assert list_drive_weaknesses(found) == ["a file takes 150 ms to place, a listing 150 ms"]
+def test_missing_exclusive_create_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(probing, "_CREATE_FLAGS", os.O_WRONLY | os.O_CREAT)
+    assert list_drive_weaknesses(run_probe(tmp_path)) == [
+        "exclusive file creation is not supported"
+    ]
+
+
+def test_slow_drive_is_reported_with_timings(tmp_path: Path) -> None:
+    capabilities = probe_drive(str(tmp_path), count(0, 150).__next__)
+    assert list_drive_weaknesses(capabilities) == [
+        "the drive is slow: a write takes 150 ms and a listing 150 ms"
+    ]
 
 
 @pytest.mark.parametrize(
-    ("type_", "called", "watching"),
+    ("type_", "label", "watch_mode"),
     [
         ("ext4", "a local disk", "native"),
         ("tmpfs", "a local disk", "native"),
@@ -117,56 +129,64 @@ def test_a_slow_drive(tmp_path: Path) -> None:
         ("exfat", "an exFAT drive", "native"),
     ],
 )
-def test_kinds(tmp_path: Path, type_: str, called: str, watching: str) -> None:
+def test_drive_is_classified_by_file_system_type(
+    tmp_path: Path, type_: str, label: str, watch_mode: str
+) -> None:
     kind = classify_drive(type_, str(tmp_path))
-    assert (kind.label, kind.watch_mode) == (called, watching)
+    assert (kind.label, kind.watch_mode) == (label, watch_mode)
 
 
-def test_a_synchronised_folder_is_known_by_its_marker(tmp_path: Path) -> None:
+def test_syncthing_folder_is_detected_by_marker(tmp_path: Path) -> None:
     (tmp_path / ".stfolder").mkdir()
     assert classify_drive("ext4", str(tmp_path)).label == "a Syncthing folder"
 
 
-def test_a_sync_that_fails_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "fsync", refuses(errno.EIO))
+def test_failing_fsync_raises_and_leaves_no_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fsync", make_failing_call(errno.EIO))
     with pytest.raises(ShareError):
-        tried(tmp_path)
+        run_probe(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_drive_that_cannot_replace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    real = os.replace
+def test_missing_atomic_replace_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real_replace = os.replace
 
     def replace(source: str, target: str) -> None:
         if source.endswith("other"):
             raise FileExistsError(errno.EEXIST, "File exists")
-        real(source, target)
+        real_replace(source, target)
 
     monkeypatch.setattr(os, "replace", replace)
-    assert list_drive_weaknesses(tried(tmp_path)) == ["a file cannot be replaced in one step"]
+    assert list_drive_weaknesses(run_probe(tmp_path)) == ["files cannot be replaced atomically"]
 
 
-def test_whoever_loses_may_be_told_so_in_other_words(
+def test_exclusive_create_is_detected_when_conflict_raises_eperm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = os.open
+    real_open = os.open
 
     def opened(path: str, flags: int, mode: int = 0o777) -> int:
         try:
-            return real(path, flags, mode)
+            return real_open(path, flags, mode)
         except FileExistsError as error:
             raise PermissionError(errno.EPERM, "Operation not permitted") from error
 
     monkeypatch.setattr(os, "open", opened)
-    assert tried(tmp_path).supports_exclusive_create
+    assert run_probe(tmp_path).supports_exclusive_create
 
 
-def test_where_folders_cannot_be_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(probing, "_posix", False)
-    assert tried(tmp_path).syncs_folders
+def test_folder_sync_is_assumed_on_non_posix_systems(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(probing, "_IS_POSIX", False)
+    assert run_probe(tmp_path).syncs_folders
 
 
-def test_where_no_more_folders_can_be_watched_changes_are_looked_for(
+def test_polling_is_selected_when_watch_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from watchdog.observers import Observer
@@ -175,7 +195,7 @@ def test_where_no_more_folders_can_be_watched_changes_are_looked_for(
         raise OSError(errno.ENOSPC, "inotify watch limit reached")
 
     monkeypatch.setattr(Observer, "start", refuse)
-    found = tried(tmp_path)
-    assert not found.supports_change_events
-    assert select_watch_mode(classify_drive("ext4", str(tmp_path)), found) == "polling"
+    capabilities = run_probe(tmp_path)
+    assert not capabilities.supports_change_events
+    assert select_watch_mode(classify_drive("ext4", str(tmp_path)), capabilities) == "polling"
     assert select_watch_mode(classify_drive("ext4", str(tmp_path)), GOOD) == "native"

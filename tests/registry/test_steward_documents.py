@@ -1,4 +1,4 @@
-"""The marker and the steward documents on the share: found by name, read with caps."""
+"""Publishing, listing and reading the marker and steward documents."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from soma_protocol.errors import (
 from soma_protocol.governance.verify import (
     StewardDocument,
     verify_first_root,
-    verify_non_root_document,
 )
 from soma_registry import layout, steward_documents
 from soma_registry.folder import FolderShare
 from soma_registry.memory import MemoryShare
+from tests.support.protocol_checks import verify_non_root_document
 from tests.support.samples import CHARTER_DATA, ORDER_DATA, ROOT_DATA, ROSTER_DATA, TRUST
 
 
-def opened() -> list[StewardDocument]:
+def verify_samples() -> list[StewardDocument]:
     stewards = [
         verify_non_root_document(data, TRUST) for data in (CHARTER_DATA, ROSTER_DATA, ORDER_DATA)
     ]
     return [verify_first_root(ROOT_DATA), *stewards]
 
 
-def test_placed_documents_are_found(share: MemoryShare) -> None:
-    """LAYOUT-1: each under its number, type and hash, with its bytes as they were signed."""
-    for document in opened():
+def test_published_documents_are_listed_and_read_unchanged(share: MemoryShare) -> None:
+    """LAYOUT-1."""
+    for document in verify_samples():
         steward_documents.publish_document(share, document)
     paths = list(steward_documents.iter_document_paths(share))
     assert sorted(path.partition("/")[0] for path in paths) == ["charter"] * 3 + ["orders"]
@@ -47,9 +47,9 @@ def test_placed_documents_are_found(share: MemoryShare) -> None:
     }
 
 
-def test_junk_is_ignored(share: MemoryShare) -> None:
-    """LAYOUT-2: and documents in the wrong folder."""
-    for document in opened():
+def test_junk_and_misplaced_documents_are_ignored(share: MemoryShare) -> None:
+    """LAYOUT-2."""
+    for document in verify_samples():
         folder, _, name = layout.document_path(
             document.type, document.number, document.digest
         ).partition("/")
@@ -60,11 +60,11 @@ def test_junk_is_ignored(share: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize("folder", [layout.CHARTER, layout.ORDERS])
-def test_a_folder_that_is_no_folder_is_an_error(share: MemoryShare, folder: str) -> None:
-    """HALT-6: a halt could be hidden there."""
+def test_file_in_place_of_document_folder_raises(share: MemoryShare, folder: str) -> None:
+    """HALT-6: treating it as empty could hide a halt."""
     share.remove(folder)
     share.write(folder, b"a file")
-    with pytest.raises(ShareUnavailableError, match=f"{folder}/ cannot be listed"):
+    with pytest.raises(ShareUnavailableError, match=f"cannot list {folder}/"):
         list(steward_documents.iter_document_paths(share))
 
 
@@ -73,32 +73,32 @@ def test_a_folder_that_is_no_folder_is_an_error(share: MemoryShare, folder: str)
     [(layout.CHARTER, "{}.roster.0123abcd.json"), (layout.ORDERS, "{}23456789abcdef.json")],
 )
 @pytest.mark.parametrize("count", [0, 2, 3, 4, 6, 7, 50])
-def test_who_must_have_seen_all_sees_all_of_a_flood(
+def test_iteration_yields_every_document_once_despite_listing_limit(
     share: MemoryShare, folder: str, name: str, count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HALT-9, LAYOUT-2: each once, with a few names in memory; another form crowds out nothing."""
-    monkeypatch.setattr(steward_documents, "names_max", 3)
+    """HALT-9, LAYOUT-2."""
+    monkeypatch.setattr(steward_documents, "MAX_LISTED_NAMES", 3)
     for number in range(10):
         share.write(f"{folder}/junk{number}", b"x")
-    placed = [f"{folder}/{name.format(10 + number)}" for number in range(count)]
-    for path in placed:
+    paths = [f"{folder}/{name.format(10 + number)}" for number in range(count)]
+    for path in paths:
         share.write(path, b"x")
-    assert list(steward_documents.iter_document_paths(share)) == placed
+    assert list(steward_documents.iter_document_paths(share)) == paths
 
 
-def test_of_a_flood_only_what_comes_first_is_listed(share: MemoryShare) -> None:
-    """LAYOUT-2: by a rank of the paths, so many of each folder."""
+def test_limited_listing_returns_best_ranked_documents(share: MemoryShare) -> None:
+    """LAYOUT-2."""
     for number in range(10, 20):
         share.write(f"orders/{number}23456789abcdef.json", b"x")
         share.write(f"orders/{number}.txt", b"x")
-    found = steward_documents.list_document_paths(
+    paths = steward_documents.list_document_paths(
         share, 2, lambda path: path[::-1] if "17" not in path else ""
     )
-    assert found == ["orders/1723456789abcdef.json", "orders/1023456789abcdef.json"]
+    assert paths == ["orders/1723456789abcdef.json", "orders/1023456789abcdef.json"]
 
 
-def test_a_document_is_as_large_as_its_limit_and_no_larger(share: MemoryShare) -> None:
-    """ENV-1: 1 MiB."""
+def test_document_size_limit_is_inclusive(share: MemoryShare) -> None:
+    """ENV-1."""
     share.write("orders/0123456789abcdef.json", b"x" * limits.steward_bytes_max)
     data = steward_documents.fetch_document(share, "orders/0123456789abcdef.json")
     assert len(data) == limits.steward_bytes_max
@@ -109,35 +109,37 @@ def test_a_document_is_as_large_as_its_limit_and_no_larger(share: MemoryShare) -
         steward_documents.fetch_document(share, "orders/fedcba9876543210.json")
 
 
-def test_the_marker_is_told_from_an_empty_mount_point_and_another_folder() -> None:
-    """TICK-4: three places where no messages are found, and two of them are errors."""
+def test_empty_mount_point_and_unrelated_folder_raise_different_errors() -> None:
+    """TICK-4."""
     share = MemoryShare()
     with pytest.raises(ShareUnavailableError, match="mount"):
         steward_documents.fetch_marker(share)
     share.write("holiday.jpg", b"x")
-    with pytest.raises(WrongShareError, match="no network"):
+    with pytest.raises(WrongShareError, match="is not a network"):
         steward_documents.fetch_marker(share)
     share.write(layout.MARKER, b"{}")
     assert steward_documents.fetch_marker(share) == b"{}"
 
 
-def test_the_marker_has_a_limit(share: MemoryShare) -> None:
-    """ENV-1: it holds a root, which has one."""
+def test_oversized_marker_is_rejected(share: MemoryShare) -> None:
+    """ENV-1."""
     share.write(layout.MARKER, b"x" * (limits.steward_bytes_max + 4_097))
     with pytest.raises(OversizedError):
         steward_documents.fetch_marker(share)
 
 
-def test_reading_writes_nothing(share: MemoryShare) -> None:
-    """ROOT-5: looking at a share leaves no trace."""
-    watched = FaultyShare(share)
-    steward_documents.fetch_marker(watched)
-    assert not list(steward_documents.iter_document_paths(watched))
-    assert {call.op for call in watched.calls} == {"read", "names"}
+def test_reading_documents_writes_nothing(share: MemoryShare) -> None:
+    """ROOT-5."""
+    recorder = FaultyShare(share)
+    steward_documents.fetch_marker(recorder)
+    assert not list(steward_documents.iter_document_paths(recorder))
+    assert {call.op for call in recorder.calls} == {"read", "names"}
 
 
-def test_who_may_create_files_where(folder: FolderShare, tmp_path: Path) -> None:
-    """LAYOUT-5: the sticky, open folders are those where others write, and no others."""
+def test_only_shared_folders_are_world_writable_and_sticky(
+    folder: FolderShare, tmp_path: Path
+) -> None:
+    """LAYOUT-5."""
     modes = {
         path.relative_to(tmp_path).as_posix(): stat.S_IMODE(path.stat().st_mode)
         for path in tmp_path.rglob("*")

@@ -1,4 +1,4 @@
-"""Whoever owns a NATS server, or may write to its stream, breaks no tick."""
+"""Malformed replies from a NATS server or another client cannot crash a tick."""
 
 from __future__ import annotations
 
@@ -11,24 +11,26 @@ from soma_protocol.errors import ShareError
 from soma_registry.nats import NatsShare
 
 
-@pytest.mark.parametrize("said", ["{}", '{"message":{"data":"a"},"state":1}'])
-def test_an_answer_that_is_none_is_a_fault_of_the_share(said: str) -> None:
-    """Whoever may listen to a subject can answer in place of the servers."""
+@pytest.mark.parametrize("reply", ["{}", '{"message":{"data":"a"},"state":1}'])
+def test_malformed_reply_raises_share_error(reply: str) -> None:
+    """Any client that may subscribe to a subject can reply in place of the server."""
     pytest.importorskip("nats")
-    with socket.create_server(("127.0.0.1", 0)) as door:
-        threading.Thread(target=answer, args=(door, said), daemon=True).start()
-        share = NatsShare(f"nats://127.0.0.1:{door.getsockname()[1]}/team")
-        for look in (lambda: share.read("file", 9), lambda: share.list_names("", 9)):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve_fixed_reply, args=(listener, reply), daemon=True).start()
+        share = NatsShare(f"nats://127.0.0.1:{listener.getsockname()[1]}/team")
+        for operation in (lambda: share.read("file", 9), lambda: share.list_names("", 9)):
             with pytest.raises(ShareError):
-                look()
+                operation()
 
 
-def answer(door: socket.socket, said: str) -> None:
-    """As little of a server as it takes to say the same to every question."""
-    with door.accept()[0] as line, line.makefile("rb") as heard:
-        line.sendall(b'INFO {"headers":true,"max_payload":1048576}\r\n')
-        for words in map(bytes.split, heard):
-            if words[:1] == [b"PING"]:
-                line.sendall(b"PONG\r\n")
-            elif words[:1] == [b"PUB"]:
-                line.sendall(b"MSG %b 1 %d\r\n%b\r\n" % (words[2], len(said), said.encode()))
+def serve_fixed_reply(listener: socket.socket, reply: str) -> None:
+    """Act as a minimal NATS server that sends the same reply to every request."""
+    with listener.accept()[0] as connection, connection.makefile("rb") as lines:
+        connection.sendall(b'INFO {"headers":true,"max_payload":1048576}\r\n')
+        for tokens in map(bytes.split, lines):
+            if tokens[:1] == [b"PING"]:
+                connection.sendall(b"PONG\r\n")
+            elif tokens[:1] == [b"PUB"]:
+                connection.sendall(
+                    b"MSG %b 1 %d\r\n%b\r\n" % (tokens[2], len(reply), reply.encode())
+                )
