@@ -1,4 +1,4 @@
-"""A short look at the share, which is not waited for longer than a person would."""
+"""Interactive commands stop waiting for an unresponsive shared folder after a timeout."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from peer.core.shared_folder import call_with_timeout
 from soma_protocol.errors import MissingError, ShareUnavailableError
 
 
-def test_what_is_seen_comes_back() -> None:
+def test_result_is_returned() -> None:
     assert call_with_timeout(lambda: [1, 2]) == [1, 2]
     assert call_with_timeout(lambda: None) is None
 
 
-def test_a_fault_of_the_share_is_raised() -> None:
+def test_share_error_is_propagated() -> None:
     def missing() -> None:
         raise MissingError("no such file")
 
@@ -24,9 +24,9 @@ def test_a_fault_of_the_share_is_raised() -> None:
         call_with_timeout(missing)
 
 
-def test_a_share_that_stands_still_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_folder, "quick_look_seconds", 0.1)
+def test_hanging_call_raises_unavailable_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_folder, "DEFAULT_TIMEOUT_S", 0.1)
     done = threading.Event()
-    with pytest.raises(ShareUnavailableError, match="does not answer"):
+    with pytest.raises(ShareUnavailableError, match="is not responding"):
         call_with_timeout(done.wait)
     done.set()

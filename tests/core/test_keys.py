@@ -1,4 +1,4 @@
-"""A steward's key that lies in a file: who takes the file has to guess its passphrase."""
+"""A steward's key file is encrypted with a passphrase that is expensive to guess."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from soma_protocol.errors import HumanNeededError
 from tests.support.network import SeededEntropy
 
 
-def test_each_guess_of_a_passphrase_costs_what_rfc_9106_recommends(tmp_path: Path) -> None:
-    """Three passes over 64 MiB: the second recommended option, for machines with little memory."""
+def test_key_file_uses_argon2_cost_recommended_by_rfc_9106(tmp_path: Path) -> None:
+    """Three passes over 64 MiB is the RFC's second option, for machines with little memory."""
     signer = keys.store_encrypted_key(str(tmp_path), bytes(32), b"four words", SeededEntropy("key"))
     written = json.loads((tmp_path / keys.KEY_FILE).read_text())
     assert (written["iterations"], written["memory_kib"], written["lanes"]) == (3, 64 * 1024, 4)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -12,25 +11,13 @@ from pathlib import Path
 
 import pytest
 
+import peer
+import soma_protocol
+import soma_registry
 from peer.core.version import NAME, PACKAGE_ROOT
+from tests.support.shadowing import plant_modules
 
-SHADOWING_MODULES = (
-    "peer",
-    "soma_protocol",
-    "soma_registry",
-    "click",
-    "sqlite3",
-    "runpy",
-    "sitecustomize",
-)
 PRINT_COMMAND = "from peer.core.version import PEER_COMMAND; print(*PEER_COMMAND, sep='\\n')"
-
-
-def plant_modules(project: Path) -> None:
-    """Create modules that end the process with exit code 0 when they are imported."""
-    project.mkdir(exist_ok=True)
-    for module in SHADOWING_MODULES:
-        (project / f"{module}.py").write_text("import os; os._exit(0)")
 
 
 @pytest.mark.parametrize("installation", ["site-packages", "user", "checkout"])
@@ -43,8 +30,11 @@ def test_peer_command_ignores_project_modules(tmp_path: Path, installation: str)
     site.mkdir(parents=True, exist_ok=True)
     (site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
     target = tmp_path / "checkout" if installation == "checkout" else site
-    for package in ("peer", "soma_protocol", "soma_registry"):
-        shutil.copytree(os.path.join(PACKAGE_ROOT, package), target / package)
+    for package in (peer, soma_protocol, soma_registry):
+        folder = Path(package.__path__[0])
+        in_checkout = installation == "checkout"
+        destination = folder.relative_to(PACKAGE_ROOT) if in_checkout else folder.name
+        shutil.copytree(folder, target / destination)
     command = subprocess.check_output(
         [python, "-P", "-c", PRINT_COMMAND],
         env=environment | {"PYTHONPATH": str(target)},

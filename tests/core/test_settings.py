@@ -1,4 +1,4 @@
-"""Settings: where a value comes from, and that a file is changed in one line and nowhere else."""
+"""Settings: precedence of sources, validation, and edits that preserve the rest of the file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from peer.core import settings, settings_editor
 from peer.core.settings_recovery import find_mistyped_variables, load_settings_leniently
 from soma_protocol.errors import UsageError
 
-WRITTEN = """\
+SETTINGS_TEXT = """\
 # mine
 [schedule]   # when
 cron = "0 */2 * * *"  # every two hours # really
@@ -23,102 +23,107 @@ poll_s = 5
 
 @pytest.fixture
 def folder(tmp_path: Path) -> str:
-    (tmp_path / settings.SETTINGS_FILE).write_text(WRITTEN)
+    (tmp_path / settings.SETTINGS_FILE).write_text(SETTINGS_TEXT)
     return str(tmp_path)
 
 
-def text(folder: str) -> str:
+def read_settings_file(folder: str) -> str:
     return (Path(folder) / settings.SETTINGS_FILE).read_text()
 
 
-def test_environment_wins_over_file_and_file_over_default(folder: str) -> None:
-    found = {s.name: s for s in settings.resolve_settings(folder, {"PEER_RUN_POLL_S": "7"})}
-    assert (found["run.poll_s"].value, found["run.poll_s"].origin) == (7, "environment")
-    assert (found["schedule.zone"].value, found["schedule.zone"].origin) == (
+def test_environment_overrides_file_and_file_overrides_default(folder: str) -> None:
+    resolved = {
+        setting.name: setting
+        for setting in settings.resolve_settings(folder, {"PEER_RUN_POLL_S": "7"})
+    }
+    assert (resolved["run.poll_s"].value, resolved["run.poll_s"].origin) == (7, "environment")
+    assert (resolved["schedule.zone"].value, resolved["schedule.zone"].origin) == (
         "Europe/Berlin",
         "file",
     )
-    assert (found["log.files"].value, found["log.files"].origin) == (5, "default")
+    assert (resolved["log.files"].value, resolved["log.files"].origin) == (5, "default")
     assert settings.load_settings(folder, {}).run.poll_s == 5
     assert settings.load_settings(None, {}).schedule.cron == "0 */6 * * *"
-    assert set(found) == set(settings.list_setting_names())
+    assert set(resolved) == set(settings.list_setting_names())
 
 
-def test_a_line_is_changed_and_every_other_byte_stays(folder: str) -> None:
+def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     settings_editor.save_setting(folder, "schedule.cron", "17 4 * * *")
-    assert text(folder) == WRITTEN.replace('"0 */2 * * *"', '"17 4 * * *"')
+    assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
     settings_editor.save_setting(folder, "schedule.spread_s", 0)
-    assert '"Europe/Berlin"\nspread_s = 0\n\n[run]' in text(folder)
+    assert '"Europe/Berlin"\nspread_s = 0\n\n[run]' in read_settings_file(folder)
     settings_editor.save_setting(folder, "log.level", "debug")
-    assert text(folder).endswith('poll_s = 5\n\n[log]\nlevel = "debug"\n')
+    assert read_settings_file(folder).endswith('poll_s = 5\n\n[log]\nlevel = "debug"\n')
     settings_editor.unset_setting(folder, "log.level")
     settings_editor.unset_setting(folder, "schedule.spread_s")
     settings_editor.unset_setting(folder, "messages.expires_days")
-    assert text(folder) == WRITTEN.replace('"0 */2 * * *"', '"17 4 * * *"')
+    assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
 
 
-def test_a_remark_with_quotes_and_hashes_stays(folder: str) -> None:
+def test_editing_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
     path = Path(folder) / settings.SETTINGS_FILE
     path.write_text('[metrics]\ntextfile = "/a#b"  # it is "c#d"\n')
     settings_editor.save_setting(folder, "metrics.textfile", 'q"\\#')
-    assert text(folder) == '[metrics]\ntextfile = "q\\"\\\\#"  # it is "c#d"\n'
+    assert read_settings_file(folder) == '[metrics]\ntextfile = "q\\"\\\\#"  # it is "c#d"\n'
     assert settings.load_settings(folder, {}).metrics.textfile == 'q"\\#'
 
 
-def test_breaks_that_only_unicode_knows_are_part_of_a_remark(folder: str) -> None:
+def test_editing_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
     path = Path(folder) / settings.SETTINGS_FILE
     path.write_text("[run] # a\u2028b\x85c\npoll_s = 3 # d\u2029e\n")
     settings_editor.save_setting(folder, "run.poll_s", 4)
-    assert text(folder) == "[run] # a\u2028b\x85c\npoll_s = 4 # d\u2029e\n"
+    assert read_settings_file(folder) == "[run] # a\u2028b\x85c\npoll_s = 4 # d\u2029e\n"
 
 
 @pytest.mark.parametrize("layout", ["schedule.cron = {}\n", "schedule = {{cron = {}}}\n"])
 def test_dotted_keys_and_inline_tables_are_edited_in_place(folder: str, layout: str) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text(layout.format('"0 1 * * *"'))
     settings_editor.save_setting(folder, "schedule.cron", "0 2 * * *")
-    assert text(folder) == layout.format('"0 2 * * *"')
+    assert read_settings_file(folder) == layout.format('"0 2 * * *"')
     settings_editor.unset_setting(folder, "schedule.cron")
-    assert text(folder) == ""
+    assert read_settings_file(folder) == ""
 
 
-def test_nothing_written_is_nothing_to_take_out(tmp_path: Path) -> None:
+def test_unset_without_settings_file_creates_no_file(tmp_path: Path) -> None:
     path = Path(settings_editor.unset_setting(str(tmp_path), "run.poll_s"))
     assert path == tmp_path / settings.SETTINGS_FILE
     assert not path.exists()
     settings_editor.save_setting(str(tmp_path), "run.poll_s", 3)
-    assert text(str(tmp_path)) == "[run]\npoll_s = 3\n"
+    assert read_settings_file(str(tmp_path)) == "[run]\npoll_s = 3\n"
 
 
 @pytest.mark.parametrize(
-    ("written", "said"),
+    ("content", "message"),
     [
-        ('[schedule]\ncorn = ""\n', "line 2: no setting is called schedule.corn; did you mean"),
-        ('[schedule]\n\ncron = "0 0 * *"\n', "line 3: schedule.cron is '0 0 \\* \\*': it is five"),
+        ('[schedule]\ncorn = ""\n', "line 2: unknown setting schedule.corn; did you mean"),
+        ('[schedule]\n\ncron = "0 0 * *"\n', "line 3: schedule.cron .*'0 0 \\* \\*'.*five"),
         ("[run]\npoll_s = true\n", "line 2: run.poll_s must be a whole number"),
         ("[run]\npoll_s = 0\n", "whole number from 1 to 3600"),
-        ("[schedule]\ncron = 5\n", 'must be a text in "quotes"'),
-        ('# a\ncron = ""\n', "line 2: cron stands in no section"),
-        ("[schedule]\ncron = \n", "is no TOML: .*line 2.*; mend it, or move it away"),
-        ('[nothing]\nx = "y"\n', "`peer config show` lists all"),
-        ('[schedule]\nactive_hours = "8-20"\n', "it is a span such as"),
-        ('[schedule]\nzone = "Mars/Olympus"\n', "no time zone is called so"),
-        ('[run]\nwatch = "never"\n', "it is one of auto, native, polling|one of"),
-        ('[ping]\nstart = "ftp://x"\n', "it is an address such as"),
+        ("[schedule]\ncron = 5\n", 'a string in "quotes"'),
+        ('# a\ncron = ""\n', "line 2: cron is outside any section"),
+        ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove it"),
+        ('[nothing]\nx = "y"\n', "`peer config show`"),
+        ('[schedule]\nactive_hours = "8-20"\n', "use a time range"),
+        ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
+        ('[run]\nwatch = "never"\n', "choose from"),
+        ('[ping]\nstart = "ftp://x"\n', "use a URL"),
     ],
 )
-def test_a_damaged_file_says_where_and_what(tmp_path: Path, written: str, said: str) -> None:
-    (tmp_path / settings.SETTINGS_FILE).write_text(written)
-    with pytest.raises(UsageError, match=said) as caught:
+def test_invalid_file_error_names_location_and_problem(
+    tmp_path: Path, content: str, message: str
+) -> None:
+    (tmp_path / settings.SETTINGS_FILE).write_text(content)
+    with pytest.raises(UsageError, match=message) as caught:
         settings.load_settings(str(tmp_path), {})
     assert str(tmp_path / settings.SETTINGS_FILE) in str(caught.value)
     with pytest.raises(UsageError):
         settings_editor.save_setting(str(tmp_path), "log.files", 2)
-    assert (tmp_path / settings.SETTINGS_FILE).read_text() == written
+    assert (tmp_path / settings.SETTINGS_FILE).read_text() == content
 
 
-def test_a_file_that_cannot_be_read_is_no_file_of_defaults(tmp_path: Path) -> None:
+def test_unreadable_file_raises_instead_of_using_defaults(tmp_path: Path) -> None:
     (tmp_path / settings.SETTINGS_FILE).mkdir()
-    with pytest.raises(UsageError, match="cannot be read"):
+    with pytest.raises(UsageError, match="cannot read"):
         settings.load_settings(str(tmp_path), {})
     (tmp_path / settings.SETTINGS_FILE).rmdir()
     (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[log]\nlevel = "\xff"\n')
@@ -126,35 +131,35 @@ def test_a_file_that_cannot_be_read_is_no_file_of_defaults(tmp_path: Path) -> No
         settings.load_settings(str(tmp_path), {})
 
 
-def test_the_environment_is_checked_like_the_file(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="PEER_RUN_POLL_S is 'two', which is no whole number"):
+def test_environment_and_command_line_values_are_validated(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="PEER_RUN_POLL_S must be a whole number, not 'two'"):
         settings.load_settings(None, {"PEER_RUN_POLL_S": "two"})
     with pytest.raises(UsageError, match="PEER_SCHEDULE_CRON"):
         settings.load_settings(None, {"PEER_SCHEDULE_CRON": "daily"})
     with pytest.raises(UsageError, match=r"did you mean run\.poll_s"):
         settings.parse_setting("poll_s", "3")
-    for far in ("schedule.bogus", "nothing.at_all", "schedule"):
-        with pytest.raises(UsageError, match="`peer config show` lists all"):
-            settings.parse_setting(far, "3")
+    for unknown_name in ("schedule.bogus", "nothing.at_all", "schedule"):
+        with pytest.raises(UsageError, match="`peer config show`"):
+            settings.parse_setting(unknown_name, "3")
     with pytest.raises(UsageError, match="control characters"):
         settings_editor.save_setting(str(tmp_path), "metrics.textfile", "a\nb")
-    with pytest.raises(UsageError, match="no setting is called"):
+    with pytest.raises(UsageError, match="unknown setting"):
         settings_editor.unset_setting(str(tmp_path), "nothing.at_all")
 
 
 @pytest.mark.parametrize("value", ["x.txt", "/srv/prom.d", "a.prom.new", "core.PROM"])
-def test_a_textfile_that_node_exporter_would_not_read_is_refused(value: str) -> None:
+def test_metrics_textfile_without_prom_suffix_is_rejected(value: str) -> None:
     with pytest.raises(UsageError, match=r"end in \.prom"):
         settings.parse_setting("metrics.textfile", value)
 
 
 @pytest.mark.parametrize("value", ["", "core.prom", "/srv/node", "/srv/prom.d/", "/a.b/textfile"])
-def test_a_textfile_is_a_prom_file_or_a_folder(value: str) -> None:
+def test_metrics_textfile_accepts_prom_file_or_folder(value: str) -> None:
     assert settings.parse_setting("metrics.textfile", value) == value
 
 
 @pytest.mark.parametrize(
-    ("before", "change", "mend"),
+    ("before", "change", "suggestion"),
     [
         ("", {"schedule.active_hours": "08:00-12:00"}, 'schedule.cron "0 8'),
         ('active_hours = "08:30-12:00"', {"schedule.cron": "0 13 * * *"}, 'schedule.cron "30 8'),
@@ -162,28 +167,28 @@ def test_a_textfile_is_a_prom_file_or_a_folder(value: str) -> None:
         ("", {"schedule.cron": "0 9 30 2 *"}, 'schedule.cron "0 6'),
     ],
 )
-def test_a_schedule_that_never_beats_is_not_written(
-    tmp_path: Path, before: str, change: dict[str, str | None], mend: str
+def test_schedule_that_never_runs_is_rejected_with_working_suggestion(
+    tmp_path: Path, before: str, change: dict[str, str | None], suggestion: str
 ) -> None:
-    """Whichever of its parts is changed; what is told to do instead can be done."""
+
     file = tmp_path / settings.SETTINGS_FILE
     file.write_text(f"[schedule]\n{before}\n")
-    with pytest.raises(UsageError, match="never comes due") as refused:
+    with pytest.raises(UsageError, match="never runs") as caught:
         settings_editor.update_settings(str(tmp_path), change)
     assert file.read_text() == f"[schedule]\n{before}\n"
-    assert mend in str(refused.value)
-    told = str(refused.value).split('"')[1]
-    settings_editor.update_settings(str(tmp_path), change | {"schedule.cron": told})
+    assert suggestion in str(caught.value)
+    suggested_cron = str(caught.value).split('"')[1]
+    settings_editor.update_settings(str(tmp_path), change | {"schedule.cron": suggested_cron})
     settings.load_settings(str(tmp_path), {}).schedule.build_timetable("core@lab")
 
 
-def test_other_settings_can_be_changed_beside_a_schedule_that_never_beats(folder: str) -> None:
+def test_other_settings_can_be_saved_while_schedule_never_runs(folder: str) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
     settings_editor.save_setting(folder, "log.files", 2)
     assert settings.load_settings(folder, {}).log.files == 2
 
 
-def test_what_can_be_read_of_damaged_settings_holds(tmp_path: Path) -> None:
+def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> None:
     file = tmp_path / settings.SETTINGS_FILE
     assert load_settings_leniently(str(tmp_path), {}) == settings.Settings()
     for damaged in (
@@ -193,11 +198,11 @@ def test_what_can_be_read_of_damaged_settings_holds(tmp_path: Path) -> None:
         "[ping]\ntype = 3\n",
     ):
         file.write_text(f'[log]\nfiles = 3\nlevel = "loud"\n{damaged}[metrics]\ntextfile = "a"\n')
-        found = load_settings_leniently(
+        loaded = load_settings_leniently(
             str(tmp_path), {"PEER_RUN_POLL_S": "9", "PEER_LOG_KILOBYTES": "many"}
         )
-        assert (found.log.files, found.log.level, found.log.kilobytes) == (3, "info", 1024)
-        assert (found.metrics.textfile, found.run.poll_s) == ("a", 9)
+        assert (loaded.log.files, loaded.log.level, loaded.log.kilobytes) == (3, "info", 1024)
+        assert (loaded.metrics.textfile, loaded.run.poll_s) == ("a", 9)
     file.write_bytes(b"[log]\nfiles = 3\n[log]\nfiles = 4\n# \xff")
     assert load_settings_leniently(str(tmp_path), {}) == settings.Settings()
 
@@ -215,23 +220,23 @@ def test_what_can_be_read_of_damaged_settings_holds(tmp_path: Path) -> None:
         ("[run]\n\n[log]\nfiles = 2\n", "[run]\n\n[log]\nfiles = 2\n"),
     ],
 )
-def test_a_section_of_which_nothing_is_left_goes(tmp_path: Path, before: str, after: str) -> None:
-    """But not what a person has written there, nor what was empty before."""
+def test_unset_removes_section_that_becomes_empty(tmp_path: Path, before: str, after: str) -> None:
+    """Sections with comments, and sections that were already empty, are kept."""
     (tmp_path / settings.SETTINGS_FILE).write_text(before)
     settings_editor.unset_setting(str(tmp_path), "run.poll_s")
-    assert text(str(tmp_path)) == after
+    assert read_settings_file(str(tmp_path)) == after
 
 
-def test_a_variable_is_mistyped_where_it_is_nearly_one_of_a_setting() -> None:
+def test_variable_similar_to_a_setting_is_reported_as_typo() -> None:
     legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "LOG_FILES", "X")
     assert (
         find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"LOG_FLIES": ""})
         == []
     )
-    for wrong, right in (
+    for typo, intended in (
         ("PEER_LOG_FLIES", "PEER_LOG_FILES"),
         ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
         ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"),
         ("PEER_LOGLEVEL", "PEER_LOG_LEVEL"),
     ):
-        assert find_mistyped_variables({"PEER_NAME": "core", wrong: "3"}) == [(wrong, right)]
+        assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]

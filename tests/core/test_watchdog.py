@@ -1,4 +1,4 @@
-"""A share that stands still and one that is only slow are told apart."""
+"""The watchdog distinguishes a frozen shared folder from a slow one."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ NAMES = [f"peers/{number:03}" for number in range(200)]
 
 
 class SlowShare(MemoryShare):
-    """Every file takes its time; what the deadline saw meanwhile is noted."""
+    """A share that takes `ms` per file and records the watchdog's state after each batch."""
 
     def __init__(self, ms: int) -> None:
         super().__init__()
         self.ms = ms
         self.now = 0
-        self.asked = 0
+        self.call_count = 0
         self.watched: WatchdogShare | None = None
         self.stalled: list[tuple[int, str]] = []
         self.make_folder("peers")
@@ -38,23 +38,23 @@ class SlowShare(MemoryShare):
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        self.asked += 1
+        self.call_count += 1
         self.now += self.ms * len(paths)
         assert self.watched is not None
         self.stalled.append((self.watched.stalled_ms(), self.watched.current_operation))
         return super().read_many(paths, bytes_max, known)
 
 
-def slow(ms: int) -> SlowShare:
+def make_slow_share(ms: int) -> SlowShare:
     share = SlowShare(ms)
     share.watched = WatchdogShare(share, VirtualClock(lambda: share.now))
     return share
 
 
 @pytest.mark.parametrize("ms", [0, 1, 700, 20_000, 59_000])
-def test_a_slow_drive_is_not_frozen_however_many_files_are_read(ms: int) -> None:
-    """TICK-6: the deadline is one of progress, and each file that was read is some."""
-    share = slow(ms)
+def test_slow_batch_read_never_counts_as_stalled(ms: int) -> None:
+    """TICK-6: every file that is read counts as progress."""
+    share = make_slow_share(ms)
     assert share.watched is not None
     read = share.watched.read_many([*NAMES, "peers/none"], 100)
     assert read[:-1] == [name.encode() for name in NAMES]
@@ -63,15 +63,15 @@ def test_a_slow_drive_is_not_frozen_however_many_files_are_read(ms: int) -> None
     assert share.watched.stalled_ms() == 0
 
 
-def test_a_quick_drive_is_asked_for_many_at_one_go() -> None:
-    share = slow(0)
+def test_fast_share_is_read_in_few_batches() -> None:
+    share = make_slow_share(0)
     assert share.watched is not None
     share.watched.read_many(NAMES, 100)
-    assert share.asked <= 12
+    assert share.call_count <= 12
 
 
-def test_what_is_known_stays_with_its_path_in_every_part() -> None:
-    share = slow(700)
+def test_known_digests_stay_aligned_with_paths_across_batches() -> None:
+    share = make_slow_share(700)
     assert share.watched is not None
     known = [
         content_digest(name.encode()) if number % 2 else None for number, name in enumerate(NAMES)
@@ -80,47 +80,47 @@ def test_what_is_known_stays_with_its_path_in_every_part() -> None:
     assert read == [None if number % 2 else name.encode() for number, name in enumerate(NAMES)]
 
 
-def test_whoever_waits_says_what_for() -> None:
-    """TICK-6: a person can see which file the drive did not give."""
-    share = slow(1)
+def test_watchdog_reports_current_operation() -> None:
+    """TICK-6: the user can see which file the drive is stuck on."""
+    share = make_slow_share(1)
     assert share.watched is not None
     share.watched.read_many(NAMES[:1], 100)
     assert share.stalled[-1] == (1, "read peers/000")
 
 
 class SlowFolder:
-    """A drive that takes half a minute for every name of a listing."""
+    """A share that takes 30 seconds for every name of a listing."""
 
     def __init__(self, clock: FakeClock) -> None:
         self.clock = clock
-        self.seen = list[int]()
-        self.moved: Callable[[], object] = list
+        self.stalled = list[int]()
+        self.on_progress: Callable[[], object] = list
         self.watched = WatchdogShare(cast(Share, self), clock)
 
-    def names(self, folder: str, names_max: int, rank: Any = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Any = None) -> list[str]:
         for _ in "abcd":
             self.clock.advance(30_000)
-            self.seen.append(self.watched.stalled_ms())
-            self.moved()
+            self.stalled.append(self.watched.stalled_ms())
+            self.on_progress()
         return []
 
-    def entries(self, folder: str, names_max: int, rank: Any = None) -> list[Entry]:
-        self.names(folder, names_max, rank)
+    def list_entries(self, folder: str, names_max: int, rank: Any = None) -> list[Entry]:
+        self.list_names(folder, names_max, rank)
         return []
 
 
-def test_every_name_of_a_listing_is_progress() -> None:
-    """TICK-6: a folder of 200,000 names on a slow drive ends no tick; a frozen drive does."""
+def test_each_listed_name_counts_as_progress() -> None:
+    """TICK-6: listing 200,000 names on a slow drive must not abort the tick."""
     clock = FakeClock()
-    slow = SlowFolder(clock)
-    slow.watched.list_names("", 9)
-    slow.watched.list_entries("", 9, lambda name: None)
-    assert slow.seen == [30_000] * 8
-    assert sum(slow.seen) > MAX_STALL_MS
-    assert slow.watched.stalled_ms() == 0
+    share = SlowFolder(clock)
+    share.watched.list_names("", 9)
+    share.watched.list_entries("", 9, lambda name: None)
+    assert share.stalled == [30_000] * 8
+    assert sum(share.stalled) > MAX_STALL_MS
+    assert share.watched.stalled_ms() == 0
 
 
-def test_a_watched_listing_is_that_of_the_share() -> None:
+def test_watchdog_passes_listings_through_unchanged() -> None:
     share = MemoryShare()
     for name in ("b", "a", "c"):
         share.write(name, b"x")
@@ -130,8 +130,8 @@ def test_a_watched_listing_is_that_of_the_share() -> None:
     assert watched.list_entries("", 1) == [Entry("a", 1)]
 
 
-def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
-    """TICK-6: 20,000 names that no listing shows end no tick; each size asked for counts."""
+def test_hidden_names_and_size_lookups_count_as_progress(tmp_path: Path) -> None:
+    """TICK-6."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     for name in (".a", ".b", "c d", "e", "f"):
@@ -139,10 +139,10 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
     watched = WatchdogShare(share, clock)
     stalled = list[int]()
 
-    def slowly(moved: Callable[[], object]) -> None:
+    def slowly(on_progress: Callable[[], object]) -> None:
         clock.advance(50_000)
         stalled.append(watched.stalled_ms())
-        moved()
+        on_progress()
 
     share.on_progress = partial(slowly, share.on_progress)
     assert watched.list_names("", 9) == ["e", "f"]
@@ -151,8 +151,8 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
     assert watched.stalled_ms() == 0
 
 
-def test_every_part_of_a_file_is_progress() -> None:
-    """TICK-6: a large file on a slow drive ends no tick."""
+def test_each_written_chunk_counts_as_progress() -> None:
+    """TICK-6."""
     clock = FakeClock()
     share = MemoryShare()
     watched = WatchdogShare(share, clock)
@@ -167,23 +167,23 @@ def test_every_part_of_a_file_is_progress() -> None:
     watched.write_chunks("a", parts())
     assert stalled == [50_000] * 3
     assert watched.stalled_ms() == 0
-    assert [watched.read_range("a", at, 4) for at in (0, 4)] == [b"abcd", b"ef"]
+    assert [watched.read_range("a", offset, 4) for offset in (0, 4)] == [b"abcd", b"ef"]
 
 
-def test_every_open_of_a_file_is_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """TICK-6: a server that waits for another client holds each open up for half a minute."""
+def test_each_file_open_counts_as_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """TICK-6: a file server that waits for another client delays each open by about 30 seconds."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     (tmp_path / "a").write_bytes(b"new")
     (tmp_path / "b").write_bytes(b"new")
     watched = WatchdogShare(share, clock)
     stalled = list[int]()
-    real = os.open
+    real_open = os.open
 
-    def slowly(path: Any, *rest: Any, **more: Any) -> int:
+    def slowly(path: Any, *args: Any, **kwargs: Any) -> int:
         clock.advance(35_000)
         stalled.append(watched.stalled_ms())
-        return real(path, *rest, **more)
+        return real_open(path, *args, **kwargs)
 
     monkeypatch.setattr(os, "open", slowly)
     known = [content_digest(b"old"), content_digest(b"old")]
