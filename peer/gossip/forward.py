@@ -165,9 +165,8 @@ class _Forwarder:
         self.age_ms = peer.age_ms
         self.remote_beliefs = Beliefs(remote.home, remote.address, peer.clock.wall_ms())
         self.weights: dict[str, float] = {}
-        self.forwarded_opinions: set[tuple[str, str]] = (
-            set()
-        )  # The (claim id, kind) of each opinion forwarded in this tick.
+        # The (claim id, kind) of each opinion forwarded in this tick.
+        self.forwarded_opinions: set[tuple[str, str]] = set()
         # The bridges that forwarded each item from a third cluster.
         self.bridges_by_id: dict[str, list[str]] = {}
         self.visible_ids: set[str] = set()  # The due items that this cluster may see.

@@ -352,9 +352,8 @@ def fit_to_budget(
     selected = list[RecallHit]()
 
     def measure_hit(hit: RecallHit) -> int:
-        return (
-            measure_bytes(replace(empty_result, hits=(hit,))) - empty_bytes + 2
-        )  # Two bytes separate one hit from the next.
+        # Two bytes separate one hit from the next.
+        return measure_bytes(replace(empty_result, hits=(hit,))) - empty_bytes + 2
 
     for hit in hits:
         free_bytes = max_bytes - used_bytes

@@ -40,7 +40,7 @@ class SemanticIndex:
         self._model = embedding.load_embedder()
 
     def embed_pending(self, max_nodes: int, progress: Progress) -> int:
-        """Embed up to `max_nodes` items without a vector, newest first; return the number left."""
+        """Embed up to `max_nodes` new items, newest first, and return how many remain."""
         vectors = self._home.vectors
         done = 0
         total = min(max_nodes, vectors.count_unembedded())
@@ -70,7 +70,6 @@ class SemanticIndex:
         Returns:
             The cosine similarity by row id, nearest first.
         """
-
         row_ids = self._home.knowledge_index.prefilter(search_filter)
         if row_ids is not None:
             embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
@@ -86,7 +85,6 @@ class SemanticIndex:
 
     def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
         """Load the full vectors of the items with the nearest codes that pass the filter."""
-
         block_starts, codes = self._home.vectors.load_codes()
         embeddings: dict[int, bytes] = {}
         scanned = 0

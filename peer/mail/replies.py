@@ -290,9 +290,8 @@ def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
             f"{short_id} is not an alert that you published; list your alerts with `peer feed "
             f"{peer.name}`"
         )
-    first_alert_id = (
-        canonical.decode(message.data).get("re") or message.id
-    )  # It may have been erased.
+    # It may have been erased.
+    first_alert_id = canonical.decode(message.data).get("re") or message.id
     return send_items(
         peer,
         [ALL],

@@ -419,9 +419,8 @@ def send_items(
         SomaError: A budget in the charter is exhausted.
         WrongShareError: The shared folder belongs to another network.
     """
-    peer.set_stall_hint(
-        "nothing was sent"
-    )  # The hint is printed if a hung shared folder forces the process to exit.
+    # The hint is printed if a hung shared folder forces the process to exit.
+    peer.set_stall_hint("nothing was sent")
     try:
         reachable = _refresh_if_reachable(peer)
         with peer.home.db.pin_data_version():
@@ -445,41 +444,15 @@ def send_items(
                 files=attachments,
                 depth=depth,
             )
-            composed = {
-                address: [
-                    _compose_for(peer, body, options, address if encrypt else None)
-                    for body in bodies
-                ]
-                for address in recipients
-            }
+            composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
             _check_cross_cluster_size(peer, composed)
             _check_forbidden(peer, composed)
-            sent_store = peer.home.sent
-            epoch = peer.home.state.epoch
-            full_windows = [
-                address
-                for address in recipients
-                if not has_window_space(peer, sent_store.get_stream(epoch, address))
-            ]
-        warnings: tuple[str, ...] = ()
-        if remote := [address for address in recipients if "@" in peer.short_name(address)]:
-            from peer.delivery.cross_cluster import describe_unknown_address
-
-            warnings = tuple(
-                filter(
-                    None,
-                    (
-                        describe_unknown_address(peer, address, refresh=reachable)
-                        for address in remote
-                    ),
-                )
-            )
-        scans = {
-            address: _scan_before_signing(peer, address, address in full_windows)
-            if reachable
-            else None
-            for address in recipients
-        }
+            full_windows = _list_full_windows(peer, recipients)
+        warnings = _check_remote_addresses(peer, recipients, refresh=reachable)
+        scans: dict[str, _FolderScan | None] = dict.fromkeys(recipients)
+        if reachable:
+            for address in recipients:
+                scans[address] = _scan_before_signing(peer, address, address in full_windows)
         pages, complete, held_ids = _store_items(
             peer, composed, scans, peer.expiry_age_ms(ttl_ms), in_transaction
         )
@@ -638,12 +611,45 @@ def _are_documents_current(peer: Context) -> bool:
     return True
 
 
-def _compose_for(
-    peer: Context, body: Body, options: ItemOptions, encrypt_for: str | None
-) -> ComposedItem:
-    if encrypt_for is None:
+def _compose_all(
+    peer: Context,
+    recipients: list[str],
+    bodies: Sequence[Body],
+    options: ItemOptions,
+    *,
+    encrypt: bool,
+) -> dict[str, list[ComposedItem]]:
+    """Build one item for each recipient and body."""
+
+    def compose(body: Body, recipient: str) -> ComposedItem:
+        if encrypt:
+            return compose_encrypted_item(peer, body, options, recipient)
         return compose_item(peer, body, options)
-    return compose_encrypted_item(peer, body, options, encrypt_for)
+
+    return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}
+
+
+def _list_full_windows(peer: Context, recipients: list[str]) -> list[str]:
+    """Return the recipients whose send window has no space for another page."""
+    epoch = peer.home.state.epoch
+    return [
+        address
+        for address in recipients
+        if not has_window_space(peer, peer.home.sent.get_stream(epoch, address))
+    ]
+
+
+def _check_remote_addresses(
+    peer: Context, recipients: list[str], *, refresh: bool
+) -> tuple[str, ...]:
+    """Return a warning for each address in another cluster that may be mistyped."""
+    remote = [address for address in recipients if "@" in peer.short_name(address)]
+    if not remote:
+        return ()
+    from peer.delivery.cross_cluster import describe_unknown_address
+
+    warnings = (describe_unknown_address(peer, address, refresh=refresh) for address in remote)
+    return tuple(filter(None, warnings))
 
 
 @record
@@ -698,9 +704,8 @@ def _store_items(
         if in_transaction is not None:
             in_transaction()  # Runs first, so that an item it erases cannot enter a page.
         for audience, composed in composed_by_audience.items():
-            audience_due_ms = (
-                None if audience == ALL else due_ms
-            )  # Feeds have their own retention limits.
+            # Feeds have their own retention limits.
+            audience_due_ms = None if audience == ALL else due_ms
             held = _hold_for_approval(peer, audience, composed, audience_due_ms)
             held_ids += held
             items = [entry.item for entry in composed if entry.item.id not in held]

@@ -172,7 +172,6 @@ def _layer_norm(x: Array, weight: Array, bias: Array) -> Array:
 @lru_cache(maxsize=1)
 def _build_gelu_table() -> Array:
     """Tabulate GELU, x · Φ(x), because numpy has no error function."""
-
     import numpy as np
 
     steps = range(-_TABLE_END * _TABLE_STEPS, _TABLE_END * _TABLE_STEPS + 2)
