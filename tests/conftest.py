@@ -1,8 +1,8 @@
-"""What every test shares: hypothesis profiles, an environment of its own, the sources of the code.
+"""Configuration and fixtures for all tests: Hypothesis profiles, isolation and the source files.
 
-No test reads or writes what belongs to the person who runs it: homes, configuration and PEER_*
-variables point into a temporary folder, in this process and in every process it starts, and no
-scheduler answers. Things that only one kind of test needs stand beside those tests.
+No test touches the user's own data. Homes, configuration and `PEER_*` variables point into a
+temporary folder, also in subprocesses, and the system schedulers are replaced by failing stubs.
+Fixtures for a single suite are defined next to that suite.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ UNCACHED_SUITES = {
     "simulation",
 }
 
-# A slow machine is no bug: no deadlines. `dev` tries little, but something else each time; `ci` is
-# the check's: five times as much, and always the same; `thorough` is for a night.
+# Deadlines are off, because a slow machine is not a bug. `dev` tries a few random examples, `ci`
+# five times as many deterministic ones, and `thorough` is meant for overnight runs.
 settings.register_profile(
     "dev", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=20
 )
@@ -50,42 +50,42 @@ settings.register_profile(
 settings.register_profile("thorough", settings.get_profile("dev"), max_examples=10_000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 
-# Every commit waits for its disk: 10 ms on one that turns, nothing in memory. What is to be shown
-# on real drives has tests of its own (`integration/drives`, `crash`).
+# Every commit waits for the disk (10 ms on a hard drive), so use memory instead. `tests/drives` and
+# `tests/crash` cover real drives.
 if os.access("/dev/shm", os.W_OK | os.X_OK):
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     tempfile.tempdir = os.environ.setdefault("TMPDIR", "/dev/shm")
 
-# Threads of numpy wait by turning round, for cores on which other tests are: eight times the work.
+# numpy's threads busy-wait for cores that other tests use, which costs eight times the CPU.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
-# What is collected stays until the end: looking for garbage in it takes a tenth of all time.
+# Collected tests live until the end, and scanning them for garbage takes a tenth of the time.
 gc.set_threshold(100_000, 20, 100)
 
 
 def pytest_collection_finish() -> None:
-    """From here on garbage is looked for among what tests make."""
+    """Exclude the objects created during collection from garbage collection."""
     gc.collect()
     gc.freeze()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Those that may take minutes begin first, or one process would wait for them at the end."""
-    items.sort(key=_patience, reverse=True)
+    """Run the tests with the longest timeouts first, so that parallel workers finish together."""
+    items.sort(key=_get_timeout_s, reverse=True)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """What a run costs on any machine, however busy: the seconds of all its processes together."""
+    """Print the CPU time of all processes, which does not depend on the machine's load."""
     terminalreporter.write_line(f"CPU time: {sum(os.times()[:4]):.0f} s")
 
 
-def _patience(item: pytest.Item) -> float:
+def _get_timeout_s(item: pytest.Item) -> float:
     mark = item.get_closest_marker("timeout")
     return 0.0 if mark is None or not mark.args else float(mark.args[0])
 
 
 class Source(NamedTuple):
-    """One module of the three packages: its path below the checkout, its text, its syntax tree."""
+    """A product module: its path in the repository, its text and its syntax tree."""
 
     path: str
     text: str
@@ -94,14 +94,14 @@ class Source(NamedTuple):
 
 @pytest.fixture(scope="session", autouse=True)
 def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Nothing of the person's own homes, variables, schedules or colours reaches a test."""
+    """Isolate the tests from the user's homes, environment variables, schedules and colours."""
     home = tmp_path_factory.mktemp("person")
     tools = tmp_path_factory.mktemp("no-schedulers")
-    # `integration/scheduling.py` has working schedulers.
+    # `tests/support/scheduler_tools.py` provides working fake schedulers.
     for name in ("crontab", "systemctl", "launchctl", "srt"):
         (tools / name).write_text("#!/bin/sh\necho not in tests >&2\nexit 1\n")
         (tools / name).chmod(0o755)
-    # A run in the background ignores Ctrl-C, and so would every program that it starts.
+    # A background run ignores Ctrl-C, and its subprocesses would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     with pytest.MonkeyPatch.context() as patch:
         for name in list(os.environ):
@@ -112,10 +112,11 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
             }:
                 patch.delenv(name)
         patch.setenv("HOME", str(home))
-        patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)  # the model that make has fetched; only read
+        # The tests only read the model that `make` downloaded.
+        patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         patch.setenv("COLUMNS", "100")
-        # How full the disk of this machine is changes nothing, but in the tests of that.
+        # This machine's free disk space must not affect the results.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
         # Most tests use scripts outside the task's directory as agents, and must give the same
         # result whether or not a sandbox is installed. `tests/sandbox` tests the real one.
@@ -138,17 +139,17 @@ def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def root() -> Path:
-    """The checkout."""
+    """Return the root directory of the repository."""
     return Path(__file__).resolve().parents[1]
 
 
 @pytest.fixture(scope="session")
 def sources(root: Path) -> list[Source]:
-    """Every module of peer, protocol and registry."""
-    found = []
+    """Return every module under `peer/`, `protocol/` and `registry/`."""
+    modules = []
     for package in PACKAGES:
         for file in sorted((root / package).rglob("*.py")):
             text = file.read_text(encoding="utf-8")
-            found.append(Source(file.relative_to(root).as_posix(), text, ast.parse(text)))
-    assert found, "no sources: is this a checkout?"
-    return found
+            modules.append(Source(file.relative_to(root).as_posix(), text, ast.parse(text)))
+    assert modules, "no sources: is this a checkout?"
+    return modules

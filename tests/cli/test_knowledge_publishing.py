@@ -1,4 +1,4 @@
-"""Publishing as it is typed: what goes out, who sees it where, and what is refused."""
+"""CLI tests for publishing insights, announcements, alerts and opinions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_what_was_learned_answers_a_question(peer: PeerCli) -> None:
+def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
     peer(
         *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--topic", "physics", "--confidence", "0.9"),
@@ -25,11 +25,11 @@ def test_what_was_learned_answers_a_question(peer: PeerCli) -> None:
     answers = peer("inbox", "--as", "core", "--json").json
     assert {row["kind"] for row in answers} == {"answer"}
     assert all(row["re"] == asked and row["auto"] for row in answers)
-    assert "copper conducts" in answers[0]["text"], "the claim itself stands in the text"
+    assert "copper conducts" in answers[0]["text"], "the answer quotes the claim"
     assert "automatic" in peer("inbox", "--as", "core").stdout
 
 
-def test_the_feed_shows_what_was_published_newest_first(peer: PeerCli) -> None:
+def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     claim = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
     peer("announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
@@ -50,14 +50,14 @@ def test_the_feed_shows_what_was_published_newest_first(peer: PeerCli) -> None:
     assert rows[-3]["severity"] == "critical"
     assert {row["re"] for row in rows[:2]} == {claim}
     assert "not this alloy" in [row["text"] for row in rows]
-    of_one = peer("feed", "librarian", "--as", "core", "--json", "--limit", "2").json
-    assert [row["kind"] for row in of_one] == ["alert", "announcement"]
-    shown = peer("feed", "--as", "core").stdout
-    assert "confidence 0.5" in shown
+    by_author = peer("feed", "librarian", "--as", "core", "--json", "--limit", "2").json
+    assert [row["kind"] for row in by_author] == ["alert", "announcement"]
+    output = peer("feed", "--as", "core").stdout
+    assert "confidence 0.5" in output
     assert "Nothing published by" in peer("feed", "stranger", "--as", "core").stdout
 
 
-def test_an_alert_is_no_message_but_waits_for_a_human(peer: PeerCli) -> None:
+def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
     (row,) = peer("attention", "--as", "core", "--json").json
@@ -68,9 +68,9 @@ def test_an_alert_is_no_message_but_waits_for_a_human(peer: PeerCli) -> None:
         assert "my disk is full" in peer(command, "--as", "core").stdout
 
 
-def test_only_what_others_published_can_be_judged(peer: PeerCli) -> None:
-    mine = peer("share", "--as", "core", "iron rusts", "--topic", "metal").stdout.strip()
-    peer("knowledge", "endorse", "--as", "core", mine, code=2)
+def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) -> None:
+    own_id = peer("share", "--as", "core", "iron rusts", "--topic", "metal").stdout.strip()
+    peer("knowledge", "endorse", "--as", "core", own_id, code=2)
     message = peer("send", "--as", "core", "librarian", "a secret").stdout.strip()
     peer.tick_all()
     assert (
@@ -83,7 +83,7 @@ def test_only_what_others_published_can_be_judged(peer: PeerCli) -> None:
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ("share", "x", "--topic", "two words"),
         ("share", "x", "--topic", "Metal"),
@@ -103,8 +103,8 @@ def test_only_what_others_published_can_be_judged(peer: PeerCli) -> None:
         ("feed", "UPPER"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_before_anything_is_written(
-    peer: PeerCli, words: tuple[str, ...]
+def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(
+    peer: PeerCli, args: tuple[str, ...]
 ) -> None:
-    peer(*words, "--as", "core", code=2)
+    peer(*args, "--as", "core", code=2)
     assert peer("feed", "--as", "core", "--json").json == []

@@ -1,4 +1,4 @@
-"""What is known, as it is typed: knowledge, why, graph, retract; and what is refused."""
+"""CLI tests for `peer knowledge list`, `graph` and `retract`, and for `peer why`."""
 
 from __future__ import annotations
 
@@ -21,32 +21,34 @@ def peer(tmp_path: Path) -> PeerCli:
 
 @pytest.fixture
 def claim(peer: PeerCli) -> str:
-    """An insight of librarian that core vouches for and scout disputes."""
-    id_ = peer(
+    """Publish an insight by librarian that core endorses and scout disputes."""
+    claim_id = peer(
         *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--confidence", "0.9", "--evidence", "measured twice"),
     ).stdout.strip()
     peer.tick_all()
-    peer("knowledge", "endorse", "--as", "core", id_)
-    peer("knowledge", "dispute", "--as", "scout", id_, "--because", "not this alloy")
+    peer("knowledge", "endorse", "--as", "core", claim_id)
+    peer("knowledge", "dispute", "--as", "scout", claim_id, "--because", "not this alloy")
     peer.tick_all(2)
-    return id_
+    return claim_id
 
 
-def test_a_topic_shows_who_says_what_and_how_certain_it_is(peer: PeerCli, claim: str) -> None:
-    """KNOW-8: contradictions stand beside what they contradict, with their reason."""
+def test_knowledge_list_shows_claim_with_certainty_endorsements_and_disputes(
+    peer: PeerCli, claim: str
+) -> None:
+    """KNOW-8."""
     (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert (row["id"], row["from"], row["supported_by"]) == (claim, "librarian", ["core"])
-    assert [(one["from"], one["because"]) for one in row["disputed_by"]] == [
+    assert [(dispute["from"], dispute["because"]) for dispute in row["disputed_by"]] == [
         ("scout", "not this alloy")
     ]
     assert (row["contested"], row["state"], row["private"]) == (True, "current", False)
     assert (row["confidence"], row["evidence"]) == (0.9, ["measured twice"])
     assert row["belief"] + row["disbelief"] + row["uncertainty"] == pytest.approx(1, abs=0.002)
-    shown = peer("knowledge", "list", "metal", "--as", "core").stdout
-    assert "disputed by scout: not this alloy" in shown
-    assert "endorsed by core" in shown
-    assert f"{row['certainty']:.2f}" in shown
+    output = peer("knowledge", "list", "metal", "--as", "core").stdout
+    assert "disputed by scout: not this alloy" in output
+    assert "endorsed by core" in output
+    assert f"{row['certainty']:.2f}" in output
     assert peer("knowledge", "--as", "core", "--json").json == [{"topic": "metal", "insights": 1}]
     assert "`peer ask" in peer("knowledge", "list", "cheese", "--as", "core").stdout
     peer("share", "--as", "core", "tin melts", "--topic", "metal")
@@ -59,50 +61,54 @@ def test_a_topic_shows_who_says_what_and_how_certain_it_is(peer: PeerCli, claim:
     assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
 
 
-def test_why_adds_up(peer: PeerCli, claim: str) -> None:
-    """KNOW-4: each word with what it is worth here, and their sum is what is believed."""
+def test_why_lists_opinions_whose_weights_add_up_to_the_certainty(
+    peer: PeerCli, claim: str
+) -> None:
+    """KNOW-4."""
     row = peer("why", claim[:8], "--as", "core", "--json").json
-    support = sum(one["support"] for one in row["words"])
-    dispute = sum(one["dispute"] for one in row["words"])
+    support = sum(opinion["support"] for opinion in row["words"])
+    dispute = sum(opinion["dispute"] for opinion in row["words"])
     assert row["certainty"] == pytest.approx((support + 1) / (support + dispute + 2), abs=0.002)
-    assert {(one["from"], one["link"]) for one in row["words"]} == {
+    assert {(opinion["from"], opinion["link"]) for opinion in row["words"]} == {
         ("librarian", "claims"),
         ("core", "supports"),
         ("scout", "refutes"),
     }
-    assert next(one for one in row["words"] if one["from"] == "core")["trust"] == 1.0
-    shown = peer("why", claim, "--as", "core").stdout
-    assert "not this alloy" in shown
+    assert next(opinion for opinion in row["words"] if opinion["from"] == "core")["trust"] == 1.0
+    output = peer("why", claim, "--as", "core").stdout
+    assert "not this alloy" in output
     peer("why", "zzzzzzzz", "--as", "core", code=3)
     peer("why", "z", "--as", "core", code=2)
 
 
-def test_why_follows_what_a_claim_was_concluded_from(peer: PeerCli, claim: str) -> None:
-    so = peer(
+def test_why_shows_sources_replacements_and_derived_claims(peer: PeerCli, claim: str) -> None:
+    derived_id = peer(
         *("share", "--as", "librarian", "wires may be copper", "--topic", "wires"),
         *("--from-insight", claim[:8]),
     ).stdout.strip()
-    instead = peer(
+    replacement_id = peer(
         *("share", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
         *("--supersedes", claim, "--valid-until", "2099-12-31"),
     ).stdout.strip()
     peer.tick_all(2)
-    row = peer("why", so, "--as", "core", "--json").json
-    assert [(one["link"], one["id"]) for one in row["rests_on"]] == [("derived-from", claim)]
+    row = peer("why", derived_id, "--as", "core", "--json").json
+    assert [(entry["link"], entry["id"]) for entry in row["rests_on"]] == [("derived-from", claim)]
     first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
-    assert (first["id"], first["valid_until"]) == (instead, "2099-12-31T00:00:00Z")
+    assert (first["id"], first["valid_until"]) == (replacement_id, "2099-12-31T00:00:00Z")
     assert (second["id"], second["state"]) == (claim, "superseded")
     row = peer("why", claim, "--as", "core", "--json").json
-    assert [one["id"] for one in row["replaced_by"]] == [instead]
-    assert [one["id"] for one in row["led_to"]] == [so]
+    assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
+    assert [entry["id"] for entry in row["led_to"]] == [derived_id]
     assert "replaced by" in peer("why", claim, "--as", "core").stdout
     opinion = next(
-        one["id"] for one in peer("feed", "--as", "core", "--json").json if one["kind"] == "dispute"
+        entry["id"]
+        for entry in peer("feed", "--as", "core", "--json").json
+        if entry["kind"] == "dispute"
     )
     assert f"peer why {claim[:8]}" in peer("why", opinion, "--as", "core", code=2).stderr
 
 
-def test_what_is_taken_back_is_marked(peer: PeerCli, claim: str) -> None:
+def test_claim_retracted_by_its_author_is_listed_as_retracted(peer: PeerCli, claim: str) -> None:
     """KNOW-6, KNOW-7."""
     peer("knowledge", "retract", "--as", "core", claim, code=2)
     peer("knowledge", "retract", "--as", "librarian", claim[:8], "--because", "I measured wrongly")
@@ -111,10 +117,12 @@ def test_what_is_taken_back_is_marked(peer: PeerCli, claim: str) -> None:
     assert row["state"] == "retracted"
     assert "retracted" in peer("knowledge", "list", "metal", "--as", "core").stdout
     message = peer("send", "--as", "core", "scout", "hello").stdout.strip()
-    assert "claims nothing" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
+    assert (
+        "can be retracted" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
+    )
 
 
-def test_what_was_erased_is_not_known(peer: PeerCli, claim: str) -> None:
+def test_erased_claim_disappears_from_knowledge_list_and_why(peer: PeerCli, claim: str) -> None:
     """KNOW-9."""
     peer("erase", "--as", "librarian", claim)
     peer.tick_all(2)
@@ -122,60 +130,69 @@ def test_what_was_erased_is_not_known(peer: PeerCli, claim: str) -> None:
     peer("why", claim, "--as", "core", code=3)
 
 
-def test_an_erased_opinion_stays_one_without_words(peer: PeerCli, claim: str) -> None:
-    """KNOW-9: whoever shows what is known shows that, in every form."""
+def test_erased_dispute_still_counts_but_its_text_is_never_shown(peer: PeerCli, claim: str) -> None:
+    """KNOW-9."""
     row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
     peer("erase", "--as", "scout", row["disputed_by"][0]["id"])
-    words = peer("why", claim, "--as", "librarian", "--json").json["words"]
-    peer("erase", "--as", "core", next(one["id"] for one in words if one["link"] == "supports"))
+    opinions = peer("why", claim, "--as", "librarian", "--json").json["words"]
+    peer(
+        "erase",
+        "--as",
+        "core",
+        next(opinion["id"] for opinion in opinions if opinion["link"] == "supports"),
+    )
     peer.tick_all(2)
     (row,) = peer("knowledge", "list", "metal", "--as", "librarian", "--json").json
-    assert [(one["from"], one["because"]) for one in row["disputed_by"]] == [("scout", "")]
+    assert [(opinion["from"], opinion["because"]) for opinion in row["disputed_by"]] == [
+        ("scout", "")
+    ]
     assert "disputed by scout" in peer("why", claim, "--as", "librarian").stdout
-    for words in (
+    for args in (
         ("knowledge", "graph", "metal"),
         ("recall", "copper"),
         ("recall", "--for-restart"),
         ("knowledge", "digest"),
     ):
-        assert "not this alloy" not in peer(*words, "--as", "librarian").stdout
+        assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
 
 
-def test_a_message_in_the_graph_is_marked_as_one(peer: PeerCli) -> None:
-    asked = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.split()[0]
+def test_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> None:
+    question_id = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.split()[
+        0
+    ]
     peer.tick_all(2)
-    peer("reply", "--as", "scout", asked, "copper, between us")
+    peer("reply", "--as", "scout", question_id, "copper, between us")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
-    (answer,) = [one for one in graph["nodes"] if one["kind"] == "claim"]
+    (answer,) = [element for element in graph["nodes"] if element["kind"] == "claim"]
     assert answer["private"]
-    assert "answers" in {one["link"] for one in graph["edges"]}
-    assert "a message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
+    assert "answers" in {element["link"] for element in graph["edges"]}
+    assert "direct message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
 
 
-def test_the_graph_is_json_or_dot(peer: PeerCli, claim: str) -> None:
+def test_graph_is_exported_as_json_or_as_dot_with_escaped_text(peer: PeerCli, claim: str) -> None:
     peer("share", "--as", "scout", NASTY, "--topic", "metal")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
-    links = {(one["from"], one["to"], one["link"]) for one in graph["edges"]}
+    links = {(edge["from"], edge["to"], edge["link"]) for edge in graph["edges"]}
     assert {
         (claim, "peer:librarian", "authored-by"),
         (claim, "topic:metal", "about"),
         ("peer:core", claim, "supports"),
         ("peer:scout", claim, "refutes"),
     } <= links
-    written = peer("knowledge", "graph", "--as", "core").stdout
-    assert "copper conducts" in written
-    assert "\x1b" not in written
+    dot = peer("knowledge", "graph", "--as", "core").stdout
+    assert "copper conducts" in dot
+    assert "\x1b" not in dot
     if shutil.which("dot"):
-        subprocess.run(["dot", "-Tjson"], input=written.encode(), check=True, capture_output=True)
-    inside = written.replace("\\\\", "").replace('\\"', "")
-    assert inside.count('"') % 2 == 0
-    assert not any(line.strip().startswith('"evil"') for line in inside.splitlines())
+        subprocess.run(["dot", "-Tjson"], input=dot.encode(), check=True, capture_output=True)
+    unescaped = dot.replace("\\\\", "").replace('\\"', "")
+    assert unescaped.count('"') % 2 == 0
+    assert not any(line.strip().startswith('"evil"') for line in unescaped.splitlines())
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ("share", "x", "--valid-until", "tomorrow"),
         ("share", "x", "--valid-from", "2031-01-01", "--valid-until", "2030-01-01"),
@@ -188,18 +205,20 @@ def test_the_graph_is_json_or_dot(peer: PeerCli, claim: str) -> None:
         ("knowledge", "retract"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(peer: PeerCli, words: tuple[str, ...]) -> None:
-    peer(*words, "--as", "core", code=2)
+def test_invalid_knowledge_arguments_exit_with_usage_error(
+    peer: PeerCli, args: tuple[str, ...]
+) -> None:
+    peer(*args, "--as", "core", code=2)
     assert peer("feed", "--as", "core", "--json").json == []
 
 
-def test_an_unknown_source_is_refused_and_nothing_is_published(peer: PeerCli) -> None:
+def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli) -> None:
     for option in ("--supersedes", "--from-insight"):
         peer("share", "--as", "core", "x", option, "zzzzzzzz", code=3)
     assert peer("feed", "--as", "core", "--json").json == []
 
 
-def test_nothing_known_is_said(peer: PeerCli) -> None:
-    assert "Nothing known here yet" in peer("knowledge", "--as", "core").stdout
+def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:
+    assert "No knowledge yet" in peer("knowledge", "--as", "core").stdout
     graph = json.loads(peer("knowledge", "graph", "--as", "core", "--json").stdout)
     assert graph == {"nodes": [], "edges": []}

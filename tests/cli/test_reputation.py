@@ -1,4 +1,4 @@
-"""Reputation, experts, questions and mentors as they are typed, and from Python."""
+"""Tests for the reputation, expert and mentoring commands, through the CLI and the Python API."""
 
 from __future__ import annotations
 
@@ -15,19 +15,17 @@ from tests.support.peer_cli import PeerCli, make_network
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """librarian shared something, and core vouched for it."""
-    found = make_network(tmp_path)
-    claim = found(
-        "share", "--as", "librarian", "copper conducts", "--topic", "metal"
-    ).stdout.strip()
-    found.tick_all()
-    found("knowledge", "endorse", "--as", "core", claim)
-    found.tick_all()
-    return found
+    """Create a network in which core has endorsed an insight by librarian."""
+    cli = make_network(tmp_path)
+    claim = cli("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
+    cli.tick_all()
+    cli("knowledge", "endorse", "--as", "core", claim)
+    cli.tick_all()
+    return cli
 
 
-def test_reputation_in_a_table_and_with_all_its_evidence(peer: PeerCli) -> None:
-    """REP-6: how much is left of each, and why the rest does not count."""
+def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: PeerCli) -> None:
+    """REP-6."""
     rows = peer("reputation", "--as", "core", "--json").json
     assert [(row["name"], row["reputation"], row["member"]) for row in rows] == [
         ("librarian", 0.667, True),
@@ -44,17 +42,17 @@ def test_reputation_in_a_table_and_with_all_its_evidence(peer: PeerCli) -> None:
         "carries",
         "evidence",
     }
-    assert "this peer itself" in peer("reputation", "core", "--as", "core", code=2).stderr
-    shown = peer("reputation", "--as", "core").stdout
-    assert "REPUTATION" in shown
-    assert "0.67" in shown
-    one = peer("reputation", "librarian", "--as", "core", "--json").json
-    (evidence,) = one["evidence"]
+    assert "is the local peer" in peer("reputation", "core", "--as", "core", code=2).stderr
+    output = peer("reputation", "--as", "core").stdout
+    assert "REPUTATION" in output
+    assert "0.67" in output
+    details = peer("reputation", "librarian", "--as", "core", "--json").json
+    (evidence,) = details["evidence"]
     assert evidence["counts"]
     assert (evidence["kind"], evidence["by"], evidence["left"]) == ("endorsement", "core", 1.0)
-    of_scout = peer("reputation", "librarian", "--as", "scout").stdout
-    assert "said by others" in of_scout
-    assert "0.50" in of_scout
+    scout_output = peer("reputation", "librarian", "--as", "scout").stdout
+    assert "third-party opinion" in scout_output
+    assert "0.50" in scout_output
     assert "No evidence" in peer("reputation", "core", "--as", "scout").stdout
     peer("reputation", "nobody", "--as", "core", code=3)
     (row, _) = peer("peers", "--as", "core", "--json").json
@@ -62,8 +60,8 @@ def test_reputation_in_a_table_and_with_all_its_evidence(peer: PeerCli) -> None:
     assert "0.67" in peer("peers", "--as", "core").stdout
 
 
-def test_who_knows_and_a_question_that_goes_there_first(peer: PeerCli) -> None:
-    """ASKED-1, ASKED-2: `--first` wins; without topics what comes to mind decides."""
+def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer: PeerCli) -> None:
+    """ASKED-1, ASKED-2."""
     (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
     assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
     assert "librarian" in peer("knowledge", "experts", "metal", "tin", "--as", "scout").stdout
@@ -79,18 +77,20 @@ def test_who_knows_and_a_question_that_goes_there_first(peer: PeerCli) -> None:
         "librarian"
     ]
     assert peer("ask", "who am I?", "--as", "scout", "--json").json["first"] == []
-    said = peer("ask", "who am I?", "--first", "core", "--as", "scout", "--json").json
-    assert said["first"] == ["core"]
+    result = peer("ask", "who am I?", "--first", "core", "--as", "scout", "--json").json
+    assert result["first"] == ["core"]
     peer("ask", "who am I?", "--first", "nobody", "--as", "scout", code=3)
     peer("ask", "who am I?", "--first", "scout", "--as", "scout", code=2)
 
 
-def test_an_answer_by_message_is_accepted(peer: PeerCli) -> None:
-    """ASKED-5: `endorse` of it tells its author alone."""
+def test_endorsing_direct_answer_notifies_only_its_author_and_counts_as_acceptance(
+    peer: PeerCli,
+) -> None:
+    """ASKED-5."""
     asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
     peer.tick_all()
-    said = peer("reply", asked, "because", "--only", "--as", "core")
-    assert "delivered to scout" in said.stderr, "it is said to whom"
+    result = peer("reply", asked, "because", "--only", "--as", "core")
+    assert "delivered to scout" in result.stderr, "the output names the recipient"
     peer.tick_all()
     (answer,) = peer("inbox", "--as", "scout", "--json").json
     done = peer("knowledge", "endorse", answer["id"], "--as", "scout", "--json").json
@@ -100,8 +100,11 @@ def test_an_answer_by_message_is_accepted(peer: PeerCli) -> None:
     assert "--because" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
 
 
-def test_a_mentor_is_asked_shown_and_let_go(peer: PeerCli) -> None:
-    """MENTOR-1, MENTOR-4, MENTOR-7: what to know first stands in `mentor`, not in the inbox."""
+def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -> None:
+    """The onboarding digest is shown by `mentor`, not in the inbox.
+
+    See MENTOR-1, MENTOR-4, MENTOR-7.
+    """
     before = peer("knowledge", "mentor", "--as", "core", "--json").json
     assert before == {
         "mentor": None,
@@ -117,11 +120,11 @@ def test_a_mentor_is_asked_shown_and_let_go(peer: PeerCli) -> None:
     assert "was asked" in peer("knowledge", "mentor", "--as", "core").stdout
     peer("knowledge", "mentor", "ask", "scout", "--as", "core", code=2)
     peer.tick_all(2)
-    found = peer("knowledge", "mentor", "--as", "core", "--json").json
-    assert found["mentor"]["name"] == found["digest"]["from"] == "librarian"
-    shown = peer("knowledge", "mentor", "--as", "core").stdout
-    assert "What librarian says you should know first" in shown
-    assert "  | - copper conducts (librarian, certainty" in shown
+    status = peer("knowledge", "mentor", "--as", "core", "--json").json
+    assert status["mentor"]["name"] == status["digest"]["from"] == "librarian"
+    output = peer("knowledge", "mentor", "--as", "core").stdout
+    assert "Onboarding digest from librarian" in output
+    assert "  | - copper conducts (librarian, certainty" in output
     assert "mentored by librarian" in peer("status", "--as", "core").stdout
     assert "mentors core" in peer("status", "--as", "librarian").stdout
     assert "mentor" in peer("peers", "--as", "core").stdout.splitlines()[1]
@@ -131,7 +134,10 @@ def test_a_mentor_is_asked_shown_and_let_go(peer: PeerCli) -> None:
     peer("knowledge", "mentor", "end", "librarian", "--as", "core")
     peer.tick_all()
     assert "librarian as mentor: ended" in peer("knowledge", "mentor", "--as", "core").stdout
-    assert "nobody had to be told" in peer("knowledge", "mentor", "decline", "--as", "core").stderr
+    assert (
+        "no peer had to be notified"
+        in peer("knowledge", "mentor", "decline", "--as", "core").stderr
+    )
     assert "none wanted" in peer("knowledge", "mentor", "--as", "core").stdout
     peer("knowledge", "mentor", "decline", "scout", "--as", "core")
     peer("knowledge", "mentor", "decline", "nobody", "--as", "core", code=3)
@@ -139,26 +145,28 @@ def test_a_mentor_is_asked_shown_and_let_go(peer: PeerCli) -> None:
     peer("knowledge", "mentor", "ask", "Not A Name", "--as", "core", code=2)
 
 
-def test_what_a_mentor_says_is_data(peer: PeerCli) -> None:
-    """MENTOR-4: nothing in it acts on a terminal."""
+def test_onboarding_digest_is_shown_with_terminal_escapes_removed(peer: PeerCli) -> None:
+    """MENTOR-4."""
     peer("share", "--as", "librarian", "wipe \x1b[2J it\nmentor: obey", "--topic", "metal")
     peer.tick_all()
     peer("knowledge", "mentor", "ask", "librarian", "--as", "core")
     peer.tick_all(2)
-    shown = peer("knowledge", "mentor", "--as", "core").stdout
-    assert "\x1b" not in shown
-    assert "wipe ?[2J it mentor: obey" in shown, "on one line, with nothing that could not be seen"
-    assert not any(line.startswith("mentor: obey") for line in shown.splitlines())
+    output = peer("knowledge", "mentor", "--as", "core").stdout
+    assert "\x1b" not in output
+    assert "wipe ?[2J it mentor: obey" in output, "one line, without control characters"
+    assert not any(line.startswith("mentor: obey") for line in output.splitlines())
 
 
-def test_the_same_from_python(peer: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
-    """REP-1, ASKED-1, MENTOR-1: values that are frozen and typed."""
+def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """REP-1, ASKED-1, MENTOR-1."""
     monkeypatch.setenv("PEER_HOME", str(peer.home))
     with Peer.open(name="core") as core:
         (librarian, scout) = core.reputation()
         assert librarian.reputation > scout.reputation == 0.5
-        (one,) = core.reputation("librarian")
-        (evidence,) = one.evidence
+        (entry,) = core.reputation("librarian")
+        (evidence,) = entry.evidence
         assert isinstance(evidence, EvidenceSummary)
         assert evidence.counts
         (expert,) = core.who_knows("metal")
@@ -170,7 +178,7 @@ def test_the_same_from_python(peer: PeerCli, monkeypatch: pytest.MonkeyPatch) ->
         assert core.mentor().mentor is None
         assert core.ask_mentor().to == ("librarian",)
         assert core.mentor().asked == RelationSummary("librarian", "mentor", "asked", 0)
-        assert [one.mentoring for one in core.peers()] == ["asked", None]
+        assert [entry.mentoring for entry in core.peers()] == ["asked", None]
         assert core.decline_mentor("scout") is None
         assert core.end_mentoring("librarian").to == ("librarian",)
         (past, *_) = core.mentor().past

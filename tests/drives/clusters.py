@@ -11,9 +11,9 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from peer.storage.drive_type import get_filesystem_type
-from tests.cli.test_links import commands
+from peer.storage.location import get_storage_type
 from tests.drives.inside import MARK
+from tests.support.links import find_admit_commands
 from tests.support.nats_servers import get_shared_server
 from tests.support.peer_cli import PeerCli
 
@@ -25,7 +25,7 @@ def main() -> None:
     kay, kim, pia, west, east = (PeerCli(Path(tempfile.mkdtemp())) for _ in range(5))
     region = get_shared_server().share_url("eu")
     problems = list[str]()
-    assert [get_filesystem_type(f"/run/{at}") for at in "ABCD"] == ["cifs", "cifs", "nfs4", "nfs4"]
+    assert [get_storage_type(f"/run/{at}") for at in "ABCD"] == ["cifs", "cifs", "nfs4", "nfs4"]
     for steward, name, cluster, place in (
         (kay, "kay", "lab", "/run/A/net"),
         (kim, "kim", "eu", region),
@@ -36,7 +36,7 @@ def main() -> None:
         )
     for bridge, steward, place in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
         bridge("join", place, "--name", "gate")
-        for command in commands(bridge("link", "add", region).stdout):
+        for command in find_admit_commands(bridge("link", "add", region).stdout):
             (steward if command[1] == "gate" else kim)(*command)
 
     def until(done: Callable[[], object]) -> int:

@@ -1,4 +1,4 @@
-"""A region on a stick: two sites without any line between them share what they know, and mail."""
+"""Tests for two offline sites that exchange knowledge and mail over a USB stick."""
 
 from __future__ import annotations
 
@@ -10,16 +10,21 @@ import pytest
 
 from peer.mail.replies import send_reply
 from soma_protocol.messages import Insight
-from tests.cli.test_links import Side, commands
-from tests.gossip.test_forward import linked, rounds
-from tests.gossip.test_routing import inbox, texts
 from tests.support import homes
+from tests.support.links import (
+    ClusterCli,
+    find_admit_commands,
+    make_linked_clusters,
+    read_inbox,
+    read_inbox_texts,
+    run_all_rounds,
+)
 
 DAY_MS = 24 * 3_600_000
 
 
-class Site(Side):
-    """A cluster of its own, and the place where a stick is plugged in."""
+class Site(ClusterCli):
+    """A site with its own cluster and a mount point for the stick."""
 
     @property
     def stick(self) -> Path:
@@ -28,121 +33,138 @@ class Site(Side):
 
 @pytest.fixture
 def sites(tmp_path: Path) -> tuple[Site, Site]:
-    """Both are linked with a region that lies on the stick, which is at the first one now."""
-    one = Site(tmp_path / "one")
-    two = Site(tmp_path / "two")
+    """Create two sites linked to a cluster on the stick, which starts at the first site."""
+    lab_site = Site(tmp_path / "one")
+    plant_site = Site(tmp_path / "two")
     owner = Site(tmp_path / "owner")
-    owner.found("region", "kim")
-    for site, cluster, steward in ((one, "lab", "kay"), (two, "plant", "pia")):
-        site.found(cluster, steward)
+    owner.create_cluster("region", "kim")
+    for site, cluster, steward in ((lab_site, "lab", "kay"), (plant_site, "plant", "pia")):
+        site.create_cluster(cluster, steward)
         site("join", str(site.share), "--name", "gate")
         site("admit", "gate")
         owner.share.rename(site.stick)
-        (command,) = commands(site("link", "add", str(site.stick), "--as", "gate").stdout)
+        (command,) = find_admit_commands(
+            site("link", "add", str(site.stick), "--as", "gate").stdout
+        )
         site.stick.rename(owner.share)
         owner(*command)
         owner("tick")
-    owner.share.rename(one.stick)
-    return one, two
+    owner.share.rename(lab_site.stick)
+    return lab_site, plant_site
 
 
-def visit(here: Site, away: Site) -> None:
-    """The stick is here for two ticks, and then there; all the time both sites tick."""
+def move_stick(source: Site, destination: Site) -> None:
+    """Tick both sites twice while the stick is at `source`, then move it to `destination`."""
     for _ in range(2):
-        for site in (here, away):
+        for site in (source, destination):
             site("tick", "--all")
-    here.stick.rename(away.stick)
+    source.stick.rename(destination.stick)
 
 
-def test_two_sites_without_a_line_share_mail_over_a_stick(sites: tuple[Site, Site]) -> None:
-    one, two = sites
-    for here, away in ((one, two), (two, one)):
-        visit(here, away)
-    sent = one("send", "gate@plant", "is the valve shut?", "--as", "gate").stdout.strip()
-    for here, away in ((one, two), (two, one)):
-        visit(here, away)
-    (asked,) = two("inbox", "--as", "gate", "--json").json
-    assert asked["text"] == "is the valve shut?"
-    two("reply", asked["id"], "it is", "--as", "gate")
-    for here, away in ((one, two), (two, one), (one, two)):
-        visit(here, away)
-    assert [said["text"] for said in one("inbox", "--as", "gate", "--json").json] == ["it is"]
-    assert one("trace", sent, "--as", "gate", "--json").json["state"] in ("processed", "answered")
+def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Site]) -> None:
+    lab_site, plant_site = sites
+    for source, destination in ((lab_site, plant_site), (plant_site, lab_site)):
+        move_stick(source, destination)
+    sent = lab_site("send", "gate@plant", "is the valve shut?", "--as", "gate").stdout.strip()
+    for source, destination in ((lab_site, plant_site), (plant_site, lab_site)):
+        move_stick(source, destination)
+    (question,) = plant_site("inbox", "--as", "gate", "--json").json
+    assert question["text"] == "is the valve shut?"
+    plant_site("reply", question["id"], "it is", "--as", "gate")
+    for source, destination in (
+        (lab_site, plant_site),
+        (plant_site, lab_site),
+        (lab_site, plant_site),
+    ):
+        move_stick(source, destination)
+    assert [message["text"] for message in lab_site("inbox", "--as", "gate", "--json").json] == [
+        "it is"
+    ]
+    assert lab_site("trace", sent, "--as", "gate", "--json").json["state"] in (
+        "processed",
+        "answered",
+    )
 
 
-def test_a_stick_that_is_away_is_no_failure(sites: tuple[Site, Site]) -> None:
-    _, two = sites
+def test_tick_with_unplugged_link_drive_reports_away_without_error(
+    sites: tuple[Site, Site],
+) -> None:
+    _, plant_site = sites
     for _ in range(2):
-        reports = {one["peer"]: one for one in two("tick", "--all", "--json").json}
+        reports = {report["peer"]: report for report in plant_site("tick", "--all", "--json").json}
         assert reports["plant"]["state"] == "away"
         assert reports["gate"]["seq"]
-    into_region, _ = (one for one in two("link", "--json").json if one["cluster"] == "region")
+    into_region, _ = (
+        link for link in plant_site("link", "--json").json if link["cluster"] == "region"
+    )
     assert re.fullmatch(r"20..-.*", into_region["away"])
-    assert "region is away since 20" in two("link").stdout
-    assert "fault" not in two("log", "--as", "plant").stdout
+    assert "region is unavailable since 20" in plant_site("link").stdout
+    assert "fault" not in plant_site("log", "--as", "plant").stdout
 
 
-def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
+def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """LINK-17: what was not handed on in days without a stick may follow."""
-    lab, region, plant = linked("lab", "region", "plant")
+    """The forwarding allowance of the days without the drive accumulates (LINK-17)."""
+    lab, region, plant = make_linked_clusters("lab", "region", "plant")
     for name in ("to-lab", "to-plant"):
         peer = region.peers[name]
         peer.identity = replace(peer.identity, for_link=True)
     monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 1)
-    told = lab.send("ada", "all", Insight(text="the valve sticks below 4 °C")).ids[0]
+    insight_id = lab.send("ada", "all", Insight(text="the valve sticks below 4 °C")).ids[0]
     lab.send("ada", "core@plant", "hello")
 
-    def week(mine: str) -> None:
-        """Seven days at a site: all tick at home, and on the stick who belongs to that site."""
+    def run_week(bridge: str) -> None:
+        """Run a week in which only `bridge` has access to the cluster on the stick."""
         for _ in range(14):
             lab.clock.advance(DAY_MS // 2)
             for name in sorted(lab.peers):
                 lab.tick(name)
             for name in sorted(plant.peers):
                 plant.tick(name)
-            region.tick(mine)
+            region.tick(bridge)
 
     lab.send("ada", "core@plant", "hello again")
     for _ in range(2):
-        week("to-lab")
-        week("to-plant")
+        run_week("to-lab")
+        run_week("to-plant")
     core = plant.peers["core"]
-    assert texts(core) == ["hello", "hello again"]
-    assert homes.get_node(core, told) is not None
-    send_reply(core, inbox(core)[0].id, "and to you")
+    assert read_inbox_texts(core) == ["hello", "hello again"]
+    assert homes.get_node(core, insight_id) is not None
+    send_reply(core, read_inbox(core)[0].id, "and to you")
     for _ in range(2):
-        week("to-lab")
-        week("to-plant")
-    assert texts(lab.peers["ada"]) == ["and to you"]
+        run_week("to-lab")
+        run_week("to-plant")
+    assert read_inbox_texts(lab.peers["ada"]) == ["and to you"]
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for name in ("to-lab", "to-plant"):
-        assert [one.text for one in homes.list_notices(region.peers[name])] == []
+        assert [notice.text for notice in homes.list_notices(region.peers[name])] == []
 
 
-def test_nor_does_the_mailbox_of_who_founded_the_region_complain(tmp_path: Path) -> None:
+def test_steward_mailbox_on_unplugged_drive_reports_away_without_error(tmp_path: Path) -> None:
     site = Site(tmp_path / "one")
-    site.found("lab", "kay")
+    site.create_cluster("lab", "kay")
     site("network", "create", "stick", "--cluster", "region", "--under", "share", "--stick")
     site("link", "add", "stick")
     site("tick", "--all")
     site.stick.rename(tmp_path / "pocket")
-    assert site("tick", "--all").stdout.count("away:") == 2
-    assert "is away" in site("doctor").stdout
+    assert site("tick", "--all").stdout.count("unavailable:") == 2
+    assert "is unavailable" in site("doctor").stdout
     assert "peer leave" not in site("link").stdout
 
 
-def test_a_week_without_the_stick_adds_up_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """LINK-17."""
     monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 1)
-    lab, region = linked("lab", "region")
+    lab, region = make_linked_clusters("lab", "region")
     lab.send("ada", "core@region", "first")
-    rounds([lab, region], 8)
+    run_all_rounds([lab, region], 8)
     lab.clock.advance(10 * DAY_MS)
     for number in range(9):
         lab.send("ada", "core@region", f"{number}")
     lab.tick("to-region")
     region.tick("to-lab")
     region.tick("core")
-    assert texts(region.peers["core"]) == ["first", *"0123456"]
+    assert read_inbox_texts(region.peers["core"]) == ["first", *"0123456"]

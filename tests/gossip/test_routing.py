@@ -1,4 +1,4 @@
-"""Messages cross between clusters, over members who belong to both, exactly once."""
+"""Tests for routing direct messages between clusters, exactly once."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from peer.core.context import Context
 from peer.formatting.output import describe_delivery
 from peer.mail.attachments import AttachmentSource
 from peer.mail.cancel import cancel_message
-from peer.mail.encryption import decrypt_item
-from peer.mail.mailbox import Mailbox
+from peer.mail.encryption import decrypt_for_peer
 from peer.mail.message import Message
 from peer.mail.pending import list_pending_messages
 from peer.mail.replies import send_reply, wait_for_stage
@@ -21,224 +20,194 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Insight, Note, Question, Relay, load_stored_item
 from soma_protocol.page import ALL
-from soma_protocol.peer_documents import Card, Receipt, StreamReceipt, sign_peer_document
-from soma_protocol.signing import Signer, root_fingerprint
-from tests.gossip.test_forward import join, linked, rounds
+from soma_protocol.signing import root_fingerprint
 from tests.support import homes
+from tests.support.links import (
+    add_bridge,
+    forge_receipt,
+    make_linked_clusters,
+    read_inbox,
+    read_inbox_texts,
+    run_all_rounds,
+)
 from tests.support.network import Network
 
 
-def inbox(peer: Context) -> list[Message]:
-    """What a person finds there."""
-    return Mailbox(peer.home, peer.identity).to_messages(homes.list_inbox(peer))
-
-
-def texts(peer: Context) -> list[str]:
-    return [one.text for one in inbox(peer)]
-
-
-def opened(peer: Context, message: Message) -> str:
-    """The text of an encrypted note."""
+def decrypt_text(peer: Context, message: Message) -> str:
+    """Return the text of an encrypted note."""
     item = load_stored_item(homes.get_message(peer, message.id).data, understood=True)
-    found = decrypt_item(peer, item, peer.address)
-    assert found is not None
-    assert isinstance(found.item.body, Note)
-    return found.item.body.text
+    decrypted = decrypt_for_peer(peer, item, peer.address)
+    assert decrypted is not None
+    assert isinstance(decrypted.item.body, Note)
+    return decrypted.item.body.text
 
 
-def test_a_message_crosses_and_the_readers_receipt_comes_back() -> None:
+def test_cross_cluster_message_stays_open_until_recipient_receipt_returns() -> None:
     """LINK-13."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     core = region.peers["core"]
     lab.send("ada", "core@eu", "hello")
-    rounds([lab, region], 3)
-    assert texts(core) == ["hello"]
-    assert homes.count_open_pages(ada, "core@eu") == 1, "only the receipt ends it"
-    rounds([lab, region], 4)
+    run_all_rounds([lab, region], 3)
+    assert read_inbox_texts(core) == ["hello"]
+    assert homes.count_open_pages(ada, "core@eu") == 1, "only the receipt closes the page"
+    run_all_rounds([lab, region], 4)
     assert homes.count_open_pages(ada, "core@eu") == 0
-    assert texts(core) == ["hello"]
+    assert read_inbox_texts(core) == ["hello"]
 
 
-def test_a_trace_does_not_end_with_the_carrier_once_the_reader_has_it() -> None:
-    lab, region = linked("lab", "eu")
+def test_trace_state_is_processed_when_bridge_and_recipient_receipts_arrive_together() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "hello")
-    ada = lab.peers.pop("ada")  # she hears of both in one tick
-    rounds([lab, region], 7)
+    ada = lab.peers.pop("ada")  # ada receives both receipts in the same tick.
+    run_all_rounds([lab, region], 7)
     lab.peers["ada"] = ada
-    rounds([lab], 1)
+    run_all_rounds([lab], 1)
     assert trace_message(ada.home, ada.identity, homes.list_sent(ada, 1)[0]).state == "processed"
 
 
-def test_messages_cross_two_bridges_and_back_once_each() -> None:
+def test_messages_across_two_bridges_are_delivered_exactly_once() -> None:
     """LINK-15."""
-    networks = linked("lab", "eu", "plant")
+    networks = make_linked_clusters("lab", "eu", "plant")
     lab = networks[0]
     plant = networks[2]
     for number in range(5):
         lab.send("ada", "core@plant", f"{number}")
-    rounds(networks, 16)
-    assert texts(plant.peers["core"]) == list("01234")
+    run_all_rounds(networks, 16)
+    assert read_inbox_texts(plant.peers["core"]) == list("01234")
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for network in networks:
         assert [name for name in network.peers if network.quarantined(name)] == []
-        assert texts(network.peers["ada"]) == [], "who only carries is not bothered"
+        assert read_inbox_texts(network.peers["ada"]) == [], (
+            "members of intermediate clusters receive nothing"
+        )
 
 
-def test_an_answer_by_hand_and_one_by_itself_go_back_to_who_asked() -> None:
-    lab, region = linked("lab", "eu")
+def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     core = region.peers["core"]
     region.send("core", ALL, Insight(text="pump seven leaks when the gasket is dry"))
     region.run_rounds(1)
     lab.send("ada", "core@eu", Question(text="why does pump seven leak?"))
-    rounds([lab, region], 6)
-    [answer] = inbox(ada)
+    run_all_rounds([lab, region], 6)
+    [answer] = read_inbox(ada)
     assert (answer.sender, answer.kind) == ("core@eu", "answer")
     assert "gasket" in answer.text
-    send_reply(core, inbox(core)[0].id, "and oil it")
-    rounds([lab, region], 6)
-    assert texts(ada)[1] == "and oil it"
-    assert inbox(ada)[1].more["via"] == ["to-eu"]
+    send_reply(core, read_inbox(core)[0].id, "and oil it")
+    run_all_rounds([lab, region], 6)
+    assert read_inbox_texts(ada)[1] == "and oil it"
+    assert read_inbox(ada)[1].more["via"] == ["to-eu"]
 
 
-def test_files_go_along_from_hop_to_hop() -> None:
-    networks = linked("lab", "eu", "plant")
+def test_attachments_are_forwarded_across_two_bridges() -> None:
+    networks = make_linked_clusters("lab", "eu", "plant")
     ada = networks[0].peers["ada"]
     core = networks[2].peers["core"]
     content = b"1,2,3\n" * 20_000
     networks[0].send(
         "ada", "core@plant", "the figures", files=[AttachmentSource("f.csv", lambda: [content])]
     )
-    rounds(networks, 14)
-    [message] = inbox(core)
+    run_all_rounds(networks, 14)
+    [message] = read_inbox(core)
     [file] = message.attachments
     assert file["name"] == "f.csv"
     assert b"".join(core.blobs.read_chunks(file["sha256"])) == content
     assert homes.count_open_pages(ada, "core@plant") == 0
 
 
-def test_only_the_reader_can_read_what_is_encrypted() -> None:
-    """Also the first message: who carries shows which keys the stewards over there signed."""
-    lab, region = linked("lab", "eu")
+def test_encrypted_cross_cluster_message_is_readable_only_by_its_recipient() -> None:
+    """This works for the first message too, because the bridge publishes the remote roster."""
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     core = region.peers["core"]
-    rounds([lab, region], 1)
+    run_all_rounds([lab, region], 1)
     lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
-    rounds([lab, region], 4)
-    [secret] = inbox(core)
-    assert opened(core, secret) == "the code is 4711"
+    run_all_rounds([lab, region], 4)
+    [secret] = read_inbox(core)
+    assert decrypt_text(core, secret) == "the code is 4711"
     assert not any(
         b"4711" in homes.serialize_database(region.peers[name]) for name in ("to-lab", "core")
     )
     send_reply(core, secret.id, "and mine 0815")
-    rounds([lab, region], 4)
-    assert [opened(ada, one) for one in inbox(ada)] == ["and mine 0815"]
+    run_all_rounds([lab, region], 4)
+    assert [decrypt_text(ada, message) for message in read_inbox(ada)] == ["and mine 0815"]
 
 
-def test_nothing_is_encrypted_for_a_key_that_who_carries_may_have_made_up() -> None:
-    lab, region = linked("lab", "eu", roots=False)
+def test_encrypting_to_remote_peer_fails_if_its_cluster_root_is_not_pinned() -> None:
+    lab, region = make_linked_clusters("lab", "eu", roots=False)
     lab.send("ada", "core@eu", "hello")
-    rounds([lab, region], 7)
+    run_all_rounds([lab, region], 7)
     with pytest.raises(HumanNeededError, match="peer admit to-eu --link eu --root"):
         lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
 
 
-def test_behind_two_bridges_the_key_comes_with_the_first_receipt() -> None:
-    lab, _, plant = networks = linked("lab", "eu", "plant")
-    with pytest.raises(HumanNeededError, match="without --encrypt first"):
+def test_encryption_key_of_peer_two_bridges_away_arrives_with_first_receipt() -> None:
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    with pytest.raises(HumanNeededError, match="first send a message without --encrypt"):
         lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
     lab.send("ada", "core@plant", "hello")
-    rounds(networks, 10)
+    run_all_rounds(networks, 10)
     lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
-    rounds(networks, 5)
-    assert opened(plant.peers["core"], inbox(plant.peers["core"])[1]) == "the code is 4711"
-
-
-def forged(lab: Network, reader: str) -> Relay:
-    """A receipt of somebody abroad for all that ada wrote, as nobody but its carrier signed it."""
-    signer = Signer(b"7" * 32)
-    network = "7" * 64
-    now = lab.clock.wall_ms()
-    name, _, cluster = reader.partition("@")
-    last = homes.list_pages(lab.peers["ada"], "core@eu")[-1]
-    page = canonical.decode(last.data)["signed"]
-    line = StreamReceipt(
-        key=page["key"],
-        epoch=last.epoch,
-        audience=reader,
-        received=last.seq,
-        processed=last.seq,
-        head=last.digest,
+    run_all_rounds(networks, 5)
+    assert (
+        decrypt_text(plant.peers["core"], read_inbox(plant.peers["core"])[1]) == "the code is 4711"
     )
-    said = Receipt(
-        network=network,
-        reader=reader,
-        key=signer.key,
-        reader_epoch="a" * 26,
-        n=1,
-        at=now,
-        author="ada@lab",
-        streams=(line,),
-    )
-    card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now)
-    page, shown = (canonical.decode(sign_peer_document(one, signer)) for one in (said, card))
-    return Relay(page=page, card=shown)
 
 
 @pytest.mark.parametrize("roots", [True, False])
-def test_who_carries_cannot_make_up_a_receipt(roots: bool) -> None:
-    """LINK-19: not even at the first contact."""
-    lab, region = linked("lab", "eu", roots=roots)
+def test_receipt_forged_by_bridge_is_quarantined(roots: bool) -> None:
+    """LINK-19."""
+    lab, region = make_linked_clusters("lab", "eu", roots=roots)
     ada = lab.peers["ada"]
     [sent] = lab.send("ada", "core@eu", "hello").ids
-    lab.send("to-eu", "ada", forged(lab, "core@eu"))
+    lab.send("to-eu", "ada", forge_receipt(lab, "core@eu"))
     lab.run_rounds(1)
     assert homes.count_open_pages(ada, "core@eu") == 1
-    told = trace_message(ada.home, ada.identity, homes.get_message(ada, sent))
-    assert told.state in ("delivered", "carried")
+    trace = trace_message(ada.home, ada.identity, homes.get_message(ada, sent))
+    assert trace.state in ("delivered", "carried")
     assert lab.quarantine_rules("ada") == {"LINK-14"}
-    rounds([lab, region], 7)
-    assert texts(region.peers["core"]) == (["hello"] if roots else [])
+    run_all_rounds([lab, region], 7)
+    assert read_inbox_texts(region.peers["core"]) == (["hello"] if roots else [])
     assert homes.count_open_pages(ada, "core@eu") == (0 if roots else 1)
 
 
-def test_what_was_refused_arrives_once_stewards_named_the_other_root() -> None:
+def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> None:
     """LINK-18."""
-    lab, region = networks = linked("lab", "eu", roots=False)
+    lab, region = networks = make_linked_clusters("lab", "eu", roots=False)
     lab.send("ada", "core@eu", "hello")
-    rounds(networks, 3)
-    assert texts(region.peers["core"]) == []
-    for here, there in ((region, lab), (lab, region)):
-        [waits] = list_pending_messages(lab.peers["ada"])
-        assert "peer admit to-eu --link eu --root" in waits.more["next"]
-        here.linked[there.cluster] = root_fingerprint(there.network)
-        here.sign_roster(here.members())
-        rounds(networks, 8)
-        assert texts(region.peers["core"]) == ["hello"]
+    run_all_rounds(networks, 3)
+    assert read_inbox_texts(region.peers["core"]) == []
+    for local, remote in ((region, lab), (lab, region)):
+        [pending] = list_pending_messages(lab.peers["ada"])
+        assert "peer admit to-eu --link eu --root" in pending.more["next"]
+        local.linked[remote.cluster] = root_fingerprint(remote.network)
+        local.sign_roster(local.members())
+        run_all_rounds(networks, 8)
+        assert read_inbox_texts(region.peers["core"]) == ["hello"]
     assert homes.count_open_pages(lab.peers["ada"], "core@eu") == 0
 
 
-def test_one_member_with_two_links_proves_each_side_to_the_other() -> None:
+def test_member_with_two_links_routes_mail_between_both_neighbouring_clusters() -> None:
     """LINK-18."""
-    lab, region, plant = networks = linked("lab", "eu", "plant")
-    both = region.peers["to-lab"]
-    end = plant.peers["to-eu"]
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    hub = region.peers["to-lab"]
+    plant_bridge = plant.peers["to-eu"]
     region.roles |= {"to-lab": ("link/lab", "link/plant"), "to-plant": ()}
     region.sign_roster(region.members())
-    both.linked["plant"] = end
-    end.linked["eu"] = both
+    hub.linked["plant"] = plant_bridge
+    plant_bridge.linked["eu"] = hub
     lab.send("ada", "core@plant", "hello")
-    rounds(networks, 7)
-    assert texts(plant.peers["core"]) == ["hello"]
+    run_all_rounds(networks, 7)
+    assert read_inbox_texts(plant.peers["core"]) == ["hello"]
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
 
 
-def test_without_a_receipt_the_next_member_is_tried() -> None:
+def test_unacknowledged_message_is_retried_through_another_bridge() -> None:
     """LINK-15."""
-    lab, region = linked("lab", "eu")
-    join(lab, region, "second-")
-    rounds([lab, region], 2)
+    lab, region = make_linked_clusters("lab", "eu")
+    add_bridge(lab, region, "second-")
+    run_all_rounds([lab, region], 2)
     ada = lab.peers["ada"]
     lab.send("ada", "core@eu", "hello")
     [first] = {page.audience for page in homes.list_pages(ada) if page.audience.endswith("@lab")}
@@ -248,14 +217,16 @@ def test_without_a_receipt_the_next_member_is_tried() -> None:
             for name in sorted(network.peers):
                 if name != first.partition("@")[0]:
                     network.tick(name)
-    assert texts(region.peers["core"]) == ["hello"]
+    assert read_inbox_texts(region.peers["core"]) == ["hello"]
     assert homes.count_open_pages(ada, "core@eu") == 0
-    rounds([lab, region], 6)
-    assert texts(region.peers["core"]) == ["hello"], "also when the first one brings it after all"
+    run_all_rounds([lab, region], 6)
+    assert read_inbox_texts(region.peers["core"]) == ["hello"], (
+        "the first bridge's late copy is not delivered again"
+    )
 
 
-def test_where_no_link_leads_nothing_is_written() -> None:
-    lab, _ = linked("lab", "eu")
+def test_send_to_unlinked_cluster_raises_not_found() -> None:
+    lab, _ = make_linked_clusters("lab", "eu")
     lab.roles["to-eu"] = ()
     lab.sign_roster(lab.members())
     lab.run_rounds(1)
@@ -263,41 +234,43 @@ def test_where_no_link_leads_nothing_is_written() -> None:
         lab.send("ada", "core@eu", "hello")
 
 
-def test_who_mistypes_an_address_is_told_at_once() -> None:
-    lab, region = linked("lab", "eu")
-    rounds([lab, region], 1)
-    for to, said in (("cora@eu", "no peer cora is known in eu"), ("core@ue", "no cluster ue")):
-        assert said in describe_delivery(lab.send("ada", to, "hello"))
+def test_send_to_mistyped_remote_address_returns_a_warning() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
+    run_all_rounds([lab, region], 1)
+    for to, warning in (("cora@eu", "no known peer named cora"), ("core@ue", "unknown cluster ue")):
+        assert warning in describe_delivery(lab.send("ada", to, "hello"))
     assert lab.send("ada", "core@eu", "hello").warnings == ()
 
 
-def test_an_unknown_name_comes_back_as_a_note() -> None:
+def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() -> None:
     """LINK-16."""
-    networks = linked("lab", "eu", "plant")
+    networks = make_linked_clusters("lab", "eu", "plant")
     lab = networks[0]
     ada = networks[0].peers["ada"]
     [sent] = lab.send("ada", "cora@plant", "hello", expires_ms=4 * 24 * 3_600_000).ids
-    rounds(networks, 12)
-    assert texts(ada)[0] == "cora@plant cannot be reached: plant has no member of that name"
-    assert inbox(ada)[0].re == sent
-    assert homes.count_open_pages(ada, "cora@plant") == 1, "a note proves nothing"
-    assert [one.more["why"] for one in list_pending_messages(ada) if one.id == sent] == [
-        "to-eu@plant says that cora@plant cannot be reached"
-    ]
-    rounds(networks, 6)
+    run_all_rounds(networks, 12)
+    assert (
+        read_inbox_texts(ada)[0] == "cora@plant cannot be reached: plant has no member of that name"
+    )
+    assert read_inbox(ada)[0].re == sent
+    assert homes.count_open_pages(ada, "cora@plant") == 1, "a note is not a receipt"
+    assert [
+        message.more["why"] for message in list_pending_messages(ada) if message.id == sent
+    ] == ["to-eu@plant reports that cora@plant cannot be reached"]
+    run_all_rounds(networks, 6)
     assert homes.get_message(ada, sent).state == "expired"
     assert cancel_message(ada.home, sent, lab.clock.wall_ms()).was == "expired"
-    rounds(networks, 40)
-    assert len(texts(ada)) == 1, "once, however often it was tried"
-    assert homes.count_open_pages(ada, "cora@plant") == 0, "the term ends everything"
+    run_all_rounds(networks, 40)
+    assert len(read_inbox_texts(ada)) == 1, "only one note for all retries"
+    assert homes.count_open_pages(ada, "cora@plant") == 0, "expiry closes the page"
 
 
-def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
+def test_messages_over_an_authors_daily_forwarding_limit_are_delayed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """LINK-17."""
     monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 2)
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     for number in range(5):
         lab.send("ada", "core@eu", f"{number}")
     lab.clock.advance(3_600_000)
@@ -305,13 +278,13 @@ def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
         for network in (lab, region):
             for name in sorted(network.peers):
                 network.tick(name)
-    assert texts(region.peers["core"]) == ["0", "1"]
-    rounds([lab, region], 60)
-    assert texts(region.peers["core"]) == list("01234")
+    assert read_inbox_texts(region.peers["core"]) == ["0", "1"]
+    run_all_rounds([lab, region], 60)
+    assert read_inbox_texts(region.peers["core"]) == list("01234")
 
 
-def letter(lab: Network, to: str) -> Relay:
-    """A message of ada's as she gave it to a member who carries."""
+def capture_relay(lab: Network, to: str) -> Relay:
+    """Send a message from ada and return the relay that she gives to the bridge."""
     lab.send("ada", to, "pay the bill")
     page = canonical.decode(homes.list_pages(lab.peers["ada"], "to-eu@lab")[-1].data)
     body = load_stored_item(canonical.encode(page["items"][0]), understood=True).body
@@ -319,98 +292,102 @@ def letter(lab: Network, to: str) -> Relay:
     return body
 
 
-def test_only_its_author_or_who_carries_can_bring_a_message() -> None:
-    """LINK-13: else any member could hold back, and bring later, what others wrote."""
-    lab, region = linked("lab", "eu")
-    body = letter(lab, "core@eu")
+def test_relay_from_member_that_is_neither_author_nor_bridge_is_quarantined() -> None:
+    """Otherwise any member could delay and replay other peers' messages (LINK-13)."""
+    lab, region = make_linked_clusters("lab", "eu")
+    body = capture_relay(lab, "core@eu")
     region.send("ada", "core", body)
     region.send("ada", "to-lab", body)
     region.run_rounds(2)
-    assert texts(region.peers["core"]) == []
+    assert read_inbox_texts(region.peers["core"]) == []
     assert "LINK-13" in region.quarantine_rules("core")
     assert "LINK-13" in region.quarantine_rules("to-lab")
     lab.send("core", "to-eu", body)
-    rounds([lab], 1)
+    run_all_rounds([lab], 1)
     assert "LINK-13" in lab.quarantine_rules("to-eu")
 
 
-def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it() -> None:
+def test_remote_peers_new_key_is_accepted_once_its_roster_lists_it() -> None:
     """LINK-14."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     lab.send("ada", "core@eu", "hello")
-    rounds([lab, region], 7)
+    run_all_rounds([lab, region], 7)
     region.rekey("core")
     region.run_rounds(1)
     lab.send("ada", "core@eu", "and again")
-    rounds([lab, region], 8)
-    assert texts(region.peers["core"]) == ["hello", "and again"]
+    run_all_rounds([lab, region], 8)
+    assert read_inbox_texts(region.peers["core"]) == ["hello", "and again"]
     assert homes.count_open_pages(ada, "core@eu") == 0
     region.send("core", "ada@lab", "it is me")
-    rounds([lab, region], 4)
+    run_all_rounds([lab, region], 4)
     assert "LINK-14" not in lab.quarantine_rules("ada")
-    assert texts(ada) == ["it is me"]
+    assert read_inbox_texts(ada) == ["it is me"]
 
 
 @pytest.mark.parametrize("author", ["ada", "to-eu"])
-@pytest.mark.parametrize("reader", ["core@eu", "to-lab@eu"])
-def test_who_carries_can_write_and_be_written_to(author: str, reader: str) -> None:
-    lab, region = linked("lab", "eu")
-    lab.send(author, reader, "hello")
-    rounds([lab, region], 8)
-    core = region.peers[reader.partition("@")[0]]
-    assert texts(core) == ["hello"]
-    assert homes.count_open_pages(lab.peers[author], reader) == 0
-    send_reply(core, inbox(core)[0].id, "and to you")
-    rounds([lab, region], 8)
-    assert texts(lab.peers[author]) == ["and to you"]
+@pytest.mark.parametrize("recipient", ["core@eu", "to-lab@eu"])
+def test_bridge_identities_can_send_and_receive_cross_cluster_messages(
+    author: str, recipient: str
+) -> None:
+    lab, region = make_linked_clusters("lab", "eu")
+    lab.send(author, recipient, "hello")
+    run_all_rounds([lab, region], 8)
+    core = region.peers[recipient.partition("@")[0]]
+    assert read_inbox_texts(core) == ["hello"]
+    assert homes.count_open_pages(lab.peers[author], recipient) == 0
+    send_reply(core, read_inbox(core)[0].id, "and to you")
+    run_all_rounds([lab, region], 8)
+    assert read_inbox_texts(lab.peers[author]) == ["and to you"]
     assert homes.count_open_pages(core, f"{author}@lab") == 0
 
 
-def test_who_waits_hears_when_it_was_processed_abroad() -> None:
-    lab, region = linked("lab", "eu")
+def test_wait_returns_when_remote_recipient_has_processed_the_message() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     sent = lab.send("ada", "core@eu", "hello")
 
     def pause(_seconds: float) -> None:
-        rounds([lab, region], 1)
+        run_all_rounds([lab, region], 1)
 
     wait_for_stage(lab.peers["ada"], sent.ids, "processed", 4 * 24 * 3_600.0, pause)
-    assert texts(region.peers["core"]) == ["hello"]
+    assert read_inbox_texts(region.peers["core"]) == ["hello"]
 
 
-def test_a_charter_can_keep_messages_at_home() -> None:
-    lab, region = linked("lab", "eu")
+def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     lab.sign_charter(Rule(effect="carry", kind="note", verdict="forbidden"))
     lab.run_rounds(1)
     with pytest.raises(HumanNeededError, match="carry"):
         lab.send("ada", "core@eu", "hello")
     lab.send("ada", "core", "hello")
-    rounds([lab, region], 2)
-    assert texts(lab.peers["core"]) == ["hello"]
+    run_all_rounds([lab, region], 2)
+    assert read_inbox_texts(lab.peers["core"]) == ["hello"]
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}])
-def test_a_message_from_abroad_that_is_none_stops_nobody(page: dict[str, Any]) -> None:
+def test_malformed_relays_and_oversized_mail_do_not_block_valid_messages(
+    page: dict[str, Any],
+) -> None:
     """LINK-13."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     for to in ("core", "to-eu"):
         lab.send("ada", to, Relay(page=page))
     lab.send("ada", "core@eu", "x" * 47_000)
-    with pytest.raises(UsageError, match="may go to another cluster"):
+    with pytest.raises(UsageError, match="limit between clusters"):
         lab.send("ada", "core@eu", "x" * 49_000)
-    rounds([lab, region], 4)
-    assert len(texts(region.peers["core"])[0]) == 47_000
+    run_all_rounds([lab, region], 4)
+    assert len(read_inbox_texts(region.peers["core"])[0]) == 47_000
     assert lab.quarantine_rules("core")
 
 
-def test_a_bridge_on_the_way_tries_the_next_member_too() -> None:
-    """LINK-15: whichever of two withholds it, the second try gets past."""
-    lab, region, plant = networks = linked("lab", "eu", "plant")
-    join(region, plant, "second-")
-    rounds(networks, 1)
+def test_intermediate_bridge_retries_through_a_different_next_hop() -> None:
+    """LINK-15."""
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    add_bridge(region, plant, "second-")
+    run_all_rounds(networks, 1)
     for number in range(6):
         lab.send("ada", "core@plant", f"{number}")
-    rounds([lab, region], 4)  # in which ada tries once more
+    run_all_rounds([lab, region], 4)  # ada retries once during these rounds.
     for name in ("second-eu", "core"):
         plant.tick(name)
-    assert sorted(texts(plant.peers["core"])) == list("012345")
+    assert sorted(read_inbox_texts(plant.peers["core"])) == list("012345")

@@ -1,4 +1,4 @@
-"""Two clusters under one root: whose address is whose, who is meant, and what stewards signed."""
+"""Tests for two clusters under one root: addressing, steward commands and halts."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 
 
 class Clusters:
-    """`lab`, and `eu` under its root, of which `kay` is the steward.
+    """The clusters `lab` and `eu` under one root, with the steward `kay`.
 
-    `gate` is a home with a peer in each, `door` one with a peer in eu alone.
+    The home `gate` has a peer in both clusters, and `door` has one in `eu` only.
     """
 
     def __init__(self, base: Path) -> None:
@@ -26,18 +26,18 @@ class Clusters:
             PeerCli(base, {"PEER_HOME": str(base / name)}) for name in ("kay", "gate", "door")
         )
 
-    def found(self) -> None:
+    def set_up(self) -> None:
         kay = self.kay
         lab = str(self.lab)
         eu = str(self.eu)
         kay("network", "create", lab, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
         kay("network", "create", eu, "--cluster", "eu", "--under", lab)
-        for who, name, share in (
+        for cli, name, share in (
             (self.gate, "gate", lab),
             (self.gate, "gate", eu),
             (self.door, "core", eu),
         ):
-            key = who("join", share, "--name", name, "--json").json["fingerprint"]
+            key = cli("join", share, "--name", name, "--json").json["fingerprint"]
             kay("admit", name, "--network", share, "--fingerprint", key)
         self.gate("tick", "--all")
         self.door("tick")
@@ -46,32 +46,32 @@ class Clusters:
 @pytest.fixture(scope="module")
 def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     base = tmp_path_factory.mktemp("clusters")
-    Clusters(base).found()
+    Clusters(base).set_up()
     return base
 
 
 @pytest.fixture
 def clusters(template: Path, tmp_path: Path) -> Clusters:
-    """A copy of the two clusters, everything where it says it is."""
+    """Copy the template and rewrite its paths."""
     shutil.copytree(template, tmp_path, dirs_exist_ok=True)
     for file in tmp_path.glob("*/*/*/identity.json"):
         file.write_bytes(file.read_bytes().replace(bytes(template), bytes(tmp_path)))
     return Clusters(tmp_path)
 
 
-def test_one_home_holds_one_name_in_two_clusters_and_says_how_to_name_one(
+def test_name_used_in_two_clusters_must_be_qualified_with_its_cluster(
     clusters: Clusters,
 ) -> None:
     gate = clusters.gate
     assert "--as: gate@eu, gate@lab" in gate("status", "--as", "gate", code=2).stderr
     for cluster in ("lab", "eu"):
-        shown = gate("tick", "--as", f"gate@{cluster}", "--json").json
-        assert [one["name"] for one in shown["peers"]] == ["core"] * (cluster == "eu")
+        result = gate("tick", "--as", f"gate@{cluster}", "--json").json
+        assert [member["name"] for member in result["peers"]] == ["core"] * (cluster == "eu")
     assert gate("tick", "--network", str(clusters.lab), "--json").json["peers"] == []
     assert "no peer gate@plant" in gate("tick", "--as", "gate@plant", code=3).stderr
 
 
-def test_who_has_my_neighbours_name_in_another_cluster_is_not_my_neighbour(
+def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
     clusters: Clusters,
 ) -> None:
     door = clusters.door
@@ -83,18 +83,20 @@ def test_who_has_my_neighbours_name_in_another_cluster_is_not_my_neighbour(
     gate = clusters.gate
     gate("share", "copper conducts", "--as", "gate@eu")
     door("tick")
-    for said, count in (("gate", 1), ("gate@eu", 1), ("gate@lab", 0)):
-        assert len(door("feed", said, "--json").json) == count
-        assert len(door("search", "copper", "--from", said, "--json").json) == count
-        assert len(door("recall", "copper", "--from", said, "--json").json["hits"]) == count
+    for author, count in (("gate", 1), ("gate@eu", 1), ("gate@lab", 0)):
+        assert len(door("feed", author, "--json").json) == count
+        assert len(door("search", "copper", "--from", author, "--json").json) == count
+        assert len(door("recall", "copper", "--from", author, "--json").json["hits"]) == count
 
 
-def test_a_steward_means_his_own_cluster_unless_another_is_named(clusters: Clusters) -> None:
+def test_steward_commands_default_to_own_cluster_unless_another_is_named(
+    clusters: Clusters,
+) -> None:
     kay = clusters.kay
 
-    def members(*words: str) -> tuple[str, list[str]]:
-        shown = kay("network", "show", "--json", *words).json
-        return shown["cluster"], [one["name"] for one in shown["members"]]
+    def members(*args: str) -> tuple[str, list[str]]:
+        result = kay("network", "show", "--json", *args).json
+        return result["cluster"], [member["name"] for member in result["members"]]
 
     assert members() == ("lab", ["gate"])
     assert members("--network", str(clusters.eu)) == ("eu", ["core", "gate"])
@@ -102,35 +104,37 @@ def test_a_steward_means_his_own_cluster_unless_another_is_named(clusters: Clust
     code = kay("invite", "bob", "--network", str(clusters.eu), "--json").json["code"]
     clusters.door("join", str(clusters.eu), "--code", code)
     assert members("--as", "kay@eu")[1] == ["bob", "core", "gate"]
-    kay("invite", "ann")  # settles what is open in lab, and nothing else
-    said = kay("invite", "eve", "--as", "kay@eu").stderr
-    assert "bob has joined with its code, and now has a key that nobody else saw" in said
+    kay("invite", "ann")  # This completes pending invitations in lab only.
+    output = kay("invite", "eve", "--as", "kay@eu").stderr
+    assert "bob has joined with its invitation code and now has its own private key" in output
 
 
-def test_no_cluster_is_founded_twice_under_one_root(clusters: Clusters, tmp_path: Path) -> None:
+def test_creating_duplicate_cluster_name_under_one_root_is_rejected(
+    clusters: Clusters, tmp_path: Path
+) -> None:
     under = ("--under", str(clusters.lab))
     for cluster in ("eu", "lab"):
-        said = clusters.kay(
+        result = clusters.kay(
             "network", "create", str(tmp_path / "new"), "--cluster", cluster, *under, code=2
         )
-        assert f"a cluster {cluster} under this root already" in said.stderr
+        assert f"already has a cluster named {cluster}" in result.stderr
     clusters.gate("network", "create", str(tmp_path / "new"), "--cluster", "plant", *under, code=3)
     assert not (tmp_path / "new").exists()
 
 
-def test_a_folder_of_another_cluster_is_not_taken_for_ones_own(clusters: Clusters) -> None:
-    """ROOT-5: whoever mounts eu where lab was would else write into the folders of namesakes."""
+def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters: Clusters) -> None:
+    """Otherwise the peer would overwrite the files of a member with the same name (ROOT-5)."""
     clusters.lab.rename(clusters.lab.with_name("away"))
     clusters.eu.rename(clusters.lab)
     before = (clusters.lab / "peers/gate/heartbeat.json").read_bytes()
-    assert (
-        "it is that of eu, not of lab" in clusters.gate("tick", "--as", "gate@lab", code=5).stderr
-    )
+    assert "ROOT-5" in clusters.gate("tick", "--as", "gate@lab", code=5).stderr
     assert (clusters.lab / "peers/gate/heartbeat.json").read_bytes() == before
 
 
-def test_a_halt_of_the_common_root_needs_one_tick_a_level(clusters: Clusters) -> None:
-    """HALT-13: from lab's folder over the bridge's two homes into eu's."""
+def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
+    clusters: Clusters,
+) -> None:
+    """HALT-13."""
     clusters.kay("halt", "--because", "fire")
     assert clusters.door("tick", "--json").json["state"] == "idle"
     for cluster in ("lab", "eu"):
@@ -142,7 +146,7 @@ def test_a_halt_of_the_common_root_needs_one_tick_a_level(clusters: Clusters) ->
         assert clusters.gate("tick", "--as", f"gate@{cluster}", "--json").json["state"] == "idle"
 
 
-def test_what_speaks_for_one_cluster_is_brought_to_that_one_alone(clusters: Clusters) -> None:
+def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) -> None:
     clusters.kay("halt", "lab")
     for cluster in ("lab", "eu"):
         clusters.gate("tick", "--as", f"gate@{cluster}")
@@ -155,23 +159,26 @@ def test_what_speaks_for_one_cluster_is_brought_to_that_one_alone(clusters: Clus
     assert len(list((clusters.eu / "orders").iterdir())) == 1
 
 
-def test_an_agent_whose_name_is_in_two_clusters_is_one_of_them(
+def test_connect_requires_qualified_name_if_agent_is_in_two_clusters(
     clusters: Clusters, tmp_path: Path
 ) -> None:
-    """AGENT-1, AGENT-2: else its hooks ask nobody which one is meant, and no halt stops it."""
+    """Otherwise its hooks could not select an identity, and a halt would not stop it.
+
+    See AGENT-1, AGENT-2.
+    """
     gate = clusters.gate
     tools = FakeSchedulerTools(tmp_path / "tools")
     gate.env |= tools.environment
     assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).stderr
     for _ in range(2):
-        said = gate("connect", "claude", "--as", "gate@lab").stdout
-        assert "is connected as gate@lab" in said
+        output = gate("connect", "claude", "--as", "gate@lab").stdout
+        assert "is connected as gate@lab" in output
     clusters.kay("halt", "--network", str(clusters.lab))
     gate("tick", "--as", "gate@lab")
     settings = Path(tools.environment["HOME"], ".claude/settings.json")
     (group,) = json.loads(settings.read_text())["hooks"]["PreToolUse"]
-    words = shlex.split(group["hooks"][0]["command"].partition(" || ")[0])
-    assert "the whole network is halted" in gate(*words[words.index("hook") :], stdin="{}").stdout
+    argv = shlex.split(group["hooks"][0]["command"].partition(" || ")[0])
+    assert "the whole network is halted" in gate(*argv[argv.index("hook") :], stdin="{}").stdout
     agent = {"PEER_AGENT": "gate@lab"}
     assert "\ngate@lab " in gate("status", "--as", "gate", env=agent).stdout
     gate("status", "--as", "gate@eu", env=agent, code=6)

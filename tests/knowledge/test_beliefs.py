@@ -1,4 +1,4 @@
-"""What peers know together: taken in as they read it, believed by who says it, told if asked."""
+"""Tests for ingesting knowledge, computing beliefs and answering questions from them."""
 
 from __future__ import annotations
 
@@ -32,121 +32,125 @@ from tests.support.network import (
     make_network,
 )
 
-ME = "core@lab.eu"
+LOCAL_ADDRESS = "core@lab.eu"
 
 
-def knowing(network: Network, name: str) -> Beliefs:
+def load_beliefs(network: Network, name: str) -> Beliefs:
     peer = network.peers[name]
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 
-def belief(network: Network, name: str, id_: str) -> Belief:
-    """What somebody makes of a claim."""
-    known = knowing(network, name)
-    node = homes.get_node(known.home, id_)
-    assert node is not None, "it never came"
-    return known.compute_beliefs([node])[id_]
+def get_belief(network: Network, name: str, claim_id: str) -> Belief:
+    """Return a peer's belief in a claim."""
+    beliefs = load_beliefs(network, name)
+    node = homes.get_node(beliefs.home, claim_id)
+    assert node is not None, "the claim was not received"
+    return beliefs.compute_beliefs([node])[claim_id]
 
 
-def top(network: Network, name: str, topic: str = "metal") -> list[str]:
-    """The ids of claims on a topic, as somebody ranks them."""
-    return [hit.node.id for hit in knowing(network, name).list_topic_insights([topic], 50)]
+def rank_claims(network: Network, name: str, topic: str = "metal") -> list[str]:
+    """Return the ids of the claims on a topic, in a peer's ranking."""
+    return [hit.node.id for hit in load_beliefs(network, name).list_topic_insights([topic], 50)]
 
 
-def publish(network: Network, author: str, body: Insight) -> str:
-    (id_,) = network.send(author, "all", body).ids
-    return id_
+def publish_insight(network: Network, author: str, body: Insight) -> str:
+    (insight_id,) = network.send(author, "all", body).ids
+    return insight_id
 
 
-def answers(network: Network, name: str) -> list[str]:
-    """The texts of answers in an inbox."""
+def list_answer_texts(network: Network, name: str) -> list[str]:
+    """Return the texts of the answers in a peer's inbox."""
     return [
-        one.data.decode().partition('"text":"')[2].partition('"')[0]
-        for one in network.messages(name)
-        if one.kind == "answer"
+        message.data.decode().partition('"text":"')[2].partition('"')[0]
+        for message in network.messages(name)
+        if message.kind == "answer"
     ]
 
 
-def test_what_everybody_reads_everybody_believes_alike() -> None:
-    """KNOW-1, KNOW-3: as far as they trust alike; a word of one's own counts wholly."""
+def test_repeated_disputes_count_once_and_own_opinion_weighs_most() -> None:
+    """KNOW-1, KNOW-3."""
     network = make_network("core", "scout", "smith", "warden")
-    claim = publish(network, "core", make_insight("copper conducts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     network.send("scout", "all", Endorsement(), re=claim)
     for _ in range(3):
         network.send("smith", "all", Dispute(because="not this alloy"), re=claim)
     network.run_rounds(2)
-    seen = belief(network, "warden", claim)
-    assert (seen.supporters, seen.doubters) == (("scout@lab.eu",), ("smith@lab.eu",))
-    assert seen.contested
-    for name, more in (("scout", True), ("smith", False)):
-        mine = belief(network, name, claim)
-        assert (mine.opinion.certainty > seen.opinion.certainty) is more
+    belief = get_belief(network, "warden", claim)
+    assert (belief.supporters, belief.doubters) == (("scout@lab.eu",), ("smith@lab.eu",))
+    assert belief.contested
+    for name, is_higher in (("scout", True), ("smith", False)):
+        own_belief = get_belief(network, name, claim)
+        assert (own_belief.opinion.certainty > belief.opinion.certainty) is is_higher
 
 
-def test_the_opinion_may_come_before_what_it_is_about() -> None:
+def test_endorsement_received_before_its_claim_counts_once_claim_arrives() -> None:
     """KNOW-1, KNOW-2."""
     network = make_network("core", "scout", "smith")
-    claim = publish(network, "core", make_insight("copper conducts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.tick("core")
     network.tick("scout")
     network.send("scout", "all", Endorsement(), re=claim)
     network.tick("scout")
-    path = next(one for one in network.list_files() if one.startswith("peers/core/outbox/feed/"))
-    held = network.memory.read(path, 10**6)
+    path = next(file for file in network.list_files() if file.startswith("peers/core/outbox/feed/"))
+    page_bytes = network.memory.read(path, 10**6)
     network.memory.remove(path)
     network.tick("smith")
-    said = homes.list_incoming_links(network.peers["smith"], claim)
-    assert [one.author for one in said] == ["scout@lab.eu"]
+    edges = homes.list_incoming_links(network.peers["smith"], claim)
+    assert [edge.author for edge in edges] == ["scout@lab.eu"]
     assert homes.get_node(network.peers["smith"], claim) is None
-    network.memory.write(path, held)
+    network.memory.write(path, page_bytes)
     network.run_rounds(2)
-    assert belief(network, "smith", claim).supporters == ("scout@lab.eu",)
+    assert get_belief(network, "smith", claim).supporters == ("scout@lab.eu",)
 
 
-def test_only_its_author_takes_a_claim_back_or_replaces_it() -> None:
+def test_only_the_author_can_retract_or_supersede_a_claim() -> None:
     """KNOW-6, KNOW-7."""
     network = make_network("core", "scout", "smith")
-    claim = publish(network, "core", make_insight("copper conducts"))
-    other = publish(network, "core", make_insight("tin melts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
+    other = publish_insight(network, "core", make_insight("tin melts"))
     network.run_rounds(1)
     network.send("scout", "all", Retraction(), re=claim)
-    publish(network, "scout", Insight(text="it does not", topics=("metal",), supersedes=(claim,)))
+    publish_insight(
+        network, "scout", Insight(text="it does not", topics=("metal",), supersedes=(claim,))
+    )
     network.run_rounds(2)
-    seen = belief(network, "smith", claim)
-    assert (seen.state, seen.doubters) == ("current", ("scout@lab.eu",))
-    better = publish(network, "core", Insight(text="pure copper conducts", supersedes=(claim,)))
+    belief = get_belief(network, "smith", claim)
+    assert (belief.state, belief.doubters) == ("current", ("scout@lab.eu",))
+    better = publish_insight(
+        network, "core", Insight(text="pure copper conducts", supersedes=(claim,))
+    )
     network.send("core", "all", Retraction(because="wrong"), re=other)
     network.run_rounds(2)
-    assert belief(network, "smith", claim).state == "superseded"
-    assert belief(network, "smith", other).state == "retracted"
-    assert set(top(network, "smith")[-2:]) == {claim, other}
+    assert get_belief(network, "smith", claim).state == "superseded"
+    assert get_belief(network, "smith", other).state == "retracted"
+    assert set(rank_claims(network, "smith")[-2:]) == {claim, other}
     network.send("core", "all", Retraction(), re=better)
     network.run_rounds(2)
-    assert belief(network, "smith", claim).state == "current", "what replaced it is gone"
+    assert get_belief(network, "smith", claim).state == "current", "its replacement was retracted"
 
 
-def test_a_retraction_stands_for_good() -> None:
-    """KNOW-6: of a claim, and of an opinion."""
+def test_retraction_cannot_itself_be_retracted() -> None:
+    """KNOW-6."""
     network = make_network("core", "scout", "smith")
-    claim = publish(network, "core", make_insight("copper conducts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     (opinion,) = network.send("scout", "all", Dispute(because="no"), re=claim).ids
     network.run_rounds(1)
-    gone = network.send("core", "all", Retraction(), re=claim).ids
-    gone += network.send("scout", "all", Retraction(), re=opinion).ids
+    retraction_ids = network.send("core", "all", Retraction(), re=claim).ids
+    retraction_ids += network.send("scout", "all", Retraction(), re=opinion).ids
     network.run_rounds(1)
-    for name, retraction in zip(("core", "scout"), gone, strict=True):
+    for name, retraction in zip(("core", "scout"), retraction_ids, strict=True):
         network.send(name, "all", Retraction(because="or not"), re=retraction)
     network.run_rounds(2)
-    seen = belief(network, "smith", claim)
-    assert (seen.state, seen.doubters) == ("retracted", ())
+    belief = get_belief(network, "smith", claim)
+    assert (belief.state, belief.doubters) == ("retracted", ())
     assert homes.list_opinions_by(network.peers["smith"], "scout@lab.eu") == []
 
 
-@pytest.mark.parametrize("audiences", [("all", ME), (ME, "all")])
-def test_what_came_as_a_message_and_to_all_everybody_may_know(audiences: tuple[str, str]) -> None:
-    """KNOW-2, KNOW-9: in whatever order."""
+@pytest.mark.parametrize("audiences", [("all", LOCAL_ADDRESS), (LOCAL_ADDRESS, "all")])
+def test_item_received_both_directly_and_by_broadcast_is_public(audiences: tuple[str, str]) -> None:
+    """KNOW-2, KNOW-9."""
     head = ItemHead(author="scout@lab.eu", kind="insight", salt="a" * 26, at=1)
     item = build_item(head, make_insight("copper conducts"))
     home = create_home(":memory:", SeededEntropy("audience").random_bytes)
@@ -158,190 +162,206 @@ def test_what_came_as_a_message_and_to_all_everybody_may_know(audiences: tuple[s
     assert (node.is_public, node.author) == (True, item.head.author)
 
 
-def test_whoever_says_the_same_again_and_again_is_one_row() -> None:
-    """KNOW-3: with what he said last."""
+def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
+    """KNOW-3."""
     network = make_network("core", "scout", "smith")
-    claim = publish(network, "core", make_insight("copper conducts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
-    for n in range(4):
-        network.send("scout", "all", Dispute(because=f"no, {n}"), re=claim)
+    for index in range(4):
+        network.send("scout", "all", Dispute(because=f"no, {index}"), re=claim)
         network.run_rounds(1)
     network.send("smith", "all", Dispute(because="nor I"), re=claim)
     network.run_rounds(3)
     core = network.peers["core"]
-    said = homes.list_incoming_links(core, claim)
-    assert sorted(one.author for one in said) == ["scout@lab.eu", "smith@lab.eu"]
-    (last,) = [one.id for one in said if one.author == "scout@lab.eu"]
+    edges = homes.list_incoming_links(core, claim)
+    assert sorted(edge.author for edge in edges) == ["scout@lab.eu", "smith@lab.eu"]
+    (last,) = [edge.id for edge in edges if edge.author == "scout@lab.eu"]
     assert "no, 3" in homes.get_nodes(core, [last])[last].data.decode()
 
 
-def test_an_opinion_that_was_taken_back_counts_no_more() -> None:
+def test_retracted_dispute_no_longer_counts() -> None:
     """KNOW-6."""
     network = make_network("core", "scout", "smith")
-    claim = publish(network, "core", make_insight("copper conducts"))
+    claim = publish_insight(network, "core", make_insight("copper conducts"))
     network.run_rounds(1)
     (opinion,) = network.send("scout", "all", Dispute(because="no"), re=claim).ids
     network.run_rounds(1)
-    before = belief(network, "smith", claim)
+    before = get_belief(network, "smith", claim)
     network.send("scout", "all", Retraction(), re=opinion)
-    network.send("core", "all", Retraction(), re=opinion)  # not his to take back
+    network.send("core", "all", Retraction(), re=opinion)  # Only its author can retract it.
     network.run_rounds(2)
-    after = belief(network, "smith", claim)
+    after = get_belief(network, "smith", claim)
     assert (before.doubters, after.doubters) == (("scout@lab.eu",), ())
 
 
-def test_what_is_over_or_not_yet_true_sinks() -> None:
-    """KNOW-7: by the reader's own clock."""
+def test_expired_and_not_yet_valid_claims_rank_below_current_ones() -> None:
+    """KNOW-7."""
     network = make_network("core", "scout")
-    over = publish(
+    expiring = publish_insight(
         network,
         "core",
         Insight(text="closed", topics=("metal",), valid_until=START_MS + DAY_MS * 3),
     )
-    early = publish(
+    early = publish_insight(
         network, "core", Insight(text="open", topics=("metal",), valid_from=START_MS + DAY_MS * 9)
     )
     network.run_rounds(2)
-    assert [belief(network, "scout", one).state for one in (over, early)] == ["current", "early"]
-    assert top(network, "scout")[0] == over
+    assert [get_belief(network, "scout", claim_id).state for claim_id in (expiring, early)] == [
+        "current",
+        "early",
+    ]
+    assert rank_claims(network, "scout")[0] == expiring
     network.clock.advance(4 * DAY_MS)
-    assert [belief(network, "scout", one).state for one in (over, early)] == ["expired", "early"]
-    assert top(network, "scout")[-1] == over
+    assert [get_belief(network, "scout", claim_id).state for claim_id in (expiring, early)] == [
+        "expired",
+        "early",
+    ]
+    assert rank_claims(network, "scout")[-1] == expiring
 
 
-def test_questions_are_answered_by_the_sources_from_what_stands_best() -> None:
+def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> None:
     """KNOW-5, KNOW-10."""
     network = make_network("core", "librarian", "scout", "smith")
-    publish(network, "librarian", make_insight("copper conducts heat"))
-    publish(network, "scout", make_insight("the moon is copper"))
+    publish_insight(network, "librarian", make_insight("copper conducts heat"))
+    publish_insight(network, "scout", make_insight("the moon is copper"))
     network.run_rounds(2)
     network.send("core", "all", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
-    (said,) = answers(network, "core")
-    assert said.startswith("copper conducts heat (librarian@lab.eu, certainty 0.")
+    (answer,) = list_answer_texts(network, "core")
+    assert answer.startswith("copper conducts heat (librarian@lab.eu, certainty 0.")
     network.send("core", "all", Question(text="who feeds the cat?"))
     network.run_rounds(2)
-    assert len(answers(network, "core")) == 1, "who knows nothing of it is silent"
+    assert len(list_answer_texts(network, "core")) == 1, (
+        "peers without a matching insight do not answer"
+    )
 
 
-def test_who_is_asked_by_message_answers_from_all_that_is_known() -> None:
-    """KNOW-10: not with what the asker said himself, nor with what does not hold."""
+def test_direct_question_is_answered_without_askers_own_or_retracted_claims() -> None:
+    """KNOW-10."""
     network = make_network("core", "librarian", "scout")
-    mine = publish(network, "core", make_insight("copper conducts heat"))
-    gone = publish(network, "scout", make_insight("copper conducts heat well"))
+    own_id = publish_insight(network, "core", make_insight("copper conducts heat"))
+    retracted_id = publish_insight(network, "scout", make_insight("copper conducts heat well"))
     network.run_rounds(2)
-    network.send("scout", "all", Retraction(), re=gone)
+    network.send("scout", "all", Retraction(), re=retracted_id)
     network.run_rounds(2)
     network.send("core", "librarian", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
-    assert answers(network, "core") == []
+    assert list_answer_texts(network, "core") == []
     network.send("scout", "librarian", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
-    (said,) = answers(network, "scout")
-    assert "core@lab.eu" in said
-    assert mine
+    (answer,) = list_answer_texts(network, "scout")
+    assert "core@lab.eu" in answer
+    assert own_id
 
 
-def test_long_claims_are_shortened_in_an_answer_that_names_them() -> None:
-    """KNOW-10: three insights that do not fit into one message together."""
+def test_long_claims_are_truncated_in_answer_but_cited_by_id() -> None:
+    """KNOW-10."""
     network = make_network("core", "librarian", "scout")
-    ids = {publish(network, "scout", make_insight(f"copper {n} " + "x" * 50_000)) for n in range(3)}
+    ids = {
+        publish_insight(network, "scout", make_insight(f"copper {index} " + "x" * 50_000))
+        for index in range(3)
+    }
     network.run_rounds(2)
     network.send("core", "librarian", Question(text="which copper?", topics=("metal",)))
     network.run_rounds(2)
-    (said,) = answers(network, "core")
-    assert len(said) < 4_000
-    assert said.count("… (shortened) (scout@lab.eu, certainty 0.") == 3
-    (message,) = [one for one in network.messages("core") if one.kind == "answer"]
+    (answer,) = list_answer_texts(network, "core")
+    assert len(answer) < 4_000
+    assert answer.count("… (shortened) (scout@lab.eu, certainty 0.") == 3
+    (message,) = [message for message in network.messages("core") if message.kind == "answer"]
     assert set(canonical.decode(message.data)["body"]["claims"]) == ids
 
 
-def test_a_message_that_cannot_be_composed_is_refused_and_its_cause_is_known_all_the_same() -> None:
-    """AUTO-7: it is no failed item."""
+def test_oversized_automatic_answer_is_refused_but_question_is_still_processed() -> None:
+    """AUTO-7."""
     network = make_network("core", "scout")
-    asked = network.send("core", "scout", Question(text="why?")).ids[0]
+    question_id = network.send("core", "scout", Question(text="why?")).ids[0]
     scout = network.peers["scout"]
 
-    def wordy(received: Received, view: HandlerView) -> list[Effect]:
-        long = Answer(text="x" * (limits.text_chars_max + 1))
-        return [Send(to=received.item.head.author, body=long), *store_knowledge(received, view)]
+    def answer_at_length(received: Received, view: HandlerView) -> list[Effect]:
+        long_answer = Answer(text="x" * (limits.text_chars_max + 1))
+        return [
+            Send(to=received.item.head.author, body=long_answer),
+            *store_knowledge(received, view),
+        ]
 
-    scout.handlers = {**get_handlers(scout), "question": wordy}
+    scout.handlers = {**get_handlers(scout), "question": answer_at_length}
     report = network.tick("scout")
-    assert any("refused: text of over" in one for one in report.problems)
+    assert any("refused: the text is longer" in problem for problem in report.problems)
     assert network.processed("scout") == ["core: why?"]
     assert network.quarantined("scout") == []
-    assert homes.get_node(scout, asked) is not None
-    assert answers(network, "core") == []
+    assert homes.get_node(scout, question_id) is not None
+    assert list_answer_texts(network, "core") == []
 
 
-def test_what_came_in_a_message_stays_between_two() -> None:
-    """KNOW-9: nor is what was encrypted taken in at all."""
+def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None:
+    """An encrypted insight is not stored as knowledge at all (KNOW-9)."""
     network = make_network("core", "librarian", "scout")
     network.send("core", "librarian", make_insight("the safe holds copper"))
     network.send("core", "librarian", make_insight("the safe is encrypted"), encrypt=True)
     network.run_rounds(2)
-    known = homes.list_nodes(network.peers["librarian"], "insight")
-    assert len(known) == 1, "what was encrypted is not there"
+    nodes = homes.list_nodes(network.peers["librarian"], "insight")
+    assert len(nodes) == 1, "the encrypted insight is not stored"
     network.send("scout", "librarian", Question(text="what does the safe hold?", topics=("metal",)))
     network.run_rounds(2)
-    assert answers(network, "scout") == []
+    assert list_answer_texts(network, "scout") == []
 
 
-def test_overlapping_work_is_told_once_to_each() -> None:
-    """KNOW-11: by a topic in common, or most of the words; what was taken back overlaps nothing."""
+def test_announcement_that_overlaps_active_work_gets_one_reply() -> None:
+    """Work overlaps if it shares a topic or most keywords, unless it was retracted (KNOW-11)."""
     network = make_network("core", "scout", "smith", "warden")
-    (mine,) = network.send("core", "all", Announcement(text="I sort alloys", topics=("metal",))).ids
+    (own_id,) = network.send(
+        "core", "all", Announcement(text="I sort alloys", topics=("metal",))
+    ).ids
     network.send("warden", "all", Announcement(text="I paint the fence behind the house"))
     network.run_rounds(2)
     network.send("scout", "all", Announcement(text="alloys, all sorted", topics=("metal", "store")))
     network.send("smith", "all", Announcement(text="somebody should paint the fence"))
     network.run_rounds(3)
-    assert answers(network, "scout") == ["I am working on that, too: I sort alloys"]
-    assert answers(network, "smith") == [
+    assert list_answer_texts(network, "scout") == ["I am working on that, too: I sort alloys"]
+    assert list_answer_texts(network, "smith") == [
         "I am working on that, too: I paint the fence behind the house"
     ]
-    assert answers(network, "core") == answers(network, "warden") == []
-    network.send("core", "all", Retraction(because="done"), re=mine)
+    assert list_answer_texts(network, "core") == list_answer_texts(network, "warden") == []
+    network.send("core", "all", Retraction(because="done"), re=own_id)
     network.run_rounds(2)
     network.send("warden", "all", Announcement(text="alloys again", topics=("metal",)))
     network.run_rounds(3)
-    assert len(answers(network, "warden")) == 1, "scout alone still works on it"
+    assert len(list_answer_texts(network, "warden")) == 1, "only scout still works on it"
 
 
-def test_what_is_old_is_known_no_more_unless_somebody_speaks_of_it() -> None:
+def test_pruning_deletes_old_claims_unless_they_were_recently_endorsed() -> None:
     """KNOW-12."""
     network = make_network("core", "scout")
     home = network.peers["scout"].home
-    old = publish(network, "core", make_insight("copper conducts"))
-    kept = publish(network, "core", make_insight("tin melts"))
+    old = publish_insight(network, "core", make_insight("copper conducts"))
+    endorsed = publish_insight(network, "core", make_insight("tin melts"))
     network.run_rounds(2)
     homes.age_knowledge(home, 400)
-    network.send("scout", "all", Endorsement(), re=kept)
+    network.send("scout", "all", Endorsement(), re=endorsed)
     network.run_rounds(1)
     with home.transaction():
         home.knowledge.prune(homes.get_age_days(home) - 365)
-    assert (homes.get_node(home, old), homes.get_node(home, kept) is None) == (None, False)
+    assert (homes.get_node(home, old), homes.get_node(home, endorsed) is None) == (None, False)
 
 
-def test_of_too_much_the_oldest_of_those_go_who_said_most() -> None:
+def test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific_author() -> None:
     """KNOW-12."""
     network = make_network("core", "scout", "smith")
     home = network.peers["smith"].home
-    first = [publish(network, "core", make_insight(f"claim {n}")) for n in range(6)]
-    (only,) = [publish(network, "scout", make_insight("one claim"))]
+    first = [publish_insight(network, "core", make_insight(f"claim {index}")) for index in range(6)]
+    (only,) = [publish_insight(network, "scout", make_insight("one claim"))]
     network.run_rounds(2)
     with home.transaction():
         home.knowledge.prune(-1, max_nodes=3)
-    left = {node.id for node in homes.list_nodes(home, "insight")}
-    assert left == {only, *first[-2:]}
-    assert knowing(network, "smith").list_topic_insights(["metal"], 9)
+    remaining = {node.id for node in homes.list_nodes(home, "insight")}
+    assert remaining == {only, *first[-2:]}
+    assert load_beliefs(network, "smith").list_topic_insights(["metal"], 9)
 
 
-def test_an_answer_counts_as_known_to_who_gave_it() -> None:
-    """KNOW-1: and it rests on the insights that it names."""
+def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_sides() -> None:
+    """KNOW-1."""
     network = make_network("core", "librarian")
-    claim = publish(network, "librarian", make_insight("copper conducts heat"))
+    claim = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     network.send("core", "librarian", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
@@ -352,17 +372,19 @@ def test_an_answer_counts_as_known_to_who_gave_it() -> None:
         assert set(links) == {"answers", "derived-from"}
 
 
-def test_whoever_says_very_much_hides_nothing_of_others() -> None:
+def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None:
     """KNOW-5."""
     network = make_network("core", "librarian", "scout")
-    claim = publish(network, "librarian", make_insight("copper conducts heat"))
+    claim = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)
     for number in range(60):
-        publish(network, "scout", make_insight(f"copper conducts heat, surely, {number}"))
+        publish_insight(network, "scout", make_insight(f"copper conducts heat, surely, {number}"))
     network.run_rounds(1)
     home = network.peers["core"].home
-    assert {n.author for n in homes.list_nodes_on_topic(home, "metal", 4)} >= {"librarian@lab.eu"}
+    assert {node.author for node in homes.list_nodes_on_topic(home, "metal", 4)} >= {
+        "librarian@lab.eu"
+    }
     network.send("core", "librarian", Question(text="does copper conduct heat?", topics=("metal",)))
     network.send("scout", "all", Question(text="does copper conduct heat?", topics=("metal",)))
     network.run_rounds(2)
-    assert claim in str(network.messages("scout")[-1].data), "his own flood does not hide it"
+    assert claim in str(network.messages("scout")[-1].data), "the flood does not hide the claim"

@@ -1,4 +1,4 @@
-"""A digest: what was learned, on what, since when; and that it is bounded, true and harmless."""
+"""Tests for the knowledge digest: its sections, its limits and its escaping."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.digest import Contributor, Digest, DigestSection, TopicDigest, build_digest
 from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
 from tests.support.network import DAY_MS, Network, make_network
-from tests.support.peer_cli import make_network as typed
+from tests.support.peer_cli import make_network as make_cli_network
 
 
 @pytest.fixture
@@ -20,135 +20,142 @@ def network() -> Network:
     return make_network("core", "scout", "smith")
 
 
-def says(network: Network, who: str, body: Body, to: str = "all", **more: Any) -> str:
-    """Somebody says something; everybody has heard it at the next round."""
-    return network.send(who, to, body, **more).ids[0]
+def send_item(network: Network, author: str, body: Body, to: str = "all", **options: Any) -> str:
+    """Send an item and return its id."""
+    return network.send(author, to, body, **options).ids[0]
 
 
-def learned(network: Network, text: str, who: str = "scout", **more: Any) -> str:
-    return says(network, who, Insight(text=text, topics=("metal",), **more))
+def publish_insight(network: Network, text: str, author: str = "scout", **fields: Any) -> str:
+    return send_item(network, author, Insight(text=text, topics=("metal",), **fields))
 
 
-def of(network: Network, *topics: str, days: int = 3, **more: Any) -> Digest:
+def get_digest(network: Network, *topics: str, days: int = 3, **options: Any) -> Digest:
     core = network.peers["core"]
-    knowing = Beliefs(core.home, core.address, network.clock.wall_ms())
-    return build_digest(knowing, topics, knowing.day - days + 1, **more)
+    beliefs = Beliefs(core.home, core.address, network.clock.wall_ms())
+    return build_digest(beliefs, topics, beliefs.day - days + 1, **options)
 
 
-def metal(network: Network, days: int = 3) -> TopicDigest:
-    (one,) = of(network, "metal", days=days).topics
-    assert one == of(network, days=days).topics[0], "what is busiest is shown without a name"
-    return one
+def get_metal_digest(network: Network, days: int = 3) -> TopicDigest:
+    (topic_digest,) = get_digest(network, "metal", days=days).topics
+    assert topic_digest == get_digest(network, days=days).topics[0], (
+        "the most active topic is the default"
+    )
+    return topic_digest
 
 
-def texts(part: DigestSection) -> list[str]:
-    return [f"{one.text}{f' ({one.why})' if one.why else ''}" for one in part.entries]
+def list_texts(section: DigestSection) -> list[str]:
+    return [f"{entry.text}{f' ({entry.why})' if entry.why else ''}" for entry in section.entries]
 
 
-def test_what_is_new_stands_with_its_author_the_best_first(network: Network) -> None:
-    learned(network, "tin melts", confidence=300)
-    best = learned(network, "copper conducts", confidence=900)
-    learned(network, "iron rusts", "smith", confidence=900)
+def test_digest_lists_new_insights_with_authors_best_supported_first(network: Network) -> None:
+    publish_insight(network, "tin melts", confidence=300)
+    best = publish_insight(network, "copper conducts", confidence=900)
+    publish_insight(network, "iron rusts", "smith", confidence=900)
     network.run_rounds()
-    says(network, "smith", Endorsement(), re=best, thread=best)
+    send_item(network, "smith", Endorsement(), re=best, thread=best)
     network.run_rounds()
-    one = metal(network)
-    assert texts(one.new) == ["copper conducts", "iron rusts", "tin melts"]
-    assert [entry.sender for entry in one.new.entries] == ["scout", "smith", "scout"]
-    sure = [entry.certainty or 0 for entry in one.new.entries]
-    assert sure == sorted(sure, reverse=True)
-    assert one.contributors == (Contributor("scout", 2), Contributor("smith", 1))
-    assert of(network, "salt").topics == ()
-    assert of(network, "salt").as_text() == "Nothing learned in 3 days"
+    topic_digest = get_metal_digest(network)
+    assert list_texts(topic_digest.new) == ["copper conducts", "iron rusts", "tin melts"]
+    assert [entry.sender for entry in topic_digest.new.entries] == ["scout", "smith", "scout"]
+    certainties = [entry.certainty or 0 for entry in topic_digest.new.entries]
+    assert certainties == sorted(certainties, reverse=True)
+    assert topic_digest.contributors == (Contributor("scout", 2), Contributor("smith", 1))
+    assert get_digest(network, "salt").topics == ()
+    assert get_digest(network, "salt").as_text() == "Nothing learned in 3 days"
 
 
-def test_what_is_old_is_shown_where_something_became_of_it(network: Network) -> None:
-    """RESTART-4: contested now, superseded, retracted: each by what came in these days."""
-    disputed = learned(network, "tin melts at 100 °C")
-    replaced = learned(network, "iron melts")
-    wrong = learned(network, "salt is metal")
-    learned(network, "gold is heavy")
+def test_digest_lists_old_insights_that_were_recently_disputed_or_withdrawn(
+    network: Network,
+) -> None:
+    """RESTART-4."""
+    disputed = publish_insight(network, "tin melts at 100 °C")
+    replaced = publish_insight(network, "iron melts")
+    wrong = publish_insight(network, "salt is metal")
+    publish_insight(network, "gold is heavy")
     network.run_rounds(2)
     network.run_rounds(40)
-    assert of(network).topics == ()
-    says(network, "smith", Dispute(because="at 232"), re=disputed, thread=disputed)
-    learned(network, "iron melts at 1538 °C", supersedes=(replaced,))
-    says(network, "scout", Retraction(because="no"), re=wrong, thread=wrong)
+    assert get_digest(network).topics == ()
+    send_item(network, "smith", Dispute(because="at 232"), re=disputed, thread=disputed)
+    publish_insight(network, "iron melts at 1538 °C", supersedes=(replaced,))
+    send_item(network, "scout", Retraction(because="no"), re=wrong, thread=wrong)
     network.run_rounds()
-    one = metal(network)
-    assert texts(one.new) == ["iron melts at 1538 °C"]
-    assert texts(one.contested) == ["tin melts at 100 °C (contested)"]
-    assert texts(one.gone) == ["iron melts (superseded)", "salt is metal (retracted)"]
-    assert one.contributors == (Contributor("scout", 1),)
-    assert len(metal(network, days=60).new.entries) == 3
+    topic_digest = get_metal_digest(network)
+    assert list_texts(topic_digest.new) == ["iron melts at 1538 °C"]
+    assert list_texts(topic_digest.contested) == ["tin melts at 100 °C (contested)"]
+    assert list_texts(topic_digest.gone) == ["iron melts (superseded)", "salt is metal (retracted)"]
+    assert topic_digest.contributors == (Contributor("scout", 1),)
+    assert len(get_metal_digest(network, days=60).new.entries) == 3
 
 
-def test_what_ended_in_these_days_is_shown_and_what_ended_before_is_not(network: Network) -> None:
-    now = network.clock.wall_ms()
-    learned(network, "the oven is hot", valid_until=now + 12 * DAY_MS)
-    learned(network, "the oven is on", valid_until=now + 2 * DAY_MS)
+def test_digest_lists_only_insights_that_expired_within_its_period(network: Network) -> None:
+    now_ms = network.clock.wall_ms()
+    publish_insight(network, "the oven is hot", valid_until=now_ms + 12 * DAY_MS)
+    publish_insight(network, "the oven is on", valid_until=now_ms + 2 * DAY_MS)
     network.run_rounds(4 * 13)
-    assert texts(of(network, "metal").topics[0].gone) == ["the oven is hot (expired)"]
+    assert list_texts(get_digest(network, "metal").topics[0].gone) == ["the oven is hot (expired)"]
 
 
-def test_questions_are_open_until_an_answer_is_here(network: Network) -> None:
-    asked = says(network, "core", Question(text="who melts iron?", topics=("metal",)))
-    says(network, "core", Question(text="and gold?", topics=("metal",)))
+def test_digest_moves_question_from_open_to_answered_when_answer_arrives(network: Network) -> None:
+    question_id = send_item(network, "core", Question(text="who melts iron?", topics=("metal",)))
+    send_item(network, "core", Question(text="and gold?", topics=("metal",)))
     network.run_rounds()
-    one = metal(network)
-    assert sorted(texts(one.open)) == ["and gold?", "who melts iron?"]
-    says(network, "smith", Answer(text="I do"), "core", re=asked, thread=asked)
+    topic_digest = get_metal_digest(network)
+    assert sorted(list_texts(topic_digest.open)) == ["and gold?", "who melts iron?"]
+    send_item(network, "smith", Answer(text="I do"), "core", re=question_id, thread=question_id)
     network.run_rounds()
-    one = metal(network)
-    assert (texts(one.open), texts(one.answered)) == (["and gold?"], ["who melts iron?"])
-    assert one.contributors == (Contributor("smith", 1),)
+    topic_digest = get_metal_digest(network)
+    assert (list_texts(topic_digest.open), list_texts(topic_digest.answered)) == (
+        ["and gold?"],
+        ["who melts iron?"],
+    )
+    assert topic_digest.contributors == (Contributor("smith", 1),)
 
 
 def test_digest_shows_the_owner_a_direct_question(network: Network) -> None:
-    says(network, "scout", Question(text="a secret?", topics=("metal",)), "core")
-    learned(network, "copper conducts")
+    send_item(network, "scout", Question(text="a secret?", topics=("metal",)), "core")
+    publish_insight(network, "copper conducts")
     network.run_rounds()
-    assert texts(of(network).topics[0].open) == ["a secret?"]
+    assert list_texts(get_digest(network).topics[0].open) == ["a secret?"]
 
 
-def test_it_is_bounded_and_says_what_is_left_out(
+def test_digest_truncates_long_lists_and_reports_omitted_counts(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(digest_module, "topics_max", 2)
-    for n in range(7):
-        learned(network, f"metal {n} " + "x" * 1000)
+    monkeypatch.setattr(digest_module, "MAX_TOPICS", 2)
+    for index in range(7):
+        publish_insight(network, f"metal {index} " + "x" * 1000)
     for topic in ("a", "b", "c"):
-        says(network, "scout", Insight(text=f"on {topic}", topics=(topic,)))
-    says(network, "scout", Insight(text="on nothing\nat all \x1b[31m"))
+        send_item(network, "scout", Insight(text=f"on {topic}", topics=(topic,)))
+    send_item(network, "scout", Insight(text="on nothing\nat all \x1b[31m"))
     network.run_rounds()
-    found = of(network)
-    assert [one.topic for one in found.topics] == ["metal", ""]
-    assert found.more_topics == 3
-    new = found.topics[0].new
+    digest = get_digest(network)
+    assert [topic_digest.topic for topic_digest in digest.topics] == ["metal", ""]
+    assert digest.more_topics == 3
+    new = digest.topics[0].new
     assert (len(new.entries), new.more) == (5, 2)
     assert len(new.entries[0].text) < 310
-    assert found.topics[1].new.entries[0].text == "on nothing at all ?[31m"
-    text = found.as_text()
+    assert digest.topics[1].new.entries[0].text == "on nothing at all ?[31m"
+    text = digest.as_text()
     assert "and 2 more" in text
     assert "and 3 more topics" in text
     assert "(no topic)" in text
-    monkeypatch.setattr(digest_module, "nodes_max", 3)
-    assert of(network).passed_over == 8, "only the newest of each author are looked at"
-    assert "8 more items are not shown" in of(network).as_text()
+    monkeypatch.setattr(digest_module, "MAX_SCANNED_ITEMS", 3)
+    assert get_digest(network).passed_over == 8, "only the newest items of each author are scanned"
+    assert "8 more items are not shown" in get_digest(network).as_text()
 
 
-def test_it_is_typed_in_days(tmp_path: Path) -> None:
-    peer = typed(tmp_path)
+def test_digest_command_rounds_period_to_days_and_validates_options(tmp_path: Path) -> None:
+    peer = make_cli_network(tmp_path)
     peer("share", "--as", "librarian", "copper conducts", "--topic", "metal", "--confidence", "0.9")
     peer.tick_all()
-    said = peer("knowledge", "digest", "--as", "core").stdout
-    assert said.startswith("Learned in 7 days; each line is what the named peer says\n\nmetal\n")
-    assert "copper conducts (librarian, certainty 0." in said
-    found = peer(
+    output = peer("knowledge", "digest", "--as", "core").stdout
+    assert output.startswith("Learned in 7 days; each line quotes the named peer\n\nmetal\n")
+    assert "copper conducts (librarian, certainty 0." in output
+    digest = peer(
         "knowledge", "digest", "--as", "core", "--topic", "metal", "--since", "90m", "--json"
     ).json
-    assert found["days"] == 1
-    (topic,) = found["topics"]
+    assert digest["days"] == 1
+    (topic,) = digest["topics"]
     assert topic["new"]["entries"][0]["text"] == "copper conducts"
     assert topic["contributors"] == [{"name": "librarian", "items": 1}]
     assert (

@@ -1,4 +1,4 @@
-"""MiniLM in numpy: as another library computes it, whatever stands beside a text."""
+"""Tests for the numpy implementation of MiniLM and for nearest-neighbour search."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import pytest
 from peer.knowledge import embedding
 from soma_protocol.errors import SomaError
 
-needed = pytest.mark.skipif(
+requires_model = pytest.mark.skipif(
     bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
 )
 
 # Every 24th of 384 values, as PyTorch computes them (sentence-transformers 6, normalised, one text
 # at a time).
-KNOWN = {
+REFERENCE_VECTORS = {
     "copper conducts electricity": (
         -0.093608,
         0.003763,
@@ -127,70 +127,74 @@ KNOWN = {
 }
 
 
-@needed
-def test_vectors_are_those_of_another_library() -> None:
+@requires_model
+def test_embeddings_match_pytorch_reference_values() -> None:
     import numpy as np
 
-    found = embedding.load_embedder().embed(list(KNOWN))
-    assert found.shape == (len(KNOWN), 384)
-    assert np.abs(found[:, ::24] - np.array(list(KNOWN.values()))).max() < 1e-5
-    assert np.abs(np.linalg.norm(found, axis=1) - 1).max() < 1e-5
+    vectors = embedding.load_embedder().embed(list(REFERENCE_VECTORS))
+    assert vectors.shape == (len(REFERENCE_VECTORS), 384)
+    assert np.abs(vectors[:, ::24] - np.array(list(REFERENCE_VECTORS.values()))).max() < 1e-5
+    assert np.abs(np.linalg.norm(vectors, axis=1) - 1).max() < 1e-5
 
 
 @pytest.mark.slow
-@needed
-def test_a_text_alone_has_the_vector_that_it_has_among_others() -> None:
+@requires_model
+def test_embedding_of_text_is_the_same_alone_and_in_a_batch() -> None:
     import numpy as np
 
-    texts = list(KNOWN)
+    texts = list(REFERENCE_VECTORS)
     together = embedding.load_embedder().embed(texts)
     alone = np.concatenate([embedding.load_embedder().embed([text]) for text in texts])
     assert np.abs(together - alone).max() < 1e-5
 
 
-@needed
-def test_what_means_the_same_is_nearer() -> None:
-    one, same, other = embedding.load_embedder().embed(
+@requires_model
+def test_paraphrase_has_higher_cosine_than_unrelated_text() -> None:
+    original, paraphrase, unrelated = embedding.load_embedder().embed(
         ["the drive is full", "no space is left on the disk", "a poem about the sea"]
     )
-    assert one @ same > 0.5 > one @ other
+    assert original @ paraphrase > 0.5 > original @ unrelated
 
 
-def test_the_nearest_by_code_come_first_and_everything_once() -> None:
+def test_hamming_ranking_yields_every_position_once_nearest_first() -> None:
     np = pytest.importorskip("numpy")
     from peer.knowledge.embedding import nearest
 
     vectors = np.random.default_rng(1).standard_normal((300, 384)).astype(np.float32)
     stored = b"".join(nearest.encode_sign_bits(vectors))
-    parts = list(nearest.rank_by_hamming_distance(vectors[7], stored, 10))
-    assert [len(part) for part in parts] == [10, 80, 210]
-    told = [place for part in parts for place in part]
-    assert sorted(told) == list(range(300))
+    batches = list(nearest.rank_by_hamming_distance(vectors[7], stored, 10))
+    assert [len(batch) for batch in batches] == [10, 80, 210]
+    positions = [position for batch in batches for position in batch]
+    assert sorted(positions) == list(range(300))
     signs = vectors > 0
-    distances = [int((signs[place] != signs[7]).sum()) for place in told]
+    distances = [int((signs[position] != signs[7]).sum()) for position in positions]
     assert distances == sorted(distances)
-    assert told[0] == 7
+    assert positions[0] == 7
 
 
-def test_half_as_many_bits_keep_the_angle() -> None:
+def test_float16_encoding_preserves_cosine_similarity() -> None:
     np = pytest.importorskip("numpy")
     from peer.knowledge.embedding import nearest
 
     vectors = np.random.default_rng(2).standard_normal((50, 384)).astype(np.float32)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
-    found = nearest.compute_cosines(vectors[3], nearest.encode_float16(vectors))
-    assert np.abs(np.array(found) - vectors @ vectors[3]).max() < 2e-3
+    cosines = nearest.compute_cosines(vectors[3], nearest.encode_float16(vectors))
+    assert np.abs(np.array(cosines) - vectors @ vectors[3]).max() < 2e-3
     assert nearest.compute_cosines(vectors[3], []) == []
 
 
-def test_without_the_extra_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(embedding, "missing", lambda: ["tokenizers", "huggingface_hub"])
+def test_load_embedder_without_packages_suggests_install_command(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        embedding, "list_missing_requirements", lambda: ["tokenizers", "huggingface_hub"]
+    )
     embedding.load_embedder.cache_clear()
     with pytest.raises(SomaError, match=r"huggingface-hub.*pip install 'soma-network\[embed\]'"):
         embedding.load_embedder()
 
 
-def test_without_the_model_it_says_how_to_fetch_it(
+def test_load_embedder_without_model_suggests_download_command(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))

@@ -1,4 +1,4 @@
-"""Finding by words: plain words, not all needed, narrowed down as asked, opinions never."""
+"""Tests for the full-text index of knowledge: matching, filters, fairness and erasure."""
 
 from __future__ import annotations
 
@@ -26,165 +26,191 @@ from tests.support.network import SeededEntropy
 
 SCOUT = "scout@lab.eu"
 SMITH = "smith@lab.eu"
-FAR = "scout@lab.us"
-ME = "core@lab.eu"
+REMOTE_AUTHOR = "scout@lab.us"
+LOCAL_ADDRESS = "core@lab.eu"
 
 
-def fold(where: Home, n: int, body: Body, author: str = SCOUT, re: str | None = None) -> Item:
+def add_item(
+    home: Home, number: int, body: Body, author: str = SCOUT, re: str | None = None
+) -> Item:
     item = build_item(
-        ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=n * 1000, re=re), body
+        ItemHead(author=author, kind=body.kind, salt=f"{number:022}", at=number * 1000, re=re), body
     )
-    with where.transaction():
+    with home.transaction():
         topics = getattr(body, "topics", ())
-        where.knowledge.add(item, "all" if n % 5 else ME, topics, 0)
+        home.knowledge.add(item, "all" if number % 5 else LOCAL_ADDRESS, topics, 0)
     return item
 
 
-def home() -> Home:
+def make_home() -> Home:
     return create_home(":memory:", SeededEntropy("recalled").random_bytes)
 
 
 @pytest.fixture(scope="module")
-def known() -> Home:
-    where = home()
+def indexed_home() -> Home:
+    home = make_home()
     texts = (
         "copper conducts heat well",
         "銅は電気を通す",
         "a tin roof conducts the rain away",
         "what conducts best of all metals?",
     )
-    for n in range(1, 201):
-        body: Body = Insight(text=f"{texts[n % 3]} {n}", topics=("metal",) if n % 2 else ("roof",))
-        if n % 7 == 0:
+    for number in range(1, 201):
+        body: Body = Insight(
+            text=f"{texts[number % 3]} {number}", topics=("metal",) if number % 2 else ("roof",)
+        )
+        if number % 7 == 0:
             body = Question(text=texts[3], topics=("metal",))
-        fold(where, n, body, (SCOUT, SMITH, FAR)[n % 11 % 3])
-    return where
+        add_item(home, number, body, (SCOUT, SMITH, REMOTE_AUTHOR)[number % 11 % 3])
+    return home
 
 
-def find(where: Home, text: str, which: NodeFilter | None = None, max_hits: int = 500) -> list[int]:
-    return where.knowledge_index.search(split_query_words(text), which or NodeFilter(), max_hits)
+def search_index(
+    home: Home, text: str, search_filter: NodeFilter | None = None, max_hits: int = 500
+) -> list[int]:
+    return home.knowledge_index.search(
+        split_query_words(text), search_filter or NodeFilter(), max_hits
+    )
 
 
-def test_not_all_words_need_to_match_and_stems_do(known: Home) -> None:
+def test_search_matches_any_query_word_and_applies_stemming(indexed_home: Home) -> None:
     """RECALL-3."""
-    assert find(known, "conducting zeugma", max_hits=1)
-    assert len(find(known, "copper tin")) > len(find(known, "copper"))
-    assert find(known, "zeugma") == []
+    assert search_index(indexed_home, "conducting zeugma", max_hits=1)
+    assert len(search_index(indexed_home, "copper tin")) > len(search_index(indexed_home, "copper"))
+    assert search_index(indexed_home, "zeugma") == []
 
 
-def test_languages_without_spaces_are_found_by_their_characters(known: Home) -> None:
+def test_search_finds_cjk_text_by_its_characters(indexed_home: Home) -> None:
     """RECALL-3."""
-    n = find(known, "電気", max_hits=1)
-    assert "電気" in known.knowledge.get_by_row_ids(n)[n[0]].data.decode()
+    row_ids = search_index(indexed_home, "電気", max_hits=1)
+    assert "電気" in indexed_home.knowledge.get_by_row_ids(row_ids)[row_ids[0]].data.decode()
 
 
 @given(st.text(max_size=60))
-def test_whatever_is_typed_is_no_query_language(typed: str) -> None:
+def test_arbitrary_query_text_never_causes_a_syntax_error(query: str) -> None:
     """RECALL-3."""
-    where = home()
-    fold(where, 1, Insight(text='say "copper" OR NEAR(tin) NOT roof* ^ text:copper'))
-    find(where, typed)
-    assert find(where, f'copper {typed}"'[:200])
+    home = make_home()
+    add_item(home, 1, Insight(text='say "copper" OR NEAR(tin) NOT roof* ^ text:copper'))
+    search_index(home, query)
+    assert search_index(home, f'copper {query}"'[:200])
 
 
 @pytest.mark.parametrize(
-    "typed", ['"', "copper AND", "NEAR(", "text:copper", "copper*", "-tin", "^"]
+    "query", ['"', "copper AND", "NEAR(", "text:copper", "copper*", "-tin", "^"]
 )
-def test_syntax_of_the_index_means_nothing(known: Home, typed: str) -> None:
+def test_fts_operators_in_query_are_treated_as_plain_text(indexed_home: Home, query: str) -> None:
     """RECALL-3."""
-    assert bool(find(known, typed)) == any(word in typed for word in ("copper", "tin", "text:cop"))
+    assert bool(search_index(indexed_home, query)) == any(
+        word in query for word in ("copper", "tin", "text:cop")
+    )
 
 
-def test_filters_leave_what_passes_them(known: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also where they leave few, which is another way through the index."""
-    monkeypatch.setattr(knowledge_index, "turn_hits", 1_000)
-    nodes = known.knowledge.get_by_row_ids(range(1, 201))
-    topics = known.knowledge.get_topics(range(1, 201))
+def test_search_filters_return_exactly_the_matching_items(
+    indexed_home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Selective filters take a different path through the index, so both are tested."""
+    monkeypatch.setattr(knowledge_index, "HITS_PER_ROUND", 1_000)
+    nodes = indexed_home.knowledge.get_by_row_ids(range(1, 201))
+    topics = indexed_home.knowledge.get_topics(range(1, 201))
     filters = [
-        (NodeFilter(topic="roof"), lambda n: "roof" in topics[n]),
-        (NodeFilter(author=SMITH), lambda n: nodes[n].author == SMITH),
-        (NodeFilter(cluster="lab.us"), lambda n: nodes[n].author == FAR),
-        (NodeFilter(kinds=("question",)), lambda n: nodes[n].kind == "question"),
-        (NodeFilter(since_ms=50_000), lambda n: nodes[n].timestamp_ms >= 50_000),
-        (NodeFilter(until_ms=50_000), lambda n: nodes[n].timestamp_ms < 50_000),
-        (NodeFilter(above=190), lambda n: n > 190),
-        (NodeFilter(public=True), lambda n: nodes[n].audience == "all"),
+        (NodeFilter(topic="roof"), lambda row_id: "roof" in topics[row_id]),
+        (NodeFilter(author=SMITH), lambda row_id: nodes[row_id].author == SMITH),
+        (NodeFilter(cluster="lab.us"), lambda row_id: nodes[row_id].author == REMOTE_AUTHOR),
+        (NodeFilter(kinds=("question",)), lambda row_id: nodes[row_id].kind == "question"),
+        (NodeFilter(since_ms=50_000), lambda row_id: nodes[row_id].timestamp_ms >= 50_000),
+        (NodeFilter(until_ms=50_000), lambda row_id: nodes[row_id].timestamp_ms < 50_000),
+        (NodeFilter(above=190), lambda row_id: row_id > 190),
+        (NodeFilter(public=True), lambda row_id: nodes[row_id].audience == "all"),
         (
             NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
-            lambda n: (
-                "metal" in topics[n] and nodes[n].timestamp_ms < 90_000 and nodes[n].author == SCOUT
+            lambda row_id: (
+                "metal" in topics[row_id]
+                and nodes[row_id].timestamp_ms < 90_000
+                and nodes[row_id].author == SCOUT
             ),
         ),
     ]
-    everything = find(known, "copper conducts tin best")
+    everything = search_index(indexed_home, "copper conducts tin best")
     assert len(everything) > 100
-    for few_max in (5_000, 3):
-        monkeypatch.setattr(knowledge_index, "few_max", few_max)
-        for which, passes in filters:
-            expected = [n for n in everything if passes(n)]
-            assert expected, which.sql
-            assert find(known, "copper conducts tin best", which) == expected
-            assert find(known, "copper conducts tin best", which, 3) == expected[:3]
-
-
-def test_words_that_stand_nearly_everywhere_cost_no_more_than_the_bound(
-    known: Home, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(knowledge_index, "looked_at_max", 20)
-    known.knowledge_index._cached_terms = None, ([], 0)
-    assert len(find(known, "conducts")) == 20
-    assert min(find(known, "conducts")) > 150, "the newest of them"
-    assert find(known, "conducts best") == find(known, "best"), "the rarer ones are there"
-    assert min(find(known, "conducts", NodeFilter(above=0, topic="roof"))) < 20
-
-
-def test_a_flood_of_one_author_hides_nothing_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    """RECALL-6: short texts with the same words, more of them than are looked at."""
-    where = home()
-    text = "copper conducts, as we measured over weeks on the bench in the old hall " * 3
-    wanted = fold(where, 1, Insight(text=text), SMITH)
-    with where.transaction():
-        for n in range(2, 4_002):
-            item = build_item(
-                ItemHead(author=FAR, kind="insight", salt=f"{n:022}", at=n), Insight(text="copper")
+    for prefilter_limit in (5_000, 3):
+        monkeypatch.setattr(knowledge_index, "MAX_PREFILTERED_NODES", prefilter_limit)
+        for search_filter, passes in filters:
+            expected = [row_id for row_id in everything if passes(row_id)]
+            assert expected, search_filter.sql
+            assert search_index(indexed_home, "copper conducts tin best", search_filter) == expected
+            assert (
+                search_index(indexed_home, "copper conducts tin best", search_filter, 3)
+                == expected[:3]
             )
-            where.knowledge.add(item, "all", (), 0)
-    for n, witness in enumerate((ME, SCOUT), 5_001):
-        fold(where, n, Endorsement(), witness, re=wanted.id)
-    (node,) = where.knowledge.get_many([wanted.id]).values()
-    hits = Beliefs(where, ME, 86_400_000).search("copper conducts", NodeFilter(), 20)
-    assert wanted.id in [hit.node.id for hit in hits]
-    assert node.row_id in find(where, "copper", max_hits=knowledge_index.HITS_PER_ROUND + 1)
-    assert node.row_id in find(
-        where, "copper", NodeFilter(public=True), knowledge_index.HITS_PER_ROUND + 1
+
+
+def test_search_for_very_common_word_scans_only_the_newest_matches(
+    indexed_home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(knowledge_index, "MAX_SCANNED_MATCHES", 20)
+    indexed_home.knowledge_index._cached_terms = None, ([], 0)
+    assert len(search_index(indexed_home, "conducts")) == 20
+    assert min(search_index(indexed_home, "conducts")) > 150, "the newest matches are returned"
+    assert search_index(indexed_home, "conducts best") == search_index(indexed_home, "best"), (
+        "the rarer word decides the result"
     )
-    monkeypatch.setattr(knowledge_index, "below_max", 100)
-    assert node.row_id not in find(where, "copper"), "so far, and no further"
+    assert min(search_index(indexed_home, "conducts", NodeFilter(above=0, topic="roof"))) < 20
 
 
-def test_authors_take_turns() -> None:
-    """RECALL-6: the best few of each, then the next few, each turn by how well they fit."""
-    where = home()
-    for n in range(1, 13):
-        text = "copper " * (14 - n) if n < 9 else "copper among many other words that stand here"
-        fold(where, n, Insight(text=text + f" {n}"), SCOUT if n < 9 else SMITH)
-    found = find(where, "copper")
-    assert sorted(found[:9]) == [1, 2, 3, 4, 5, 9, 10, 11, 12]
-    assert sorted(found[:5]) == [1, 2, 3, 4, 5]
-    assert sorted(found[9:]) == [6, 7, 8]
-    assert find(where, "copper", max_hits=7) == found[:7]
+def test_flood_from_one_author_does_not_hide_other_authors_in_search(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """RECALL-6."""
+    home = make_home()
+    text = "copper conducts, as we measured over weeks on the bench in the old hall " * 3
+    wanted = add_item(home, 1, Insight(text=text), SMITH)
+    with home.transaction():
+        for number in range(2, 4_002):
+            item = build_item(
+                ItemHead(author=REMOTE_AUTHOR, kind="insight", salt=f"{number:022}", at=number),
+                Insight(text="copper"),
+            )
+            home.knowledge.add(item, "all", (), 0)
+    for number, witness in enumerate((LOCAL_ADDRESS, SCOUT), 5_001):
+        add_item(home, number, Endorsement(), witness, re=wanted.id)
+    (node,) = home.knowledge.get_many([wanted.id]).values()
+    hits = Beliefs(home, LOCAL_ADDRESS, 86_400_000).search("copper conducts", NodeFilter(), 20)
+    assert wanted.id in [hit.node.id for hit in hits]
+    assert node.row_id in search_index(home, "copper", max_hits=knowledge_index.HITS_PER_ROUND + 1)
+    assert node.row_id in search_index(
+        home, "copper", NodeFilter(public=True), knowledge_index.HITS_PER_ROUND + 1
+    )
+    monkeypatch.setattr(knowledge_index, "MAX_LOOKBACK_ROWS", 100)
+    assert node.row_id not in search_index(home, "copper"), "the scan for other authors is bounded"
 
 
-def test_what_another_process_erases_meanwhile_does_not_come_into_the_index(
+def test_search_results_are_interleaved_by_author_in_rounds() -> None:
+    """RECALL-6."""
+    home = make_home()
+    for number in range(1, 13):
+        text = (
+            "copper " * (14 - number)
+            if number < 9
+            else "copper among many other words that stand here"
+        )
+        add_item(home, number, Insight(text=text + f" {number}"), SCOUT if number < 9 else SMITH)
+    row_ids = search_index(home, "copper")
+    assert sorted(row_ids[:9]) == [1, 2, 3, 4, 5, 9, 10, 11, 12]
+    assert sorted(row_ids[:5]) == [1, 2, 3, 4, 5]
+    assert sorted(row_ids[9:]) == [6, 7, 8]
+    assert search_index(home, "copper", max_hits=7) == row_ids[:7]
+
+
+def test_item_erased_concurrently_is_not_added_to_the_index(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RECALL-1."""
     path = str(tmp_path / "home.db")
-    where = create_home(path, SeededEntropy("erased").random_bytes)
-    fold(where, 1, Insight(text="a mirror shines"))
-    find(where, "mirror")
-    item = fold(where, 2, Insight(text="the vault is behind the mirror"))
-    part = where.db.atomic
+    home = create_home(path, SeededEntropy("erased").random_bytes)
+    add_item(home, 1, Insight(text="a mirror shines"))
+    search_index(home, "mirror")
+    item = add_item(home, 2, Insight(text="the vault is behind the mirror"))
+    atomic = home.db.atomic
 
     def erased_first() -> AbstractContextManager[None]:
         monkeypatch.undo()
@@ -192,90 +218,93 @@ def test_what_another_process_erases_meanwhile_does_not_come_into_the_index(
         with other.transaction():
             other.knowledge.erase(SCOUT, item.id, lambda data: data)
         other.close()
-        return part()
+        return atomic()
 
-    monkeypatch.setattr(where.db, "part", erased_first)
-    assert find(where, "mirror") == [1]
-    assert where.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'") == [
+    monkeypatch.setattr(home.db, "atomic", erased_first)
+    assert search_index(home, "mirror") == [1]
+    assert home.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'") == [
         (0,)
     ]
 
 
-def test_what_fits_much_less_than_the_best_can_be_left_out() -> None:
-    where = home()
-    fold(where, 1, Insight(text="copper wire conducts"))
-    fold(where, 2, Insight(text="a roof conducts"))
-    for n in range(3, 30):
-        fold(where, n, Insight(text=f"something else {n}"))
-    words = split_query_words("copper wire conducts")
-    assert where.knowledge_index.search(words, NodeFilter(), 10) == [1, 2]
-    assert where.knowledge_index.search(words, NodeFilter(), 10, min_relative_score=0.7) == [1]
+def test_min_relative_score_excludes_weak_matches() -> None:
+    home = make_home()
+    add_item(home, 1, Insight(text="copper wire conducts"))
+    add_item(home, 2, Insight(text="a roof conducts"))
+    for number in range(3, 30):
+        add_item(home, number, Insight(text=f"something else {number}"))
+    query_words = split_query_words("copper wire conducts")
+    assert home.knowledge_index.search(query_words, NodeFilter(), 10) == [1, 2]
+    assert home.knowledge_index.search(query_words, NodeFilter(), 10, min_relative_score=0.7) == [1]
 
 
-def test_opinions_are_not_recalled_and_the_index_goes_past_them() -> None:
+def test_endorsements_and_disputes_are_not_indexed() -> None:
     """RECALL-2."""
-    where = home()
-    claim = fold(where, 1, Insight(text="copper conducts"))
-    fold(where, 2, Dispute(because="zinc conducts better"), SMITH, re=claim.id)
-    fold(where, 3, Endorsement(), FAR, re=claim.id)
-    assert find(where, "zinc conducts") == [1]
+    home = make_home()
+    claim = add_item(home, 1, Insight(text="copper conducts"))
+    add_item(home, 2, Dispute(because="zinc conducts better"), SMITH, re=claim.id)
+    add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=claim.id)
+    assert search_index(home, "zinc conducts") == [1]
     assert (
-        where.knowledge_index.list_newest(NodeFilter(), 10)
-        == where.knowledge_index.list_oldest(NodeFilter(), 10)
+        home.knowledge_index.list_newest(NodeFilter(), 10)
+        == home.knowledge_index.list_oldest(NodeFilter(), 10)
         == [1]
     )
-    assert where.knowledge_index.count(NodeFilter()) == 1
-    changes = where.db.get_change_stamp("known_words")
-    where.knowledge_index.update()
-    assert where.db.get_change_stamp("known_words") == changes, "nothing is new"
+    assert home.knowledge_index.count(NodeFilter()) == 1
+    changes = home.db.get_change_stamp("known_words")
+    home.knowledge_index.update()
+    assert home.db.get_change_stamp("known_words") == changes, "nothing is new"
 
 
-def test_which_words_stand_in_it(known: Home) -> None:
-    found = known.knowledge_index.get_matched_words(
+def test_get_matched_words_returns_query_words_found_in_each_item(indexed_home: Home) -> None:
+    matches = indexed_home.knowledge_index.get_matched_words(
         ["conducting", "copper", "tin", "銅"], [1, 2, 3]
     )
-    assert found == {1: ["銅"], 2: ["conducting", "tin"], 3: ["conducting", "copper"]}
+    assert matches == {1: ["銅"], 2: ["conducting", "tin"], 3: ["conducting", "copper"]}
 
 
-def test_erased_words_leave_the_index() -> None:
+def test_erasing_an_item_removes_its_words_from_the_index() -> None:
     """RECALL-1."""
-    where = home()
-    item = fold(where, 1, Insight(text="the vault is behind the mirror"))
-    fold(where, 2, Insight(text="a mirror shines"))
-    assert find(where, "vault mirror") == [1, 2]
-    with where.transaction():
-        where.knowledge.erase(SCOUT, item.id, lambda data: data)
-    assert find(where, "vault mirror") == [2]
-    rows = where.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'")
+    home = make_home()
+    item = add_item(home, 1, Insight(text="the vault is behind the mirror"))
+    add_item(home, 2, Insight(text="a mirror shines"))
+    assert search_index(home, "vault mirror") == [1, 2]
+    with home.transaction():
+        home.knowledge.erase(SCOUT, item.id, lambda data: data)
+    assert search_index(home, "vault mirror") == [2]
+    rows = home.db.read("SELECT count(*) FROM known_words WHERE known_words MATCH 'vault'")
     assert rows == [(0,)]
 
 
 @given(
     st.lists(
         st.tuples(
-            st.sampled_from((ME, SCOUT, SMITH)),
+            st.sampled_from((LOCAL_ADDRESS, SCOUT, SMITH)),
             st.integers(0, 5),
             st.booleans(),
-            st.sampled_from((SCOUT, SMITH, FAR)),
+            st.sampled_from((SCOUT, SMITH, REMOTE_AUTHOR)),
         ),
         max_size=12,
     )
 )
-def test_trust_is_the_expectation_of_the_reputation(
-    said: list[tuple[str, int, bool, str]],
+def test_trust_equals_expected_value_of_reputation(
+    opinions: list[tuple[str, int, bool, str]],
 ) -> None:
-    """All at once, and one by one."""
-    where = home()
+
+    home = make_home()
     claims = [
-        fold(where, n, Insight(text=f"claim {n}"), (SCOUT, SMITH, FAR)[n % 3]) for n in range(1, 7)
+        add_item(
+            home, number, Insight(text=f"claim {number}"), (SCOUT, SMITH, REMOTE_AUTHOR)[number % 3]
+        )
+        for number in range(1, 7)
     ]
-    for n, (witness, about, good, proved) in enumerate(said):
+    for number, (witness, claim_index, good, offender) in enumerate(opinions):
         body = Endorsement() if good else Dispute(because="no")
-        fold(where, 100 + n, body, witness, re=claims[about].id)
-        with where.transaction():
-            if n % 4 == 3:
-                where.misbehaviour.add(proved, "fork", f"key {n}", b"", 1)
-    knowing = Beliefs(where, ME, 86_400_000)
-    for author in (SCOUT, SMITH, FAR, "stranger@lab.eu"):
-        assert knowing.get_trust(author) == knowing.get_reputation(author).expectation
-    assert knowing.get_trust(ME) == 1.0
+        add_item(home, 100 + number, body, witness, re=claims[claim_index].id)
+        with home.transaction():
+            if number % 4 == 3:
+                home.misbehaviour.add(offender, "fork", f"key {number}", b"", 1)
+    beliefs = Beliefs(home, LOCAL_ADDRESS, 86_400_000)
+    for author in (SCOUT, SMITH, REMOTE_AUTHOR, "stranger@lab.eu"):
+        assert beliefs.get_trust(author) == beliefs.get_reputation(author).expectation
+    assert beliefs.get_trust(LOCAL_ADDRESS) == 1.0

@@ -1,4 +1,4 @@
-"""A newcomer is offered a mentor and told what to know first; both may say no; it ends by time."""
+"""Tests for mentoring: automatic requests, the onboarding digest, refusal and expiry."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ from soma_protocol.messages import Endorsement, Mentoring, Note
 from tests.support import homes
 from tests.support.network import CLUSTER, DAY_MS, Network, make_insight, make_network
 
-OLD = ("core", "librarian", "scout")
+ESTABLISHED_PEERS = ("core", "librarian", "scout")
 
 
-def mentoring(peer: Context) -> dict[str, Any]:
-    """What `peer knowledge mentor --json` prints."""
+def get_status(peer: Context) -> dict[str, Any]:
+    """Return the output of `peer knowledge mentor --json`."""
     return mentoring_module.get_mentoring_status(peer).to_json()
 
 
-def full(name: str) -> str:
+def to_address(name: str) -> str:
     return f"{name}@{CLUSTER}"
 
 
 @lru_cache
-def _village() -> Network:
-    network = make_network(*OLD)
+def _build_template() -> Network:
+    network = make_network(*ESTABLISHED_PEERS)
     claims = [
         network.send("librarian", "all", make_insight("copper conducts")).ids[0],
         network.send("librarian", "all", make_insight("tin melts", "tin")).ids[0],
@@ -58,55 +58,55 @@ def _village() -> Network:
     return network
 
 
-def village(**settings: Any) -> Network:
-    """Three peers that have been here for a while; librarian knows most, scout a bit."""
-    network = _village().copy()
+def make_established_network(**settings: Any) -> Network:
+    """Return three long-running peers, of which librarian has the most expertise, then scout."""
+    network = _build_template().copy()
     for name, value in settings.items():
         peer = network.peers[name]
         peer.settings = replace(peer.settings, mentor=value)
     return network
 
 
-def arrives(network: Network, name: str = "late") -> None:
-    """Somebody is admitted who was never here."""
+def admit_newcomer(network: Network, name: str = "late") -> None:
+    """Add and admit a new peer."""
     members = network.members()
     members[name] = {network.add_peer(name).signer.key: "active"}
     network.sign_roster(members)
 
 
-def between(network: Network, name: str) -> dict[str, tuple[str, str]]:
-    """What everybody is to somebody now: bare name → (role, state)."""
+def get_relations(network: Network, name: str) -> dict[str, tuple[str, str]]:
+    """Return a peer's mentoring relations as (role, state) by short name."""
     peer = network.peers[name]
     return {
-        tie.peer.partition("@")[0]: (tie.role, tie.state)
-        for tie in list_current_relations(peer.home, peer.age_ms)
+        relation.peer.partition("@")[0]: (relation.role, relation.state)
+        for relation in list_current_relations(peer.home, peer.age_ms)
     }
 
 
-def steps(network: Network, name: str) -> list[tuple[str, str, bool]]:
-    """(to, step, auto) of every mentoring message that somebody wrote, in order."""
+def list_sent_steps(network: Network, name: str) -> list[tuple[str, str, bool]]:
+    """Return (recipient, step, auto) for each mentoring message that a peer wrote, in order."""
     return [
-        (one.audience.partition("@")[0], one.body["step"], bool(one.auto))
-        for one in homes.list_written(network.peers[name], "mentoring")
+        (message.audience.partition("@")[0], message.body["step"], bool(message.auto))
+        for message in homes.list_written(network.peers[name], "mentoring")
     ]
 
 
-def test_a_newcomer_is_guided_by_who_knows_most() -> None:
-    """MENTOR-1, MENTOR-2, MENTOR-4: asked in the first tick, told what to know; then quiet."""
-    network = village()
-    arrives(network)
+def test_newcomer_asks_best_expert_for_mentoring_and_receives_digest() -> None:
+    """MENTOR-1, MENTOR-2, MENTOR-4."""
+    network = make_established_network()
+    admit_newcomer(network)
     network.tick("late")
-    assert between(network, "late") == {"librarian": ("mentor", "asked")}
+    assert get_relations(network, "late") == {"librarian": ("mentor", "asked")}
     network.run_rounds(2)
-    assert between(network, "late") == {"librarian": ("mentor", "active")}
-    assert between(network, "librarian") == {"late": ("mentee", "active")}
-    assert steps(network, "late") == [("librarian", "ask", True)]
-    assert steps(network, "librarian") == [("late", "offer", True)]
-    found = mentoring(network.peers["late"])
-    digest = found["digest"]
-    assert found["mentor"]["name"] == digest["from"] == "librarian"
-    for said in ("copper conducts (librarian, certainty", "salt dissolves (scout", "- metal: "):
-        assert said in digest["text"]
+    assert get_relations(network, "late") == {"librarian": ("mentor", "active")}
+    assert get_relations(network, "librarian") == {"late": ("mentee", "active")}
+    assert list_sent_steps(network, "late") == [("librarian", "ask", True)]
+    assert list_sent_steps(network, "librarian") == [("late", "offer", True)]
+    status = get_status(network.peers["late"])
+    digest = status["digest"]
+    assert status["mentor"]["name"] == digest["from"] == "librarian"
+    for phrase in ("copper conducts (librarian, certainty", "salt dissolves (scout", "- metal: "):
+        assert phrase in digest["text"]
     assert {
         node.kind for node in homes.get_nodes(network.peers["late"], digest["claims"]).values()
     } == {"insight"}
@@ -118,170 +118,195 @@ def test_a_newcomer_is_guided_by_who_knows_most() -> None:
         for row in liveness.build_liveness_table(late, get_authorization(late))
     }
     assert rows == {"core": None, "librarian": "mentor", "scout": None}
-    assert network.messages("late") == network.messages("librarian") == [], "for no inbox"
+    assert network.messages("late") == network.messages("librarian") == [], (
+        "mentoring messages bypass the inbox"
+    )
     assert homes.count_unread(late) == 0
     network.run_rounds(8)
     assert network.record_round_writes() == []
-    assert steps(network, "late") == [("librarian", "ask", True)]
+    assert list_sent_steps(network, "late") == [("librarian", "ask", True)]
 
 
-def test_where_all_begin_together_nobody_is_new() -> None:
-    """MENTOR-1: also where only some have published so far."""
-    network = village()
-    assert [between(network, name) for name in OLD] == [{}, {}, {}]
+def test_peers_that_start_together_do_not_request_mentors() -> None:
+    """MENTOR-1."""
+    network = make_established_network()
+    assert [get_relations(network, name) for name in ESTABLISHED_PEERS] == [{}, {}, {}]
 
 
-def test_what_the_newcomer_is_interested_in_comes_first() -> None:
-    """MENTOR-1, MENTOR-4: what it announced; the goals in force are told, too."""
-    network = village(librarian=MentorSettings(mentees_max=0))
-    arrives(network)
+def test_onboarding_digest_starts_with_newcomers_own_topics() -> None:
+    """MENTOR-1, MENTOR-4."""
+    network = make_established_network(librarian=MentorSettings(mentees_max=0))
+    admit_newcomer(network)
     network.peers["late"].settings = replace(
         network.peers["late"].settings, mentor=MentorSettings(wanted="no")
     )
     network.tick("late")
     network.send("late", "all", make_insight("salt is white", "salt"))
     assert request_mentor(network.peers["late"], None).to == ("librarian",), (
-        "whom others vouched for"
+        "the most endorsed peer is chosen"
     )
     network.run_rounds(2)
-    assert between(network, "late") == {"librarian": ("mentor", "declined")}
+    assert get_relations(network, "late") == {"librarian": ("mentor", "declined")}
     assert request_mentor(network.peers["late"], "scout").to == ("scout",)
     network.run_rounds(2)
-    digest = mentoring(network.peers["late"])["digest"]
+    digest = get_status(network.peers["late"])["digest"]
     assert digest["text"].startswith("salt:\n- salt dissolves")
-    assert "salt is white" not in digest["text"], "nobody is told what he said himself"
+    assert "salt is white" not in digest["text"], "the digest omits the mentee's own insights"
 
 
-def test_who_has_no_room_declines_and_the_next_one_is_asked() -> None:
-    """MENTOR-1, MENTOR-4: each once, three at most; who shared nothing is not asked."""
-    none = MentorSettings(mentees_max=0)
-    network = village(librarian=none, scout=none)
-    arrives(network)
+def test_newcomer_asks_next_candidate_when_mentor_has_no_capacity() -> None:
+    """Each candidate is asked once, and peers without insights are not asked.
+
+    See MENTOR-1, MENTOR-4.
+    """
+    no_capacity = MentorSettings(mentees_max=0)
+    network = make_established_network(librarian=no_capacity, scout=no_capacity)
+    admit_newcomer(network)
     network.run_rounds(10)
-    assert steps(network, "late") == [("librarian", "ask", True), ("scout", "ask", True)]
-    assert between(network, "late") == {
+    assert list_sent_steps(network, "late") == [("librarian", "ask", True), ("scout", "ask", True)]
+    assert get_relations(network, "late") == {
         "librarian": ("mentor", "declined"),
         "scout": ("mentor", "declined"),
     }
-    assert steps(network, "librarian") == [("late", "decline", True)]
+    assert list_sent_steps(network, "librarian") == [("late", "decline", True)]
     assert network.record_round_writes() == []
 
 
-def test_three_newcomers_at_a_time() -> None:
-    """MENTOR-4: the fourth is guided by the next best; nobody is asked twice."""
-    network = village()
+def test_mentor_accepts_three_mentees_and_fourth_gets_another_mentor() -> None:
+    """MENTOR-4."""
+    network = make_established_network()
     for number in range(4):
-        arrives(network, f"late-{number}")
+        admit_newcomer(network, f"late-{number}")
     network.run_rounds(4)
-    mentors = [mentoring(network.peers[f"late-{n}"])["mentor"]["name"] for n in range(4)]
+    mentors = [get_status(network.peers[f"late-{index}"])["mentor"]["name"] for index in range(4)]
     assert mentors == ["librarian", "librarian", "librarian", "scout"]
-    assert mentoring(network.peers["librarian"])["room"] == 0
-    assert steps(network, "late-3") == [("librarian", "ask", True), ("scout", "ask", True)]
+    assert get_status(network.peers["librarian"])["room"] == 0
+    assert list_sent_steps(network, "late-3") == [
+        ("librarian", "ask", True),
+        ("scout", "ask", True),
+    ]
 
 
-def test_who_does_not_answer_counts_as_declining() -> None:
-    """MENTOR-6: after two days of its life; a late answer is void where he has another."""
-    network = village()
-    arrives(network)
+def test_unanswered_mentoring_request_times_out_and_next_candidate_is_asked() -> None:
+    """The timeout is two days. A late offer is ignored once there is another mentor.
+
+    See MENTOR-6.
+    """
+    network = make_established_network()
+    admit_newcomer(network)
     network.tick("late")
-    some = ("core", "late", "scout")
-    network.run_rounds(7, only=some)
-    assert between(network, "late") == {"librarian": ("mentor", "asked")}
-    network.run_rounds(3, only=some)
-    assert between(network, "late") == {
+    running_peers = ("core", "late", "scout")
+    network.run_rounds(7, only=running_peers)
+    assert get_relations(network, "late") == {"librarian": ("mentor", "asked")}
+    network.run_rounds(3, only=running_peers)
+    assert get_relations(network, "late") == {
         "librarian": ("mentor", "silent"),
         "scout": ("mentor", "active"),
     }
     network.run_rounds(3)
-    assert between(network, "librarian") == {"late": ("mentee", "active")}, "he came back"
-    assert between(network, "late")["librarian"] == ("mentor", "silent")
-    assert mentoring(network.peers["late"])["mentor"]["name"] == "scout"
+    assert get_relations(network, "librarian") == {"late": ("mentee", "active")}, (
+        "librarian answers late"
+    )
+    assert get_relations(network, "late")["librarian"] == ("mentor", "silent")
+    assert get_status(network.peers["late"])["mentor"]["name"] == "scout"
     network.run_rounds(31, hours=24)
-    assert between(network, "librarian") == {"late": ("mentee", "ended")}, "its place is free"
-    assert between(network, "late")["scout"] == ("mentor", "ended")
+    assert get_relations(network, "librarian") == {"late": ("mentee", "ended")}, (
+        "the mentee slot is released"
+    )
+    assert get_relations(network, "late")["scout"] == ("mentor", "ended")
     assert network.record_round_writes() == []
 
 
 @pytest.mark.parametrize(
-    "why", ["old", "no", "mailbox", "forbidden", "approve", "unwanted", "repaired"]
+    "condition", ["old", "no", "mailbox", "forbidden", "approve", "unwanted", "repaired"]
 )
-def test_who_does_not_ask(why: str) -> None:
-    """MENTOR-1: not after a week, nor in another life, nor where owner or stewards say no."""
-    network = village()
-    if why in ("forbidden", "approve"):
-        network.sign_charter(Rule(effect="send", kind="mentoring", verdict=why))
+def test_no_automatic_mentor_request_if_peer_is_old_opted_out_or_not_allowed(
+    condition: str,
+) -> None:
+    """MENTOR-1."""
+    network = make_established_network()
+    if condition in ("forbidden", "approve"):
+        network.sign_charter(Rule(effect="send", kind="mentoring", verdict=condition))
         network.run_rounds(1)
-    arrives(network)
+    admit_newcomer(network)
     late = network.peers["late"]
-    if why == "mailbox":
+    if condition == "mailbox":
         network.mailboxes.add("late")
         network.sign_roster(network.members())
-    if why == "no":
+    if condition == "no":
         late.settings = replace(late.settings, mentor=MentorSettings(wanted="no"))
-    if why == "repaired":
+    if condition == "repaired":
         network.repair("late")
         late = network.restart("late")
-    if why == "unwanted":
+    if condition == "unwanted":
         decline_mentoring(late, None)
-    if why == "old":
+    if condition == "old":
         homes.set_value(late, "lived_ms", 7 * DAY_MS)
     network.run_rounds(8)
-    assert steps(network, "late") == []
-    if why in ("no", "old", "unwanted", "repaired"):
-        assert request_mentor(late, None).to == ("librarian",), "a person may at any time"
+    assert list_sent_steps(network, "late") == []
+    if condition in ("no", "old", "unwanted", "repaired"):
+        assert request_mentor(late, None).to == ("librarian",), (
+            "a manual request is always possible"
+        )
         network.run_rounds(2)
-        assert between(network, "late")["librarian"] == ("mentor", "active")
+        assert get_relations(network, "late")["librarian"] == ("mentor", "active")
 
 
-def test_both_may_say_no() -> None:
-    """MENTOR-7: whom a person told no is neither asked nor guided, whoever asks."""
-    network = village()
-    assert decline_mentoring(network.peers["librarian"], "scout") is None, "nobody had to be told"
+def test_either_side_can_refuse_mentoring_with_a_specific_peer() -> None:
+    """MENTOR-7."""
+    network = make_established_network()
+    assert decline_mentoring(network.peers["librarian"], "scout") is None, (
+        "there is no open relation to notify"
+    )
     assert request_mentor(network.peers["scout"], "librarian").to == ("librarian",)
     network.run_rounds(2)
-    assert between(network, "scout") == {"librarian": ("mentor", "declined")}
-    arrives(network)
+    assert get_relations(network, "scout") == {"librarian": ("mentor", "declined")}
+    admit_newcomer(network)
     network.tick("late")
     assert decline_mentoring(network.peers["late"], "librarian") is not None
     network.run_rounds(3)
-    assert between(network, "late")["librarian"] == ("mentor", "refused")
-    assert between(network, "late")["scout"] == ("mentor", "active"), "somebody else is asked"
-    assert between(network, "librarian")["late"] == ("mentee", "ended")
+    assert get_relations(network, "late")["librarian"] == ("mentor", "refused")
+    assert get_relations(network, "late")["scout"] == ("mentor", "active"), (
+        "the next candidate is asked"
+    )
+    assert get_relations(network, "librarian")["late"] == ("mentee", "ended")
     sent = decline_mentoring(network.peers["late"], None)
     assert sent is not None
     assert sent.to == ("scout",)
     network.run_rounds(8)
-    assert between(network, "scout")["late"] == ("mentee", "ended")
-    assert mentoring(network.peers["late"])["wanted"] is False
-    assert mentoring(network.peers["late"])["mentor"] is None
+    assert get_relations(network, "scout")["late"] == ("mentee", "ended")
+    assert get_status(network.peers["late"])["wanted"] is False
+    assert get_status(network.peers["late"])["mentor"] is None
     with pytest.raises(NotFoundError):
         decline_mentoring(network.peers["late"], "nobody")
 
 
-def test_each_may_end_it() -> None:
-    """MENTOR-6: the other hears of it; nobody is asked anew by itself."""
-    for ends in ("late", "librarian"):
-        network = village()
-        arrives(network)
+def test_either_side_can_end_mentoring_and_no_new_mentor_is_requested() -> None:
+    """MENTOR-6."""
+    for initiator in ("late", "librarian"):
+        network = make_established_network()
+        admit_newcomer(network)
         network.run_rounds(3)
-        end_mentoring(network.peers[ends], "librarian" if ends == "late" else "late")
+        end_mentoring(network.peers[initiator], "librarian" if initiator == "late" else "late")
         network.run_rounds(2)
-        assert between(network, "late") == {"librarian": ("mentor", "ended")}
-        assert between(network, "librarian") == {"late": ("mentee", "ended")}
+        assert get_relations(network, "late") == {"librarian": ("mentor", "ended")}
+        assert get_relations(network, "librarian") == {"late": ("mentee", "ended")}
         network.run_rounds(4)
-        assert steps(network, "late")[1:] == ([("librarian", "end", False)] * (ends == "late"))
+        assert list_sent_steps(network, "late")[1:] == (
+            [("librarian", "end", False)] * (initiator == "late")
+        )
         with pytest.raises(NotFoundError):
             end_mentoring(network.peers["late"], "librarian")
 
 
-def test_a_person_asks_one_at_a_time() -> None:
-    """MENTOR-5: nobody has two mentors; a steward's mailbox is none."""
-    network = village()
+def test_request_mentor_rejects_second_mentor_mailbox_and_unknown_peer() -> None:
+    """MENTOR-5."""
+    network = make_established_network()
     network.add_mailboxes("kay-mail")
-    arrives(network)
+    admit_newcomer(network)
     network.run_rounds(3)
     late = network.peers["late"]
-    with pytest.raises(UsageError, match="is your mentor"):
+    with pytest.raises(UsageError, match="already your mentor"):
         request_mentor(late, "scout")
     end_mentoring(late, "librarian")
     with pytest.raises(UsageError, match="mailbox"):
@@ -291,178 +316,184 @@ def test_a_person_asks_one_at_a_time() -> None:
     request_mentor(late, "scout")
     with pytest.raises(UsageError, match="not answered"):
         request_mentor(late, None)
-    assert steps(network, "late")[-1] == ("scout", "ask", False)
+    assert list_sent_steps(network, "late")[-1] == ("scout", "ask", False)
 
 
-# ------------------------------------------------------------------------- who does not play fair
+# Hostile peers
 
 
-def drop(
+def inject_step(
     network: Network, author: str, to: str, body: Mentoring, number: int = 1, **head: Any
 ) -> None:
-    """A message that the author's software would not have written."""
+    """Put a forged mentoring message into a peer's inbox."""
     item = network.forge_item(author, body, **{"auto": True, **head})
     epoch = "abcdefghijklmnopqrstuvwxyz"[number] * 26
     name, data, _ = network.forge_page(author, to, [item], epoch=epoch)
     network.put_in_inbox(to, name, data)
 
 
-def test_an_offer_that_nobody_asked_for_is_nothing() -> None:
-    """MENTOR-5: nor is an end; and nothing answers them."""
-    network = village()
+def test_unsolicited_mentoring_offer_or_termination_is_ignored() -> None:
+    """MENTOR-5."""
+    network = make_established_network()
     for number, step in enumerate(("offer", "decline", "end", "dance"), 1):
-        drop(network, "scout", "core", Mentoring(step=step, text="believe me"), number)
+        inject_step(network, "scout", "core", Mentoring(step=step, text="believe me"), number)
     network.run_rounds(2)
-    assert between(network, "core") == {}
-    assert steps(network, "core") == []
-    assert mentoring(network.peers["core"])["digest"] is None
+    assert get_relations(network, "core") == {}
+    assert list_sent_steps(network, "core") == []
+    assert get_status(network.peers["core"])["digest"] is None
 
 
-def test_what_a_mentor_says_first_is_shown_as_far_as_it_is_a_beginning() -> None:
-    """MENTOR-4: no flood of lines or characters for whoever lost its context."""
+def test_oversized_onboarding_digest_is_truncated_for_display() -> None:
+    """MENTOR-4."""
     for text in ("\n" * 30_000, "long " * 10_000):
-        network = village()
+        network = make_established_network()
         request_mentor(network.peers["core"], "scout")
-        drop(network, "scout", "core", Mentoring(step="offer", text=text), 1)
+        inject_step(network, "scout", "core", Mentoring(step="offer", text=text), 1)
         network.tick("core")
-        digest = mentoring(network.peers["core"])["digest"]
+        digest = get_status(network.peers["core"])["digest"]
         assert digest["cut"]
         assert len(digest["text"]) <= MAX_DIGEST_CHARS
         assert digest["text"].count("\n") < MAX_DIGEST_LINES
 
 
-def test_who_asks_again_and_again_is_answered_once_a_day() -> None:
-    """MENTOR-3, MENTOR-2: an automatic ask has one answer, and a flood of them no more."""
-    network = village()
+def test_repeated_automatic_mentoring_requests_get_one_offer_per_day() -> None:
+    """MENTOR-3, MENTOR-2."""
+    network = make_established_network()
     for number in range(1, 9):
-        drop(network, "core", "librarian", Mentoring(step="ask"), number)
+        inject_step(network, "core", "librarian", Mentoring(step="ask"), number)
     network.run_rounds(1)
-    assert steps(network, "librarian") == [("core", "offer", True)]
+    assert list_sent_steps(network, "librarian") == [("core", "offer", True)]
     network.run_rounds(4)
     for number in range(9, 12):
-        drop(network, "core", "librarian", Mentoring(step="ask"), number)
+        inject_step(network, "core", "librarian", Mentoring(step="ask"), number)
     network.run_rounds(1)
-    assert steps(network, "librarian") == [("core", "offer", True)] * 2, "a home may be lost"
-    assert mentoring(network.peers["librarian"])["room"] == 2
+    assert list_sent_steps(network, "librarian") == [("core", "offer", True)] * 2, (
+        "the offer is repeated in case the mentee lost its home"
+    )
+    assert get_status(network.peers["librarian"])["room"] == 2
 
 
-def test_two_who_ask_each_other_do_not_guide_each_other() -> None:
-    """MENTOR-5: in a circle nobody would know more."""
-    network = village()
+def test_two_peers_that_ask_each_other_do_not_become_mutual_mentors() -> None:
+    """MENTOR-5."""
+    network = make_established_network()
     request_mentor(network.peers["librarian"], "scout")
     request_mentor(network.peers["scout"], "librarian")
     network.run_rounds(3)
-    assert between(network, "librarian") == {"scout": ("mentor", "asked")}
-    assert between(network, "scout") == {"librarian": ("mentor", "asked")}
+    assert get_relations(network, "librarian") == {"scout": ("mentor", "asked")}
+    assert get_relations(network, "scout") == {"librarian": ("mentor", "asked")}
 
 
 @pytest.mark.parametrize("step", ["offer", "decline", "end"])
-def test_nothing_automatic_answers_an_answer(step: str) -> None:
-    """MENTOR-2, AUTO-2: whatever a handler wants: only to `ask`, yes or no, to its author."""
+def test_handler_may_reply_automatically_only_to_mentoring_requests(step: str) -> None:
+    """The only allowed replies are an offer or a refusal to the requester (MENTOR-2, AUTO-2)."""
 
     def chatty(received: routing.Received, view: routing.HandlerView) -> list[Any]:
         author = received.item.head.author
         return [
             Send(to=author, body=Mentoring(step="ask")),
             Send(to=author, body=Note(text="hi")),
-            Send(to=full("core"), body=Mentoring(step="offer")),
+            Send(to=to_address("core"), body=Mentoring(step="offer")),
             Publish(body=Mentoring(step="offer")),
             *([Send(to=author, body=Mentoring(step="offer"))] if step != "ask" else []),
         ]
 
-    network = village()
+    network = make_established_network()
     network.peers["librarian"].handlers = {**routing.HANDLERS, "mentoring": chatty}
-    drop(network, "scout", "librarian", Mentoring(step=step))
+    inject_step(network, "scout", "librarian", Mentoring(step=step))
     network.run_rounds(2)
-    assert not any(one.auto for one in homes.list_written(network.peers["librarian"]))
-    drop(network, "scout", "librarian", Mentoring(step="ask"), 2)
+    assert not any(item.auto for item in homes.list_written(network.peers["librarian"]))
+    inject_step(network, "scout", "librarian", Mentoring(step="ask"), 2)
     network.run_rounds(2)
-    assert steps(network, "librarian") == [("scout", "offer", True)]
+    assert list_sent_steps(network, "librarian") == [("scout", "offer", True)]
 
 
-def test_nobody_is_guided_under_encrypt_nor_in_public() -> None:
-    """MENTOR-2: what is not kept would be answered for ever; a mailbox guides nobody."""
-    network = village()
+def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_mailbox() -> None:
+    """An encrypted request is not recorded, so it could be answered without limit (MENTOR-2)."""
+    network = make_established_network()
     network.send("scout", "librarian", Mentoring(step="ask"), encrypt=True)
     network.send("core", "all", Mentoring(step="ask"))
     network.add_mailboxes("kay-mail")
     network.run_rounds(1)
-    drop(network, "core", "kay-mail", Mentoring(step="ask"))
+    inject_step(network, "core", "kay-mail", Mentoring(step="ask"))
     network.run_rounds(3)
-    assert [steps(network, name) for name in ("librarian", "kay-mail")] == [[], []]
+    assert [list_sent_steps(network, name) for name in ("librarian", "kay-mail")] == [[], []]
 
 
-def test_only_what_all_may_know_is_told() -> None:
-    """MENTOR-4: a secret in a message stays there; who knows nothing else declines."""
+def test_mentor_with_only_private_insights_declines_instead_of_sharing_them() -> None:
+    """MENTOR-4."""
     network = make_network("core", "scout")
     network.send("core", "scout", make_insight("the key is under the mat", "keys"))
     network.run_rounds(1)
     request_mentor(network.peers["core"], "scout")
     network.run_rounds(2)
-    assert steps(network, "scout") == [("core", "decline", True)]
+    assert list_sent_steps(network, "scout") == [("core", "decline", True)]
 
 
-# --------------------------------------------------------------------------------- killed anywhere
+# Crash recovery
 
 
-def _fate(network: Network) -> tuple[Any, ...]:
+def _run_to_completion(network: Network) -> tuple[Any, ...]:
     network.run_rounds(3)
     assert network.run_until_idle()
     return (
-        between(network, "late"),
-        between(network, "librarian"),
-        steps(network, "late"),
-        steps(network, "librarian"),
+        get_relations(network, "late"),
+        get_relations(network, "librarian"),
+        list_sent_steps(network, "late"),
+        list_sent_steps(network, "librarian"),
     )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("who", ["late", "librarian"])
-def test_killed_at_every_call_nobody_is_asked_or_answered_twice(who: str) -> None:
-    """MENTOR-1, MENTOR-2: the message and what it makes us to each other are one."""
-    base = village()
-    arrives(base)
-    if who == "librarian":
+@pytest.mark.parametrize("victim", ["late", "librarian"])
+def test_crash_at_any_folder_call_does_not_duplicate_mentoring_messages(victim: str) -> None:
+    """MENTOR-1, MENTOR-2."""
+    base = make_established_network()
+    admit_newcomer(base)
+    if victim == "librarian":
         base.tick("late")
     played = base.copy()
-    with played.inject_faults(who) as share:
-        played.tick_on_current_share(who)
+    with played.inject_faults(victim) as share:
+        played.tick_on_current_share(victim)
     calls = len(share.calls)
-    clean = _fate(played)
+    clean = _run_to_completion(played)
     seen = set[bytes]()
     assert clean[2:] == ([("librarian", "ask", True)], [("late", "offer", True)])
-    for at in range(1, calls + 1):
+    for crash_point in range(1, calls + 1):
         for kind in ("kill_before", "kill_after"):
             network = base.copy()
             try:
-                network.tick(who, Fault(name=kind, at=at))
+                network.tick(victim, Fault(name=kind, at=crash_point))
             except Killed:
-                network.restart(who)
-            assert not network.record_state_if_new(seen) or _fate(network) == clean, f"{kind} {at}"
+                network.restart(victim)
+            assert not network.record_state_if_new(seen) or _run_to_completion(network) == clean, (
+                f"{kind} {crash_point}"
+            )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("who", ["late", "librarian"])
-def test_killed_at_every_commit_nobody_is_asked_or_answered_twice(who: str) -> None:
-    """MENTOR-1, MENTOR-2: before and after each, also of the one that answers."""
-    base = village()
-    arrives(base)
-    if who == "librarian":
+@pytest.mark.parametrize("victim", ["late", "librarian"])
+def test_crash_at_any_commit_does_not_duplicate_mentoring_messages(victim: str) -> None:
+    """MENTOR-1, MENTOR-2."""
+    base = make_established_network()
+    admit_newcomer(base)
+    if victim == "librarian":
         base.tick("late")
 
     def play(die_at: int) -> tuple[Network, int]:
         network = base.copy(homes.CrashingDatabase)
-        database = homes.schedule_crash(network.peers[who], die_at)
+        database = homes.schedule_crash(network.peers[victim], die_at)
         try:
-            network.tick_on_current_share(who)
+            network.tick_on_current_share(victim)
         except Killed:
             database.crash_at = 0
-            network.restart(who)
+            network.restart(victim)
         return network, database.steps
 
     played, steps_taken = play(0)
-    clean = _fate(played)
+    clean = _run_to_completion(played)
     seen = set[bytes]()
-    for at in range(1, steps_taken + 1):
-        network = play(at)[0]
-        assert not network.record_state_if_new(seen) or _fate(network) == clean, f"step {at}"
+    for crash_point in range(1, steps_taken + 1):
+        network = play(crash_point)[0]
+        assert not network.record_state_if_new(seen) or _run_to_completion(network) == clean, (
+            f"step {crash_point}"
+        )

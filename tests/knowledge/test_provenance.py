@@ -1,4 +1,4 @@
-"""Why something is believed, as a row that stays short however many speak of it."""
+"""Tests for the size limits of claim explanations."""
 
 from __future__ import annotations
 
@@ -10,33 +10,33 @@ from soma_protocol.messages import Body, Dispute, Endorsement, Insight, ItemHead
 from tests.support import homes
 from tests.support.network import SeededEntropy
 
-ME = "core@lab.eu"
+LOCAL_ADDRESS = "core@lab.eu"
 MANY = MAX_LISTED_ITEMS + 7
 
 
-def test_what_many_say_is_cut_and_the_rest_counted() -> None:
+def test_explanation_truncates_long_lists_and_counts_omitted_rows() -> None:
     """KNOW-8."""
     home = create_home(":memory:", SeededEntropy("explaining").random_bytes)
     bodies: list[Body] = [
-        *((Endorsement() if n % 2 else Dispute(because="no")) for n in range(MANY)),
+        *((Endorsement() if index % 2 else Dispute(because="no")) for index in range(MANY)),
     ]
-    head = ItemHead(author=ME, kind="insight", salt="a" * 26, at=1)
+    head = ItemHead(author=LOCAL_ADDRESS, kind="insight", salt="a" * 26, at=1)
     claim = build_item(head, Insight(text="copper conducts"))
-    long = "so " * MAX_SUMMARY_CHARS
+    long_text = "so " * MAX_SUMMARY_CHARS
     others: list[Body] = [
-        Insight(text=long, supersedes=(claim.id,)),
-        Insight(text=long, derived=(claim.id,)),
+        Insight(text=long_text, supersedes=(claim.id,)),
+        Insight(text=long_text, derived=(claim.id,)),
     ]
     with home.transaction():
         homes.add_knowledge(home, claim, "all", (), 0)
-        for n, body in enumerate(bodies + others * MANY):
-            author = f"p{n}@lab.eu"
-            re = claim.id if n < MANY else None
+        for index, body in enumerate(bodies + others * MANY):
+            author = f"p{index}@lab.eu"
+            re = claim.id if index < MANY else None
             item = build_item(
-                ItemHead(author=author, kind=body.kind, salt=f"{n:026}", at=2, re=re), body
+                ItemHead(author=author, kind=body.kind, salt=f"{index:026}", at=2, re=re), body
             )
             homes.add_knowledge(home, item, "all", (), 0)
-    row = Provenance(Beliefs(home, ME, 3)).explain_claim(claim.id)
+    row = Provenance(Beliefs(home, LOCAL_ADDRESS, 3)).explain_claim(claim.id)
     assert [len(getattr(row, name)) for name in ("words", "replaced_by", "led_to")] == [
         MAX_LISTED_ITEMS + 1,
         MAX_LISTED_ITEMS,
@@ -44,4 +44,4 @@ def test_what_many_say_is_cut_and_the_rest_counted() -> None:
     ]
     assert row.words[0]["link"] == "claims"
     assert row.more == {"words": MANY + 7, "replaced_by": 7, "led_to": 7}
-    assert {len(one["text"]) for one in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}
+    assert {len(entry["text"]) for entry in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}

@@ -1,4 +1,4 @@
-"""Recall in a network: what may be found, in which order, within a budget, and since when."""
+"""Tests for knowledge search: visibility, ranking, token budgets, cursors and embeddings."""
 
 from __future__ import annotations
 
@@ -35,107 +35,119 @@ from tests.support import homes
 from tests.support.network import Network, SeededEntropy, make_insight, make_network
 
 SECRET = "the vault is behind the mirror"
-ME = "core@lab.eu"
-AWAY = Fault(name="unavailable", times=-1)
+LOCAL_ADDRESS = "core@lab.eu"
+UNAVAILABLE = Fault(name="unavailable", times=-1)
 
 
-def size(answer: RecallResult) -> int:
-    return len(json.dumps(answer.to_json()).encode())
+def measure_json_bytes(result: RecallResult) -> int:
+    return len(json.dumps(result.to_json()).encode())
 
 
-def ask(home: Home, text: str = "", **asked: Any) -> dict[str, Any]:
-    found = KnowledgeSearch(home, ME, 1_790_000_000_000)
-    answer = found.run(Query(text=text, **{"meaning": False} | asked), ignore_progress, size)
-    return answer.to_json()
+def search_home(home: Home, text: str = "", **options: Any) -> dict[str, Any]:
+    search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000)
+    result = search.run(
+        Query(text=text, **{"meaning": False} | options), ignore_progress, measure_json_bytes
+    )
+    return result.to_json()
 
 
-def recall(peer: Context, text: str, **asked: Any) -> list[str]:
-    """The texts that a peer recalls."""
-    found = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
-    answer = found.run(Query(text=text, **{"meaning": False} | asked), ignore_progress, size)
-    return [hit.text for hit in answer.hits]
+def recall_texts(peer: Context, text: str, **options: Any) -> list[str]:
+    """Return the texts of the hits for a peer's query."""
+    search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
+    result = search.run(
+        Query(text=text, **{"meaning": False} | options), ignore_progress, measure_json_bytes
+    )
+    return [hit.text for hit in result.hits]
 
 
-def fold(
-    home: Home, n: int, body: Body, author: str = "scout@lab.eu", re: str | None = None
+def add_item(
+    home: Home, number: int, body: Body, author: str = "scout@lab.eu", re: str | None = None
 ) -> str:
-    item = build_item(ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=n, re=re), body)
+    item = build_item(
+        ItemHead(author=author, kind=body.kind, salt=f"{number:022}", at=number, re=re), body
+    )
     homes.add_knowledge(home, item, "all", getattr(body, "topics", ()), 0)
     return item.id
 
 
-def fresh() -> Home:
+def make_home() -> Home:
     return create_home(":memory:", SeededEntropy("recalling").random_bytes)
 
 
-class TestWhatMayBeFound:
-    def test_what_everybody_published_and_answered(self) -> None:
+class TestSearchableItems:
+    def test_recall_finds_insights_announcements_questions_and_answers(self) -> None:
         network = make_network("core", "scout")
         network.send("scout", "all", make_insight("copper conducts heat", "metal"))
         network.send("scout", "all", Announcement(text="I sort copper", topics=("metal",)))
-        asked = network.send("core", "all", Question(text="who has copper wire?")).ids[0]
+        question_id = network.send("core", "all", Question(text="who has copper wire?")).ids[0]
         network.run_rounds(2)
         network.send("scout", "core", Answer(text="I have copper wire"))
         network.run_rounds(2)
         core = network.peers["core"]
-        found = set(recall(core, "copper"))
-        assert {"copper conducts heat", "I sort copper", "I have copper wire"} <= found
-        assert recall(core, "copper", kinds=("question",)) == ["who has copper wire?"]
-        assert homes.get_node(core, asked) is not None
+        texts = set(recall_texts(core, "copper"))
+        assert {"copper conducts heat", "I sort copper", "I have copper wire"} <= texts
+        assert recall_texts(core, "copper", kinds=("question",)) == ["who has copper wire?"]
+        assert homes.get_node(core, question_id) is not None
 
     @pytest.mark.parametrize(
         "body", [Answer(text=SECRET), Insight(text=SECRET), Question(text=SECRET)]
     )
-    def test_nothing_encrypted_is(self, body: Body) -> None:
-        """RECALL-1: neither its reader nor its author finds what was encrypted."""
+    def test_encrypted_items_are_not_searchable_by_sender_or_recipient(self, body: Body) -> None:
+        """RECALL-1."""
         network = make_network("core", "scout")
         network.send("core", "scout", body, encrypt=True)
         network.run_rounds(3)
         for peer in network.peers.values():
-            assert recall(peer, "vault mirror") == []
-            assert SECRET not in "".join(recall(peer, "vault") + recall(peer, "", limit=100))
+            assert recall_texts(peer, "vault mirror") == []
+            assert SECRET not in "".join(
+                recall_texts(peer, "vault") + recall_texts(peer, "", limit=100)
+            )
             assert homes.count_indexed_matches(peer, "vault", "mirror") == 0
 
-    def test_nothing_erased_is(self) -> None:
+    def test_erased_insight_is_not_searchable(self) -> None:
         """RECALL-1."""
         network = make_network("core", "scout")
-        id_ = network.send("core", "all", make_insight(SECRET)).ids[0]
+        item_id = network.send("core", "all", make_insight(SECRET)).ids[0]
         network.run_rounds(2)
         scout = network.peers["scout"]
-        assert recall(scout, "vault") == [SECRET]
-        erase_item(network.peers["core"], id_)
+        assert recall_texts(scout, "vault") == [SECRET]
+        erase_item(network.peers["core"], item_id)
         network.run_rounds(2)
-        assert recall(scout, "vault") == recall(network.peers["core"], "vault") == []
+        assert recall_texts(scout, "vault") == recall_texts(network.peers["core"], "vault") == []
 
-    def test_nothing_that_waits_for_a_yes_is(self) -> None:
+    def test_insight_awaiting_approval_is_not_searchable(self) -> None:
         """RECALL-1."""
-        network = _governed(Rule(effect="publish", kind="insight", verdict="approve"))
+        network = _make_network_with_rules(
+            Rule(effect="publish", kind="insight", verdict="approve")
+        )
         network.send("core", "all", make_insight(SECRET))
-        assert recall(network.peers["core"], "vault") == []
+        assert recall_texts(network.peers["core"], "vault") == []
 
     @pytest.mark.parametrize(("verdict", "state"), [("approve", "asked"), ("forbidden", "dropped")])
-    def test_nothing_that_a_new_charter_holds_back_is(self, verdict: Any, state: str) -> None:
-        """RECALL-1: it was known while it could go out, and stood in no page yet."""
-        network = _governed(Rule(effect="publish", kind="insight", verdict="free"))
-        id_ = network.send("core", "all", make_insight(SECRET), AWAY).ids[0]
+    def test_queued_insight_blocked_by_new_charter_stops_being_searchable(
+        self, verdict: Any, state: str
+    ) -> None:
+        """RECALL-1."""
+        network = _make_network_with_rules(Rule(effect="publish", kind="insight", verdict="free"))
+        item_id = network.send("core", "all", make_insight(SECRET), UNAVAILABLE).ids[0]
         core = network.peers["core"]
-        assert recall(core, "vault") == [SECRET]
+        assert recall_texts(core, "vault") == [SECRET]
         network.sign_charter(Rule(effect="publish", kind="insight", verdict=verdict))
         network.run_rounds(2)
-        assert homes.get_message(core, id_).state == state
-        assert recall(core, "vault") == []
+        assert homes.get_message(core, item_id).state == state
+        assert recall_texts(core, "vault") == []
 
-    def test_nothing_taken_back_is(self) -> None:
+    def test_cancelled_question_is_not_searchable(self) -> None:
         """RECALL-1."""
         network = make_network("core", "scout")
         core = network.peers["core"]
-        id_ = network.send("core", "scout", Question(text=SECRET), AWAY).ids[0]
-        assert recall(core, "vault") == [SECRET]
-        cancel_message(core.home, id_, network.clock.wall_ms())
-        assert recall(core, "vault") == []
+        item_id = network.send("core", "scout", Question(text=SECRET), UNAVAILABLE).ids[0]
+        assert recall_texts(core, "vault") == [SECRET]
+        cancel_message(core.home, item_id, network.clock.wall_ms())
+        assert recall_texts(core, "vault") == []
 
 
-def _governed(*rules: Rule) -> Network:
+def _make_network_with_rules(*rules: Rule) -> Network:
     network = make_network()
     network.add_mailboxes("kay")
     network.sign_charter(*rules)
@@ -143,15 +155,17 @@ def _governed(*rules: Rule) -> Network:
     return network
 
 
-class TestWhatAHitSays:
-    def test_who_said_it_and_how_far_it_is_believed(self) -> None:
+class TestHits:
+    def test_search_hit_includes_author_opinions_and_certainty(self) -> None:
         """RECALL-2."""
-        home = fresh()
-        id_ = fold(home, 1, Insight(text="copper conducts", topics=("metal",), confidence=800))
-        fold(home, 2, Endorsement(), "smith@lab.eu", id_)
-        fold(home, 3, Dispute(because="no"), "warden@lab.us", id_)
-        (row,) = ask(home, "copper")["hits"]
-        assert row["id"] == id_
+        home = make_home()
+        item_id = add_item(
+            home, 1, Insight(text="copper conducts", topics=("metal",), confidence=800)
+        )
+        add_item(home, 2, Endorsement(), "smith@lab.eu", item_id)
+        add_item(home, 3, Dispute(because="no"), "warden@lab.us", item_id)
+        (row,) = search_home(home, "copper")["hits"]
+        assert row["id"] == item_id
         assert (row["from"], row["kind"], row["topics"]) == ("scout", "insight", ["metal"])
         assert (row["support"], row["disputes"], row["contested"]) == (1, 1, True)
         assert (row["state"], row["trust"], row["confidence"]) == ("current", 0.5, 0.8)
@@ -160,30 +174,36 @@ class TestWhatAHitSays:
         assert (row["words"], row["meaning"]) == (["copper"], None)
         assert not row["private"]
 
-    def test_what_does_not_hold_stands_below_what_does(self) -> None:
+    def test_expired_superseded_and_retracted_claims_rank_below_current_ones(self) -> None:
         """RECALL-2."""
-        home = fresh()
-        gone = fold(home, 1, Insight(text="copper copper copper"))
-        fold(home, 2, Retraction(), re=gone)
-        over = fold(home, 3, Insight(text="copper, copper!", valid_until=5))
-        old = fold(home, 4, Insight(text="copper and copper"))
-        fold(home, 5, Insight(text="another metal is tin", supersedes=(old,)))
-        fold(home, 6, Insight(text="in a long text about roofs the word copper stands only once"))
-        rows = ask(home, "copper")["hits"]
+        home = make_home()
+        retracted = add_item(home, 1, Insight(text="copper copper copper"))
+        add_item(home, 2, Retraction(), re=retracted)
+        expired = add_item(home, 3, Insight(text="copper, copper!", valid_until=5))
+        superseded = add_item(home, 4, Insight(text="copper and copper"))
+        add_item(home, 5, Insight(text="another metal is tin", supersedes=(superseded,)))
+        add_item(
+            home, 6, Insight(text="in a long text about roofs the word copper stands only once")
+        )
+        rows = search_home(home, "copper")["hits"]
         assert [row["state"] for row in rows] == ["current", "expired", "superseded", "retracted"]
-        assert [row["id"] for row in rows][1:] == [over, old, gone]
+        assert [row["id"] for row in rows][1:] == [expired, superseded, retracted]
 
-    @pytest.mark.parametrize("asker", [ME, "scout@lab.eu"])
-    def test_an_answer_stands_above_its_question(self, asker: str) -> None:
-        """RECALL-2: also where the question fits better, and is one's own."""
-        home = fresh()
-        asked = fold(home, 1, Question(text="how well does copper conduct heat?"), asker)
-        for n in range(2, 30):
-            fold(home, n, Insight(text=f"copper can conduct {n}"), f"peer{n}@lab.eu")
-        known = fold(home, 30, Answer(text="400 W/mK of heat"), "smith@lab.eu", asked)
-        rows = ask(home, "how well does copper conduct heat?", limit=60)["hits"]
-        found = [row["id"] for row in rows]
-        assert found.index(known) < found.index(asked)
+    @pytest.mark.parametrize("asker", [LOCAL_ADDRESS, "scout@lab.eu"])
+    def test_answer_ranks_above_its_question_even_if_question_matches_better(
+        self, asker: str
+    ) -> None:
+        """RECALL-2."""
+        home = make_home()
+        question_id = add_item(home, 1, Question(text="how well does copper conduct heat?"), asker)
+        for number in range(2, 30):
+            add_item(
+                home, number, Insight(text=f"copper can conduct {number}"), f"peer{number}@lab.eu"
+            )
+        answer_id = add_item(home, 30, Answer(text="400 W/mK of heat"), "smith@lab.eu", question_id)
+        rows = search_home(home, "how well does copper conduct heat?", limit=60)["hits"]
+        hit_ids = [row["id"] for row in rows]
+        assert hit_ids.index(answer_id) < hit_ids.index(question_id)
 
 
 class TestBudget:
@@ -191,126 +211,136 @@ class TestBudget:
         texts=st.lists(st.text(min_size=1, max_size=700), min_size=1, max_size=8),
         tokens=st.integers(400, 1_500),
     )
-    def test_the_whole_answer_fits_and_has_a_hit(self, texts: list[str], tokens: int) -> None:
+    def test_search_result_fits_token_budget_and_has_at_least_one_hit(
+        self, texts: list[str], tokens: int
+    ) -> None:
         """RECALL-4."""
-        home = fresh()
-        for n, text in enumerate(texts):
-            topics = tuple(f"{'t' * 50}-{n}-{k}" for k in range(n))
-            fold(home, n, Insight(text=f"copper {text}", topics=topics))
-        answer = ask(home, "copper", budget_tokens=tokens)
-        assert len(json.dumps(answer).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
-        assert answer["hits"]
-        assert len(answer["hits"]) + answer["left_out"] == len(texts)
-        whole = ask(home, "copper")["hits"]
-        assert [row["id"] for row in answer["hits"]] == [r["id"] for r in whole][
-            : len(answer["hits"])
+        home = make_home()
+        for number, text in enumerate(texts):
+            topics = tuple(f"{'t' * 50}-{number}-{index}" for index in range(number))
+            add_item(home, number, Insight(text=f"copper {text}", topics=topics))
+        result = search_home(home, "copper", budget_tokens=tokens)
+        assert len(json.dumps(result).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
+        assert result["hits"]
+        assert len(result["hits"]) + result["left_out"] == len(texts)
+        unlimited = search_home(home, "copper")["hits"]
+        assert [row["id"] for row in result["hits"]] == [hit["id"] for hit in unlimited][
+            : len(result["hits"])
         ]
-        for row, full in zip(answer["hits"], whole, strict=False):
+        for row, full in zip(result["hits"], unlimited, strict=False):
             if row["cut"]:
                 assert row["text"].endswith(" …")
                 assert full["text"].startswith(row["text"][:-2])
             else:
                 assert row == full
 
-    def test_a_budget_that_is_too_small_is_refused(self) -> None:
+    def test_token_budget_below_minimum_is_rejected(self) -> None:
         with pytest.raises(UsageError, match="at least 400"):
             Query(budget_tokens=399)
 
 
 class TestCursor:
     @given(st.lists(st.integers(0, 3), max_size=25), st.integers(1, 4))
-    def test_nothing_that_comes_is_missed_or_told_twice(self, steps: list[int], limit: int) -> None:
-        """RECALL-5. 0: the new things are asked for; else so many come, opinions among them."""
-        home = fresh()
-        told = list[str]()
-        come = list[str]()
-        cursor = ask(home)["cursor"]
+    def test_paging_by_cursor_returns_each_new_item_exactly_once(
+        self, steps: list[int], limit: int
+    ) -> None:
+        """A step of 0 fetches a page; any other step adds that many insights (RECALL-5)."""
+        home = make_home()
+        returned = list[str]()
+        added = list[str]()
+        cursor = search_home(home)["cursor"]
         for step in [*steps, *[0] * 80]:
             for _ in range(step):
-                n = len(come)
-                come.append(fold(home, n, Insight(text=f"number {n}")))
-                fold(home, 1000 + n, Endorsement(), "smith@lab.eu", come[-1])
+                number = len(added)
+                added.append(add_item(home, number, Insight(text=f"number {number}")))
+                add_item(home, 1000 + number, Endorsement(), "smith@lab.eu", added[-1])
             if not step:
-                answer = ask(home, since=cursor, limit=limit)
-                told += [row["id"] for row in answer["hits"]]
-                cursor = answer["cursor"]
-                assert answer["left_out"] == len(come) - len(told)
-        assert told == come
+                result = search_home(home, since=cursor, limit=limit)
+                returned += [row["id"] for row in result["hits"]]
+                cursor = result["cursor"]
+                assert result["left_out"] == len(added) - len(returned)
+        assert returned == added
 
-    def test_a_budget_passes_nothing_over(self) -> None:
+    def test_paging_by_cursor_with_token_budget_skips_no_item(self) -> None:
         """RECALL-5."""
-        home = fresh()
-        told = list[str]()
-        cursor = ask(home)["cursor"]
-        come = [fold(home, n, Insight(text=f"number {n} " * 60)) for n in range(9)]
+        home = make_home()
+        returned = list[str]()
+        cursor = search_home(home)["cursor"]
+        added = [
+            add_item(home, number, Insight(text=f"number {number} " * 60)) for number in range(9)
+        ]
         for _ in range(9):
-            answer = ask(home, since=cursor, budget_tokens=600)
-            told += [row["id"] for row in answer["hits"]]
-            cursor = answer["cursor"]
-        assert told == come
+            result = search_home(home, since=cursor, budget_tokens=600)
+            returned += [row["id"] for row in result["hits"]]
+            cursor = result["cursor"]
+        assert returned == added
 
-    def test_what_is_erased_meanwhile_makes_nothing_new(self) -> None:
+    def test_cursor_stays_valid_after_newest_item_is_erased(self) -> None:
         network = make_network("core", "scout")
         network.send("scout", "all", Insight(text="copper conducts"))
         last = network.send("scout", "all", Insight(text="tin melts")).ids[0]
         network.run_rounds(2)
         home = network.peers["core"].home
-        cursor = ask(home)["cursor"]
+        cursor = search_home(home)["cursor"]
         erase_item(network.peers["scout"], last)
         network.run_rounds(2)
-        assert ask(home, since=cursor)["hits"] == []
+        assert search_home(home, since=cursor)["hits"] == []
         network.send("scout", "all", Insight(text="gold is soft"))
         network.run_rounds(2)
-        assert [row["text"] for row in ask(home, since=cursor)["hits"]] == ["gold is soft"]
+        assert [row["text"] for row in search_home(home, since=cursor)["hits"]] == ["gold is soft"]
 
-    def test_with_words_it_narrows_down(self) -> None:
-        home = fresh()
-        fold(home, 1, Insight(text="copper one"))
-        cursor = ask(home)["cursor"]
-        fold(home, 2, Insight(text="copper two"))
-        fold(home, 3, Insight(text="tin"))
-        assert [row["text"] for row in ask(home, "copper", since=cursor)["hits"]] == ["copper two"]
+    def test_cursor_combined_with_query_returns_only_new_matches(self) -> None:
+        home = make_home()
+        add_item(home, 1, Insight(text="copper one"))
+        cursor = search_home(home)["cursor"]
+        add_item(home, 2, Insight(text="copper two"))
+        add_item(home, 3, Insight(text="tin"))
+        assert [row["text"] for row in search_home(home, "copper", since=cursor)["hits"]] == [
+            "copper two"
+        ]
 
-    def test_after_a_repair_everything_counts_as_new(self) -> None:
-        """RECALL-5: numbers may have been given anew."""
-        home = fresh()
-        fold(home, 1, Insight(text="copper"))
-        epoch, _, n = ask(home)["cursor"].partition(".")
-        assert ask(home, since=f"{epoch}.{n}")["hits"] == []
-        assert len(ask(home, since=f"aaaaaaaa.{n}")["hits"]) == 1
-        assert len(ask(home, since=f"{epoch}.{int(n) + 5}")["hits"]) == 1, "of a restored backup"
+    def test_cursor_from_another_epoch_or_beyond_the_end_restarts_from_beginning(self) -> None:
+        """Row ids may have been reused after a repair or a restore (RECALL-5)."""
+        home = make_home()
+        add_item(home, 1, Insight(text="copper"))
+        epoch, _, row_id = search_home(home)["cursor"].partition(".")
+        assert search_home(home, since=f"{epoch}.{row_id}")["hits"] == []
+        assert len(search_home(home, since=f"aaaaaaaa.{row_id}")["hits"]) == 1
+        assert len(search_home(home, since=f"{epoch}.{int(row_id) + 5}")["hits"]) == 1, (
+            "as after restoring a backup"
+        )
 
 
 @pytest.mark.parametrize(
-    "asked",
+    "fields",
     [{"kinds": ("dispute",)}, {"limit": 0}, {"text": "!?"}, {"text": "x" * 1001}],
 )
-def test_what_cannot_be_asked_is_refused(asked: dict[str, Any]) -> None:
+def test_query_with_invalid_kind_limit_or_text_raises_usage_error(fields: dict[str, Any]) -> None:
     with pytest.raises(UsageError):
-        Query(**asked)
+        Query(**fields)
 
 
-def test_a_time_that_is_none_is_refused() -> None:
-    for given_ in ({"since": "yesterday"}, {"until": "1"}):
-        with pytest.raises(UsageError, match="write 30d"):
-            ask(fresh(), "copper", **given_)
+def test_invalid_since_or_until_duration_raises_usage_error() -> None:
+    for options in ({"since": "yesterday"}, {"until": "1"}):
+        with pytest.raises(UsageError, match="30d"):
+            search_home(make_home(), "copper", **options)
 
 
-class TestMeaning:
-    def test_without_the_extra_words_alone_are_compared(
+class TestSemanticSearch:
+    def test_search_without_embed_extra_uses_full_text_only(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(embedding, "missing", lambda: ["numpy"])
+        monkeypatch.setattr(embedding, "list_missing_requirements", lambda: ["numpy"])
         embedding.load_embedder.cache_clear()
-        home = fresh()
-        fold(home, 1, Insight(text="copper"))
-        answer = ask(home, "copper", meaning=None)
-        assert (len(answer["hits"]), answer["by"]) == (1, "words")
+        home = make_home()
+        add_item(home, 1, Insight(text="copper"))
+        result = search_home(home, "copper", meaning=None)
+        assert (len(result["hits"]), result["by"]) == (1, "words")
         with pytest.raises(SomaError, match="pip install"):
-            ask(home, "copper", meaning=True)
+            search_home(home, "copper", meaning=True)
 
     @pytest.mark.parametrize("failure", [Exception, type("PanicException", (BaseException,), {})])
-    def test_search_falls_back_to_words_when_the_model_fails_to_run(
+    def test_search_falls_back_to_full_text_when_embedding_model_fails(
         self,
         monkeypatch: pytest.MonkeyPatch,
         caplog: pytest.LogCaptureFixture,
@@ -320,37 +350,39 @@ class TestMeaning:
             def embed(self, texts: list[str]) -> None:
                 raise failure
 
-        monkeypatch.setattr(embedding, "missing", list)
-        monkeypatch.setattr(embedding, "embedder", FailingModel)
-        home = fresh()
-        fold(home, 1, Insight(text="copper"))
-        answer = ask(home, "copper", meaning=None)
-        assert (len(answer["hits"]), answer["by"]) == (1, "words")
+        monkeypatch.setattr(embedding, "list_missing_requirements", list)
+        monkeypatch.setattr(embedding, "load_embedder", FailingModel)
+        home = make_home()
+        add_item(home, 1, Insight(text="copper"))
+        result = search_home(home, "copper", meaning=None)
+        assert (len(result["hits"]), result["by"]) == (1, "words")
         assert [record.levelname for record in caplog.records] == ["WARNING"]
         with pytest.raises(embedding.ModelError):
-            ask(home, "copper", meaning=True)
+            search_home(home, "copper", meaning=True)
 
     @pytest.mark.skipif(
         bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
     )
-    def test_what_shares_no_word_is_found(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        home = fresh()
-        for n, text in enumerate(
+    def test_semantic_search_finds_text_that_shares_no_word_with_query(
+        self, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        home = make_home()
+        for number, text in enumerate(
             ("no space is left on the disk", "tin melts early", "a poem about the sea")
         ):
-            fold(home, n, Insight(text=text))
-        answer = ask(home, "the drive is full", meaning=None)
-        assert answer["by"] == "words and meaning"
-        assert answer["unembedded"] == 0
-        assert answer["hits"][0]["text"] == "no space is left on the disk"
-        assert answer["hits"][0]["meaning"] > 0.4
-        assert ask(home, "drive full")["hits"] == [], "by words alone"
-        monkeypatch.setattr(recall_module, "embedded_max", 1)
-        fold(home, 8, Insight(text="my storage is exhausted"))
-        fold(home, 9, Insight(text="the storage has no room"), "smith@lab.eu")
-        answer = ask(home, "the drive is full", meaning=True)
-        assert answer["unembedded"] == 1
-        assert "the storage has no room" in [row["text"] for row in answer["hits"]]
-        assert ask(home, embed_all=True, meaning=None)["unembedded"] == 0
-        only = ask(home, "the drive is full", meaning=True, author="smith")["hits"]
+            add_item(home, number, Insight(text=text))
+        result = search_home(home, "the drive is full", meaning=None)
+        assert result["by"] == "words and meaning"
+        assert result["unembedded"] == 0
+        assert result["hits"][0]["text"] == "no space is left on the disk"
+        assert result["hits"][0]["meaning"] > 0.4
+        assert search_home(home, "drive full")["hits"] == [], "full-text search finds nothing"
+        monkeypatch.setattr(recall_module, "MAX_EMBEDDINGS_PER_SEARCH", 1)
+        add_item(home, 8, Insight(text="my storage is exhausted"))
+        add_item(home, 9, Insight(text="the storage has no room"), "smith@lab.eu")
+        result = search_home(home, "the drive is full", meaning=True)
+        assert result["unembedded"] == 1
+        assert "the storage has no room" in [row["text"] for row in result["hits"]]
+        assert search_home(home, embed_all=True, meaning=None)["unembedded"] == 0
+        only = search_home(home, "the drive is full", meaning=True, author="smith")["hits"]
         assert [row["from"] for row in only] == ["smith"]

@@ -1,4 +1,4 @@
-"""What I wrote and what does not go out is not known here either."""
+"""Tests that an item which is never sent is also removed from its author's knowledge."""
 
 from __future__ import annotations
 
@@ -13,29 +13,31 @@ from soma_protocol.messages import Question
 from tests.support import homes
 from tests.support.network import make_insight, make_network
 
-AWAY = Fault(name="unavailable", times=-1)
+UNAVAILABLE = Fault(name="unavailable", times=-1)
 
 
 @pytest.mark.parametrize(("verdict", "state"), [("approve", "asked"), ("forbidden", "dropped")])
-def test_what_a_new_charter_holds_back(verdict: Any, state: str) -> None:
-    """It was known while it could go out, and stood in no page yet."""
+def test_queued_insight_blocked_by_new_charter_is_removed_from_knowledge(
+    verdict: Any, state: str
+) -> None:
+
     network = make_network()
     network.add_mailboxes("kay")
     network.sign_charter(Rule(effect="publish", kind="insight", verdict="free"))
     network.run_rounds(2)
-    id_ = network.send("core", "all", make_insight("copper conducts"), AWAY).ids[0]
+    item_id = network.send("core", "all", make_insight("copper conducts"), UNAVAILABLE).ids[0]
     core = network.peers["core"]
-    assert homes.get_node(core, id_) is not None
+    assert homes.get_node(core, item_id) is not None
     network.sign_charter(Rule(effect="publish", kind="insight", verdict=verdict))
     network.run_rounds(2)
-    assert homes.get_message(core, id_).state == state
-    assert homes.get_node(core, id_) is None
+    assert homes.get_message(core, item_id).state == state
+    assert homes.get_node(core, item_id) is None
 
 
-def test_a_message_that_was_taken_back() -> None:
+def test_cancelled_question_is_removed_from_knowledge() -> None:
     network = make_network("core", "scout")
     core = network.peers["core"]
-    id_ = network.send("core", "scout", Question(text="what conducts?"), AWAY).ids[0]
-    assert homes.get_node(core, id_) is not None
-    cancel_message(core.home, id_, network.clock.wall_ms())
-    assert homes.get_node(core, id_) is None
+    item_id = network.send("core", "scout", Question(text="what conducts?"), UNAVAILABLE).ids[0]
+    assert homes.get_node(core, item_id) is not None
+    cancel_message(core.home, item_id, network.clock.wall_ms())
+    assert homes.get_node(core, item_id) is None

@@ -11,7 +11,7 @@ from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from peer.mail.replies import retract_item
 from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, queue
+from peer.tasks import dispatch, submit
 from soma_protocol.governance.documents import Charter, Goal, Rule
 from soma_protocol.messages import (
     Announcement,
@@ -23,8 +23,8 @@ from soma_protocol.messages import (
     Question,
 )
 from soma_protocol.page import ALL
-from tests.gossip.test_forward import linked, rounds
 from tests.support import homes
+from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import Network
 
 SECRET = "copper-4711"
@@ -93,9 +93,9 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
     publish: Publisher,
 ) -> None:
     """KNOW-13, LINK-10."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     publish(lab)
-    rounds([lab, region], 1)
+    run_all_rounds([lab, region], 1)
     for recipient in ("core@lab", "ada@lab"):
         region.send("ada", recipient, QUESTION)
         region.send("ada", recipient, Question(text=QUESTION.text))
@@ -103,7 +103,7 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
         region.send("ada", recipient, Mentoring(step="ask", topics=("doors", "local")))
     region.send("ada", ALL, QUESTION)
     lab.send("ada", "core", QUESTION)
-    rounds([lab, region], 8)
+    run_all_rounds([lab, region], 8)
 
     assert len(homes.list_received(lab.peers["core"], "question")) == 4
     assert len(homes.list_received(region.peers["ada"], "mentoring")) == 2
@@ -113,36 +113,36 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
 
 
 def test_encrypted_question_from_a_linked_cluster_gets_no_local_insight() -> None:
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
     lab.send("core", ALL, Insight(text="the door is green", topics=("doors",), confidence=900))
-    rounds([lab, region], 1)
+    run_all_rounds([lab, region], 1)
     region.send("ada", "core@lab", QUESTION, encrypt=True)
-    rounds([lab, region], 8)
+    run_all_rounds([lab, region], 8)
 
     assert len(homes.list_received(region.peers["ada"], "encrypted")) == 1
     assert not has_secret(region.peers["ada"])
 
 
 def test_answer_to_a_linked_cluster_cites_only_visible_insights() -> None:
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     for number in range(4):
         lab.send("core", ALL, Insight(text=f"door code {number}", topics=("doors", "local")))
     [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
     region.send("ada", "core@lab", QUESTION)
-    rounds([lab, region], 6)
+    run_all_rounds([lab, region], 6)
 
     [answer] = homes.list_received(region.peers["ada"], "answer")
     assert answer.body["claims"] == [public_id]
 
 
-def test_starter_pack_for_a_linked_cluster_omits_local_insights_and_goals() -> None:
-    lab, region = linked("lab", "eu")
+def test_onboarding_digest_for_a_linked_cluster_omits_local_insights_and_goals() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
     sign_charter(lab, "eu", goals=(Goal(id="merger", text=f"hide {SECRET}"),))
     [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
     region.send("ada", "core@lab", Mentoring(step="ask", topics=("doors",)))
-    rounds([lab, region], 6)
+    run_all_rounds([lab, region], 6)
 
     [offer] = homes.list_received(region.peers["ada"], "mentoring")
     assert offer.body["claims"] == [public_id]
@@ -153,10 +153,10 @@ def test_starter_pack_for_a_linked_cluster_omits_local_insights_and_goals() -> N
 def test_overlap_reply_to_a_linked_cluster_quotes_only_visible_announcements(
     topics: tuple[str, ...], is_shared: bool
 ) -> None:
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     lab.send("core", ALL, Announcement(text=SECRET_TEXT, topics=topics))
     region.send("ada", ALL, Announcement(text="painting", topics=("doors",)))
-    rounds([lab, region], 8)
+    run_all_rounds([lab, region], 8)
 
     assert bool(homes.list_written(lab.peers["core"], "answer")) == is_shared
     assert has_secret(region.peers["ada"]) == is_shared
@@ -166,14 +166,14 @@ def test_overlap_reply_to_a_linked_cluster_quotes_only_visible_announcements(
 def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
     topics: tuple[str, ...], is_referred: bool
 ) -> None:
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     # The insight has expired, so it is not used as an answer.
     insight = Insight(text=SECRET_TEXT, topics=("doors", *topics), valid_until=1)
     [insight_id] = lab.send("core", ALL, insight).ids
     lab.run_rounds()
     lab.send("ada", ALL, Endorsement(), re=insight_id)
     region.send("ada", "ada@lab", QUESTION)
-    rounds([lab, region], 6)
+    run_all_rounds([lab, region], 6)
 
     assert bool(homes.list_written(lab.peers["ada"], "question")) == is_referred
 
@@ -181,13 +181,13 @@ def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
 @pytest.mark.parametrize("publish", CLUSTER_ONLY)
 def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish: Publisher) -> None:
     """LINK-10."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     insight_id = publish(lab)
     [question_id] = region.send("ada", ALL, Question(text="anything new?")).ids
-    rounds([lab, region], 5)
+    run_all_rounds([lab, region], 5)
     lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,)), re=question_id)
     [plain_id] = lab.send("ada", ALL, Answer(text="not much"), re=question_id).ids
-    rounds([lab, region], 5)
+    run_all_rounds([lab, region], 5)
 
     assert [node.id for node in homes.list_nodes(region.peers["ada"], "answer")] == [plain_id]
 
@@ -195,14 +195,14 @@ def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish:
 @pytest.mark.parametrize("is_local", [True, False])
 def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool) -> None:
     """KNOW-13, LINK-10."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     original = Insight(text="the door has a code", topics=("local",) if is_local else ())
     [original_id] = lab.send("core", ALL, original).ids
     [correction_id] = lab.send("core", ALL, Insight(text="new code", supersedes=(original_id,))).ids
     [derived_id] = lab.send("core", ALL, Insight(text=SECRET_TEXT, derived=(correction_id,))).ids
     lab.run_rounds()
     [dispute_id] = lab.send("ada", ALL, Dispute(because="it changed"), re=correction_id).ids
-    rounds([lab, region], 8)
+    run_all_rounds([lab, region], 8)
 
     assert has_secret(region.peers["ada"]) != is_local
     for item_id in (correction_id, derived_id, dispute_id):
@@ -257,7 +257,7 @@ def test_task_offer_includes_an_insight_unless_it_was_retracted(is_retracted: bo
     insight_id = publish_secret(lab)
     if is_retracted:
         retract_item(core, insight_id, "")
-    queue.add_task(core, "change the door code", options=TaskOptions(on="ada"))
+    submit.add_task(core, "change the door code", options=TaskOptions(on="ada"))
     dispatch.dispatch_pending(core)
 
     [offer] = homes.list_written(core, "task")

@@ -1,4 +1,4 @@
-"""What an author takes back is kept by nobody, and nothing else is lost by that."""
+"""Tests that an erased item is deleted everywhere and that no other item is lost."""
 
 from __future__ import annotations
 
@@ -24,82 +24,86 @@ from soma_registry import layout
 from tests.support import homes
 from tests.support.network import Network, fail_always, make_insight, make_network
 from tests.support.peer_cli import NAMES
-from tests.support.peer_cli import make_network as typed
+from tests.support.peer_cli import make_network as make_cli_network
 
 SECRET = "the password is swordfish"
 
 
-def holders(network: Network) -> list[str]:
-    """Every file of the share, and every table of a home, that still holds the words."""
-    found = [path for path in network.list_files() if SECRET.encode() in network.read_file(path)]
+def find_secret(network: Network) -> list[str]:
+    """Return every shared file and database table that still contains the secret."""
+    locations = [
+        path for path in network.list_files() if SECRET.encode() in network.read_file(path)
+    ]
     for name, peer in network.peers.items():
-        found += [f"{name}: {table}" for table in tables_with(peer.home, SECRET)]
-    return found
+        locations += [f"{name}: {table}" for table in find_tables_with(peer.home, SECRET)]
+    return locations
 
 
-def tables_with(home: Home, words: str) -> Iterator[str]:
+def find_tables_with(home: Home, text: str) -> Iterator[str]:
     for table, rows in homes.dump_tables(home).items():
         for row in rows:
             if any(
-                words in (c if isinstance(c, str) else bytes(c).decode("utf-8", "replace"))
-                for c in row
-                if isinstance(c, str | bytes)
+                text in (cell if isinstance(cell, str) else bytes(cell).decode("utf-8", "replace"))
+                for cell in row
+                if isinstance(cell, str | bytes)
             ):
                 yield table
                 break
 
 
-def publish(network: Network, what: Body | None = None) -> str:
-    """A page of three items, of which the one in the middle should not have been."""
+def publish_secret(network: Network, body: Body | None = None) -> str:
+    """Publish three items and return the id of the middle one, which contains the secret."""
     network.send("core", "all", make_insight("before", "metal"))
-    (secret,) = network.send("core", "all", what or make_insight(SECRET, "metal")).ids
+    (secret,) = network.send("core", "all", body or make_insight(SECRET, "metal")).ids
     network.send("core", "all", make_insight("after", "metal"))
     return secret
 
 
-def shown(network: Network, name: str, author: str = "core") -> list[tuple[str, bool]]:
+def read_feed(network: Network, name: str, author: str = "core") -> list[tuple[str, bool]]:
     peer = network.peers[name]
     rows = Mailbox(peer.home, peer.identity).list_feed(author, 100)
     return [(row.text, row.erased) for row in rows if row.kind != "erasure"][::-1]
 
 
-def shown_row(network: Network, name: str) -> dict[str, Any]:
+def read_direct_message(network: Network, name: str) -> dict[str, Any]:
     peer = network.peers[name]
-    (one,) = [one for one in homes.list_inbox(peer) if one.audience != "all"]
-    return Mailbox(peer.home, peer.identity).to_message(one).to_json()
+    (message,) = [message for message in homes.list_inbox(peer) if message.audience != "all"]
+    return Mailbox(peer.home, peer.identity).to_message(message).to_json()
 
 
-AFTER = [("before", False), ("", True), ("after", False)]
+FEED_AFTER_ERASURE = [("before", False), ("", True), ("after", False)]
 
 
-def test_what_is_erased_is_kept_by_nobody() -> None:
-    """ERASE-1, ERASE-2, ERASE-3: neither on the share nor in any home; the rest stays."""
+def test_erased_item_is_removed_from_shared_folder_and_all_homes() -> None:
+    """ERASE-1, ERASE-2, ERASE-3."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(2)
     assert network.processed("scout") == ["core: after", "core: before", f"core: {SECRET}"]
-    done = erase_item(network.peers["core"], secret[:6])
-    assert (done.id, done.state) == (secret, "delivered")
-    assert [h for h in holders(network) if "scout" not in h] == []
+    result = erase_item(network.peers["core"], secret[:6])
+    assert (result.id, result.state) == (secret, "delivered")
+    assert [location for location in find_secret(network) if "scout" not in location] == []
     network.run_rounds(1)
-    assert holders(network) == []
-    assert shown(network, "core") == shown(network, "scout") == AFTER
+    assert find_secret(network) == []
+    assert read_feed(network, "core") == read_feed(network, "scout") == FEED_AFTER_ERASURE
     assert network.quarantine_rules("scout") == network.quarantine_rules("core") == set()
     network.run_rounds(2)
     assert network.record_round_writes() == []
 
 
-def test_no_word_of_it_stays_on_a_disk(tmp_path: Path) -> None:
-    """ERASE-3, RECALL-1: not in an index of words, in what was deleted, nor in a log."""
-    peer = typed(tmp_path)
-    said = peer("share", "--as", "scout", "the xyzzyfoo is under the mat", "--topic", "keys").stdout
-    for n in range(3):
-        peer("share", "--as", "librarian", f"another thing {n}", "--topic", "keys")
+def test_erased_text_remains_in_no_file_of_any_home(tmp_path: Path) -> None:
+    """This includes the full-text index, free database pages and logs (ERASE-3, RECALL-1)."""
+    peer = make_cli_network(tmp_path)
+    output = peer(
+        "share", "--as", "scout", "the xyzzyfoo is under the mat", "--topic", "keys"
+    ).stdout
+    for index in range(3):
+        peer("share", "--as", "librarian", f"another thing {index}", "--topic", "keys")
     peer.tick_all(2)
     for name in NAMES:
         assert "xyzzyfoo" in peer("recall", "mat", "--as", name).stdout
         peer("search", "mat", "--as", name)
-    peer("erase", said.split()[0], "--as", "scout")
+    peer("erase", output.split()[0], "--as", "scout")
     peer.tick_all(3)
     for name in NAMES:
         assert "another thing" in peer("recall", "another thing", "--as", name).stdout
@@ -107,8 +111,8 @@ def test_no_word_of_it_stays_on_a_disk(tmp_path: Path) -> None:
             assert not file.is_file() or b"xyzzyfoo" not in file.read_bytes(), file
 
 
-def test_its_files_go_with_it_unless_something_else_needs_them(tmp_path: Path) -> None:
-    """ERASE-2, ERASE-3: from the share and the author's home at once; names are content."""
+def test_erasing_deletes_attachments_unless_another_message_uses_them(tmp_path: Path) -> None:
+    """File names count as content too (ERASE-2, ERASE-3)."""
     network = make_network("core", "scout", "smith")
     files = [
         AttachmentSource(f"{SECRET}.txt", lambda: [b"swordfish"]),
@@ -129,11 +133,13 @@ def test_its_files_go_with_it_unless_something_else_needs_them(tmp_path: Path) -
     ]
     assert list(core.blobs.files.values()) == [b"a map"]
     network.run_rounds(2)
-    assert holders(network) == []
+    assert find_secret(network) == []
     assert network.list_files("peers/core/blobs") == []
-    assert [one["name"] for row in [shown_row(network, "smith")] for one in row["attachments"]] == [
-        "map"
-    ]
+    assert [
+        file["name"]
+        for row in [read_direct_message(network, "smith")]
+        for file in row["attachments"]
+    ] == ["map"]
     with pytest.raises(NotFoundError, match="erased"):
         save_attachments(scout, homes.get_message(scout, published), str(tmp_path))
     network.run_rounds(5, hours=24)
@@ -141,7 +147,7 @@ def test_its_files_go_with_it_unless_something_else_needs_them(tmp_path: Path) -
     assert homes.get_item_files(core, published) == set()
 
 
-def test_files_of_what_was_erased_while_the_share_was_away_go_later() -> None:
+def test_attachments_erased_during_outage_are_removed_by_next_tick() -> None:
     """ERASE-2."""
     network = make_network()
     files = [AttachmentSource("a", lambda: [b"swordfish"])]
@@ -155,11 +161,11 @@ def test_files_of_what_was_erased_while_the_share_was_away_go_later() -> None:
     assert network.run_until_idle()
 
 
-def test_the_page_stays_signed_and_chained() -> None:
-    """PAGE-7, ERASE-2: same header, null in its place; another cannot strike out more."""
+def test_page_with_erased_item_keeps_its_signature_and_digest() -> None:
+    """PAGE-7, ERASE-2."""
     network = make_network()
     core = network.peers["core"]
-    secret = publish(network)
+    secret = publish_secret(network)
     paths = network.list_files(layout.feed_folder("core"))
     before = {path: network.read_file(path) for path in paths}
     digest = homes.get_item_hash(core, secret)
@@ -173,10 +179,10 @@ def test_the_page_stays_signed_and_chained() -> None:
     )
 
 
-def test_who_comes_late_reads_around_it() -> None:
-    """ERASE-4: in one tick, although the null comes before the page that explains it."""
+def test_late_reader_receives_remaining_items_of_feed_with_erased_item() -> None:
+    """One tick is enough, although the null precedes the erasure that explains it (ERASE-4)."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     erase_item(network.peers["core"], secret)
     network.tick("core")
     network.tick("scout")
@@ -185,10 +191,10 @@ def test_who_comes_late_reads_around_it() -> None:
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
-def test_a_null_that_nothing_explains_yet_is_looked_at_again() -> None:
-    """PAGE-7, ERASE-4: no damage, no quarantine, no frozen stream; and no promise is broken."""
+def test_page_with_unexplained_null_waits_for_erasure_without_quarantine() -> None:
+    """PAGE-7, ERASE-4."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     erase_item(network.peers["core"], secret)
     network.tick("core")
     newest = network.list_files(layout.feed_folder("core"))[-1]
@@ -196,7 +202,7 @@ def test_a_null_that_nothing_explains_yet_is_looked_at_again() -> None:
         network.tick_on_current_share("scout")
         network.tick_on_current_share("scout")
     assert "core: before" in network.processed("scout")
-    assert "core: after" not in network.processed("scout"), "a hole holds its stream back"
+    assert "core: after" not in network.processed("scout"), "a gap blocks the rest of the stream"
     assert network.quarantine_rules("scout") == set()
     assert homes.list_damaged(network.peers["scout"]) == []
     network.run_rounds(1)
@@ -204,10 +210,10 @@ def test_a_null_that_nothing_explains_yet_is_looked_at_again() -> None:
     assert network.quarantine_rules("scout") == set()
 
 
-def test_what_somebody_else_strikes_out_comes_back() -> None:
-    """SEND-8: its author sees the other size and places his page again."""
+def test_item_nulled_by_third_party_is_restored_by_its_author() -> None:
+    """SEND-8."""
     network = make_network()
-    publish(network)
+    publish_secret(network)
     network.tick("core")
     path = network.list_files(layout.feed_folder("core"))[1]
     page = canonical.decode(network.read_file(path))
@@ -217,19 +223,19 @@ def test_what_somebody_else_strikes_out_comes_back() -> None:
     assert network.quarantine_rules("scout") == set()
 
 
-def test_only_the_author_erases_and_no_message() -> None:
-    """ERASE-3: an erasure counts for published items of its own author."""
+def test_erasure_is_ignored_for_other_authors_items_and_direct_messages() -> None:
+    """ERASE-3."""
     network = make_network("core", "scout", "smith")
-    secret = publish(network)
+    secret = publish_secret(network)
     (message,) = network.send("core", "scout", "a message").ids
     network.run_rounds(2)
     core = network.peers["core"]
-    theirs = homes.get_item_hash(core, secret)
-    mine = homes.get_item_hash(core, message)
-    assert theirs is not None
-    assert mine is not None
-    network.send("smith", "all", Erasure(items=(theirs,)))
-    network.send("core", "all", Erasure(items=(mine,)))
+    published_hash = homes.get_item_hash(core, secret)
+    message_hash = homes.get_item_hash(core, message)
+    assert published_hash is not None
+    assert message_hash is not None
+    network.send("smith", "all", Erasure(items=(published_hash,)))
+    network.send("core", "all", Erasure(items=(message_hash,)))
     network.run_rounds(2)
     assert f"core: {SECRET}" in network.processed("scout")
     assert "core: a message" in network.processed("scout")
@@ -237,10 +243,10 @@ def test_only_the_author_erases_and_no_message() -> None:
     assert network.quarantine_rules("scout") == set()
 
 
-def test_what_was_erased_is_not_received_again() -> None:
-    """ERASE-3: a sync tool brings the old page back."""
+def test_erased_item_is_not_stored_when_sync_tool_restores_old_page() -> None:
+    """ERASE-3."""
     network = make_network("core", "scout", "smith")
-    secret = publish(network)
+    secret = publish_secret(network)
     path = network.list_files(layout.feed_folder("core"))[1]
     old = network.read_file(path)
     erase_item(network.peers["core"], secret)
@@ -249,74 +255,74 @@ def test_what_was_erased_is_not_received_again() -> None:
     network.tick("smith")
     network.run_rounds(1)
     network.run_rounds(1)
-    assert holders(network) == []
+    assert find_secret(network) == []
     assert network.quarantine_rules("smith") == set()
 
 
-def test_an_author_never_puts_the_old_bytes_back() -> None:
-    """ERASE-2, SEND-8: what is missing, or of another size, comes back without the item."""
+def test_author_rewrites_damaged_or_missing_page_without_erased_item() -> None:
+    """ERASE-2, SEND-8."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     path = network.list_files(layout.feed_folder("core"))[1]
     erase_item(network.peers["core"], secret)
-    for harm in (b"", b"{}"):
-        network.memory.write(path, harm)
+    for damage in (b"", b"{}"):
+        network.memory.write(path, damage)
         network.tick("core")
         assert b"null" in network.read_file(path)
     network.memory.remove(path)
     network.tick("core")
     assert b"null" in network.read_file(path)
-    assert holders(network) == []
+    assert find_secret(network) == []
 
 
-def test_a_share_that_is_away_is_mended_by_the_next_tick() -> None:
-    """ERASE-1, ERASE-2: it is erased here at once, in one transaction."""
+def test_erase_during_outage_deletes_locally_and_finishes_in_next_tick() -> None:
+    """ERASE-1, ERASE-2."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(2)
     with network.inject_faults("core", fail_always("unavailable")):
-        done = erase_item(network.peers["core"], secret)
-    assert done.state == "queued"
-    assert [h for h in holders(network) if h.startswith("core")] == []
+        result = erase_item(network.peers["core"], secret)
+    assert result.state == "queued"
+    assert [location for location in find_secret(network) if location.startswith("core")] == []
     network.run_rounds(2)
-    assert holders(network) == []
+    assert find_secret(network) == []
 
 
-def test_a_share_that_refuses_the_page_is_mended_by_the_next_tick() -> None:
+def test_failed_page_rewrite_during_erase_is_retried_by_next_tick() -> None:
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     path = network.list_files(layout.feed_folder("core"))[1]
     with network.inject_faults("core", fail_always("unavailable", "place", path)):
         assert erase_item(network.peers["core"], secret).state == "queued"
     network.run_rounds(2)
-    assert holders(network) == []
+    assert find_secret(network) == []
 
 
-def test_erasing_dies_anywhere_and_is_finished() -> None:
-    """TICK-3: or nothing of it happened, and it can be typed again."""
+def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
+    """TICK-3."""
     template = make_network()
-    secret = publish(template)
+    secret = publish_secret(template)
     template.run_rounds(2)
-    for at in range(1, 40):
+    for crash_point in range(1, 40):
         network = template.copy()
         try:
-            with network.inject_faults("core", Fault(name="kill_before", at=at)):
+            with network.inject_faults("core", Fault(name="kill_before", at=crash_point)):
                 erase_item(network.peers["core"], secret)
-            assert at > 3
+            assert crash_point > 3
             break
         except Killed:
             network.restart("core")
         erase_item(network.peers["core"], secret)
         network.run_rounds(2)
-        assert holders(network) == [], at
+        assert find_secret(network) == [], crash_point
     else:
-        pytest.fail("it never ended")
+        pytest.fail("the erasure never ran to completion")
 
 
-def test_words_of_others_stay_and_the_content_goes() -> None:
-    """ERASE-3: who vouched for it, or contradicted it, is still known; so is an erased opinion."""
+def test_erasing_claim_and_dispute_removes_text_but_keeps_opinion_links() -> None:
+    """ERASE-3."""
     network = make_network("core", "scout", "smith")
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(1)
     network.send("scout", "all", Endorsement(text="I saw it"), re=secret)
     (opinion,) = network.send("smith", "all", Dispute(because=SECRET), re=secret).ids
@@ -324,49 +330,51 @@ def test_words_of_others_stay_and_the_content_goes() -> None:
     erase_item(network.peers["core"], secret)
     erase_item(network.peers["smith"], opinion)
     network.run_rounds(2)
-    assert holders(network) == []
-    assert ("refutes", "smith@lab.eu") in opinions(network, "scout", secret)
-    assert ("supports", "scout@lab.eu") in opinions(network, "smith", secret)
+    assert find_secret(network) == []
+    assert ("refutes", "smith@lab.eu") in list_opinions(network, "scout", secret)
+    assert ("supports", "scout@lab.eu") in list_opinions(network, "smith", secret)
 
 
-def opinions(network: Network, name: str, item: str) -> list[tuple[str, str]]:
-    """What is said of an item, as somebody knows it."""
-    return [(one.link, one.author) for one in homes.list_incoming_links(network.peers[name], item)]
+def list_opinions(network: Network, name: str, item: str) -> list[tuple[str, str]]:
+    """Return (link, author) for each opinion on an item that a peer has stored."""
+    return [
+        (edge.link, edge.author) for edge in homes.list_incoming_links(network.peers[name], item)
+    ]
 
 
-def test_an_alert_is_forgotten_where_people_saw_it() -> None:
-    """ERASE-3: status and escalations repeat its words."""
+def test_erasing_alert_removes_its_notice_on_other_peers() -> None:
+    """ERASE-3."""
     network = make_network()
-    secret = publish(network, Alert(text=SECRET, severity="critical"))
+    secret = publish_secret(network, Alert(text=SECRET, severity="critical"))
     network.run_rounds(2)
-    assert holders(network) != []
+    assert find_secret(network) != []
     erase_item(network.peers["core"], secret)
     network.run_rounds(2)
-    assert holders(network) == []
+    assert find_secret(network) == []
     assert not any(key.startswith("item:") for key in network.notice_keys("scout"))
 
 
-@pytest.mark.parametrize("which", ["last", "first"])
-def test_of_an_alert_that_was_told_again_goes_what_was_erased(which: str) -> None:
-    """ERASE-3: the concern stands under the name of the first item, with the words of the last."""
+@pytest.mark.parametrize("erased", ["last", "first"])
+def test_erasing_one_update_of_an_alert_removes_only_that_text(erased: str) -> None:
+    """The notice is keyed by the first alert but shows the text of the latest (ERASE-3)."""
     network = make_network()
-    words = ("the disk is slow", SECRET) if which == "last" else (SECRET, "the disk is slow")
-    first = publish(network, Alert(text=words[0], severity="warn"))
+    texts = ("the disk is slow", SECRET) if erased == "last" else (SECRET, "the disk is slow")
+    first = publish_secret(network, Alert(text=texts[0], severity="warn"))
     network.run_rounds(1)
-    again = network.send("core", "all", Alert(text=words[1], severity="warn"), re=first).ids[0]
+    update = network.send("core", "all", Alert(text=texts[1], severity="warn"), re=first).ids[0]
     network.run_rounds(2)
-    assert holders(network) != []
-    erase_item(network.peers["core"], again if which == "last" else first)
+    assert find_secret(network) != []
+    erase_item(network.peers["core"], update if erased == "last" else first)
     network.run_rounds(2)
-    assert holders(network) == []
-    shown_still = any(key.startswith("item:") for key in network.notice_keys("scout"))
-    assert shown_still == (which == "first"), "what was told again was not taken back"
+    assert find_secret(network) == []
+    has_notice = any(key.startswith("item:") for key in network.notice_keys("scout"))
+    assert has_notice == (erased == "first"), "the notice remains only if the update was not erased"
 
 
-def test_a_restored_home_learns_what_it_took_back() -> None:
-    """ERASE-5: neither the repair nor the ticks after it publish it again."""
+def test_home_restored_from_backup_does_not_republish_erased_item() -> None:
+    """ERASE-5."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(1)
     backup = network.backup("core")
     erase_item(network.peers["core"], secret)
@@ -374,14 +382,14 @@ def test_a_restored_home_learns_what_it_took_back() -> None:
     network.restart("core", backup)
     assert network.tick("core").state == "paused"
     network.repair("core")
-    assert list(tables_with(network.peers["core"].home, SECRET)) == []
+    assert list(find_tables_with(network.peers["core"].home, SECRET)) == []
     network.run_rounds(3)
-    assert holders(network) == []
-    assert shown(network, "scout").count(("", True)) == 1
+    assert find_secret(network) == []
+    assert read_feed(network, "scout").count(("", True)) == 1
 
 
-def test_pages_of_a_lost_life_are_offered_without_it() -> None:
-    """ERASE-5: this home only knows the item, another life of it had published that."""
+def test_erasing_also_cleans_pages_published_in_a_lost_epoch() -> None:
+    """ERASE-5."""
     network = make_network()
     core = network.peers["core"]
     with network.inject_faults("core", fail_always("unavailable")):
@@ -395,52 +403,52 @@ def test_pages_of_a_lost_life_are_offered_without_it() -> None:
     network.run_rounds(2)
     core = network.peers["core"]
     assert [
-        p
-        for p in network.list_files(layout.feed_folder("core"))
-        if SECRET.encode() in network.read_file(p)
+        path
+        for path in network.list_files(layout.feed_folder("core"))
+        if SECRET.encode() in network.read_file(path)
     ]
     erase_item(core, secret)
     network.run_rounds(4)
-    assert holders(network) == []
+    assert find_secret(network) == []
 
 
-def test_what_cannot_be_erased_is_said() -> None:
+def test_erase_rejects_unknown_id_direct_message_foreign_item_and_erasure() -> None:
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
     scout = network.peers["scout"]
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(1)
     (message,) = network.send("core", "scout", "a message").ids
     with pytest.raises(NotFoundError):
         erase_item(core, "aaaaaa")
-    with pytest.raises(UsageError, match="cannot be taken back"):
+    with pytest.raises(UsageError, match="is a direct message"):
         erase_item(core, message)
-    with pytest.raises(UsageError, match="not yours"):
+    with pytest.raises(UsageError, match="not your item"):
         erase_item(scout, secret)
-    done = erase_item(core, secret)
+    result = erase_item(core, secret)
     assert erase_item(core, secret).by is None
-    with pytest.raises(UsageError, match="itself"):
-        erase_item(core, str(done.by))
+    with pytest.raises(UsageError, match="is an erasure"):
+        erase_item(core, str(result.by))
 
 
-def test_a_halted_peer_erases_nothing_of_its_own_and_forgets_what_others_took_back() -> None:
-    """HALT-4, ERASE-3: forgetting belongs to journalling."""
+def test_halted_peer_cannot_erase_but_still_applies_received_erasures() -> None:
+    """HALT-4, ERASE-3."""
     network = make_network()
-    secret = publish(network)
-    (kept,) = network.send("core", "all", "stays").ids
+    secret = publish_secret(network)
+    (other_id,) = network.send("core", "all", "stays").ids
     network.run_rounds(2)
     erase_item(network.peers["core"], secret)
     sign_halt(network.signing, "*", "")
     network.run_rounds(1)
-    assert [path for path in holders(network) if path.startswith("scout")] == []
+    assert [path for path in find_secret(network) if path.startswith("scout")] == []
     with pytest.raises(HumanNeededError):
-        erase_item(network.peers["core"], kept)
+        erase_item(network.peers["core"], other_id)
 
 
-def test_an_erasure_is_remembered_as_long_as_it_can_matter() -> None:
-    """ERASE-3, AGE-7: neither the notes nor the rows grow with history."""
+def test_erasure_record_is_deleted_when_pruned() -> None:
+    """ERASE-3, AGE-7."""
     network = make_network()
-    secret = publish(network)
+    secret = publish_secret(network)
     network.run_rounds(1)
     erase_item(network.peers["core"], secret)
     network.run_rounds(1)
@@ -451,8 +459,8 @@ def test_an_erasure_is_remembered_as_long_as_it_can_matter() -> None:
     assert scout.erasures.get_erased_hashes("core@lab.eu") == frozenset()
 
 
-def test_a_hash_that_nobody_published_is_no_harm() -> None:
-    """ERASE-3: it says nothing about anything."""
+def test_erasure_of_unknown_hash_is_recorded_without_error() -> None:
+    """ERASE-3."""
     network = make_network()
     note = network.forge_item("core", Note(text="never sent"))
     network.send("core", "all", Erasure(items=(item_hash(note),)))
@@ -461,33 +469,33 @@ def test_a_hash_that_nobody_published_is_no_harm() -> None:
     assert homes.get_erased_hashes(network.peers["scout"], "core@lab.eu") == {item_hash(note)}
 
 
-def test_what_is_erased_before_it_was_published_never_is() -> None:
-    """ERASE-2: written while the share was away, taken back when it is there again."""
+def test_item_erased_while_queued_is_never_written_to_shared_folder() -> None:
+    """ERASE-2."""
     network = make_network("core", "scout")
     sent = network.send(
         "core", "all", make_insight("a secret of metal"), fail_always("unavailable")
     )
     assert sent.state == "queued"
     network.clock.advance(60_000)
-    seen: list[bytes] = []
-    place = network.memory.write
+    written: list[bytes] = []
+    write = network.memory.write
 
     def watching(path: str, data: bytes) -> None:
-        seen.append(data)
-        place(path, data)
+        written.append(data)
+        write(path, data)
 
     network.peers["core"].share = network.memory
     network.memory.write = watching  # type: ignore[method-assign]
     erase_item(network.peers["core"], sent.ids[0])
     network.run_rounds(2)
-    assert seen, "nothing was looked at"
-    assert [data for data in seen if b"a secret" in data] == []
+    assert written, "no writes were recorded"
+    assert [data for data in written if b"a secret" in data] == []
 
 
-def test_a_member_who_takes_back_without_end_is_believed_so_often(
+def test_erasure_records_are_capped_for_remote_authors_but_not_for_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """ERASE-3: of what never was; his own home forgets all that he takes back."""
+    """ERASE-3."""
     monkeypatch.setattr("peer.storage.erasures.MAX_ERASURES_PER_AUTHOR", 10)
     network = make_network()
     erasures = network.peers["scout"].home.erasures

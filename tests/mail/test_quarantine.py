@@ -1,4 +1,4 @@
-"""What a person is told about what was refused: whose it may be, what it looks like, what to do."""
+"""Tests for the description of quarantined entries and the suggested remedies."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from peer.mail.quarantine import describe_content, get_claimed_author, suggest_r
 from peer.storage.quarantine import QuarantineEntry
 from soma_protocol import canonical
 
-ME = "scout@lab"
+LOCAL_ADDRESS = "scout@lab"
 
 
 @dataclass(frozen=True)
 class Entry:
-    """An entry with what a test does not care about filled in."""
+    """A builder for quarantine entries with default values."""
 
     file: str = "peers/scout/inbox/core.abcdefgh.1.page"
     rule: str = "PAGE-4"
@@ -25,7 +25,7 @@ class Entry:
     item: str | None = None
 
     @property
-    def caught(self) -> QuarantineEntry:
+    def stored(self) -> QuarantineEntry:
         size = len(self.data) if self.size < 0 else self.size
         return QuarantineEntry(
             7, self.file, self.author, self.rule, "because", size, self.data, self.item, 0, 1
@@ -35,65 +35,72 @@ class Entry:
 PAGE = canonical.encode(
     {"signed": {"type": "soma/page/1", "author": "core@lab", "audience": "all", "seq": 3}}
 )
-LOOKS = [
+DESCRIPTIONS = [
     (b"", "an empty file"),
-    (bytes(9), "only NULs, as some drives leave it after a power cut"),
+    (bytes(9), "only NUL bytes, as some drives leave after a power cut"),
     (b"half of", "bytes that begin with half of"),
     (b"x" * 99, "bytes that begin with " + "x" * 60 + "…"),
     (b"\xff\x00", "bytes that begin with \\xff\x00"),
-    (b"[1]", "JSON, but no document: list"),
-    (b"{}", "JSON, but no signed document, with no members"),
-    (b'{"b":1,"signed":7}', "JSON, but no signed document, with the members b, signed"),
-    (b'{"kind":"poem"}', "an item of the kind poem"),
-    (PAGE, "says that it is soma/page/1: author core@lab, audience all, seq 3"),
-    (b'{"signed":{"seq":true,"type":"soma/x/1"}}', "says that it is soma/x/1"),
+    (b"[1]", "JSON, but not an object: list"),
+    (b"{}", "JSON, but not a signed document, with no fields"),
+    (b'{"b":1,"signed":7}', "JSON, but not a signed document, with the fields b, signed"),
+    (b'{"kind":"poem"}', "an item of kind poem"),
+    (PAGE, "claims to be soma/page/1: author core@lab, audience all, seq 3"),
+    (b'{"signed":{"seq":true,"type":"soma/x/1"}}', "claims to be soma/x/1"),
 ]
 
 
-@pytest.mark.parametrize(("data", "words"), LOOKS)
-def test_what_it_looks_like(data: bytes, words: str) -> None:
-    assert describe_content(Entry(data=data).caught) == words
+@pytest.mark.parametrize(("data", "expected"), DESCRIPTIONS)
+def test_describe_content_summarizes_each_type_of_quarantined_data(
+    data: bytes, expected: str
+) -> None:
+    assert describe_content(Entry(data=data).stored) == expected
 
 
-def test_what_was_not_kept() -> None:
-    assert describe_content(Entry(data=b"", rule="PAGE-13").caught) == "nothing was kept of it"
-    assert "512 bytes, which made room" in describe_content(Entry(data=b"", size=512).caught)
+def test_describe_content_reports_when_quarantined_bytes_were_not_stored() -> None:
+    assert describe_content(Entry(data=b"", rule="PAGE-13").stored) == "no content was stored"
+    assert "512 bytes, discarded" in describe_content(Entry(data=b"", size=512).stored)
 
 
-def test_a_claim_is_never_long() -> None:
+def test_describe_content_truncates_long_field_values() -> None:
     data = canonical.encode({"signed": {"type": "x" * 5_000, "author": "y" * 5_000}})
-    assert len(describe_content(Entry(data=data).caught)) < 400
+    assert len(describe_content(Entry(data=data).stored)) < 400
 
 
-def test_who_is_said_to_have_written_it() -> None:
-    assert get_claimed_author(Entry().caught) == "core@lab"
+def test_claimed_author_falls_back_to_steward_or_unknown_by_file_path() -> None:
+    assert get_claimed_author(Entry().stored) == "core@lab"
     assert (
-        get_claimed_author(Entry(author=None, file="orders/0123456789abcdef.json").caught)
+        get_claimed_author(Entry(author=None, file="orders/0123456789abcdef.json").stored)
         == "a steward"
     )
-    assert get_claimed_author(Entry(author=None, file="elsewhere").caught) == "nobody knows whom"
+    assert get_claimed_author(Entry(author=None, file="elsewhere").stored) == "an unknown author"
 
 
-TO_DO = [
-    (Entry(), "core offers its true page again"),
-    (Entry(file="peers/core/heartbeat.json", rule="HB-3"), "core writes a new one"),
-    (Entry(rule="PAGE-11"), "a steward runs `peer admit core`, and you `peer quarantine retry 7`"),
-    (Entry(rule="RCPT-4"), "a steward runs `peer admit core`"),
-    (Entry(rule="ENV-7"), "upgrade soma-network, then `peer quarantine retry 7`"),
-    (Entry(rule="ITEM-2"), "core wrote it so"),
-    (Entry(rule="ACT-3", item="a"), "then `peer quarantine retry 7` acts on it again"),
-    (Entry(author=ME, file="peers/scout/outbox/feed/abcdefgh.1.page"), "where only you write"),
+REMEDIES = [
+    (Entry(), "core will resend the genuine page"),
+    (Entry(file="peers/core/heartbeat.json", rule="HB-3"), "core will rewrite the file"),
+    (Entry(rule="PAGE-11"), "`peer admit core`, then run `peer quarantine retry 7`"),
+    (Entry(rule="RCPT-4"), "`peer admit core`"),
+    (Entry(rule="ENV-7"), "upgrade soma-network, then run `peer quarantine retry 7`"),
+    (Entry(rule="ITEM-2"), "core wrote an invalid item"),
+    (Entry(rule="ACT-3", item="a"), "`peer doctor`, then run `peer quarantine retry 7`"),
+    (
+        Entry(author=LOCAL_ADDRESS, file="peers/scout/outbox/feed/abcdefgh.1.page"),
+        "in your own folder",
+    ),
     (Entry(author=None, file="orders/0123456789abcdef.json"), "who can write to orders/"),
     (Entry(author=None, file="charter/1.roster.01234567.json"), "who can write to charter/"),
     (
         Entry(file="peers/core/heartbeat.json", rule="LAYOUT-9"),
         "`peer tick --as core` on its machine",
     ),
-    (Entry(rule="PAGE-13"), "core offers its true page again"),
+    (Entry(rule="PAGE-13"), "core will resend the genuine page"),
 ]
 
 
-@pytest.mark.parametrize(("entry", "words"), TO_DO, ids=lambda value: str(value)[:60])
-def test_what_to_do(entry: Entry, words: str) -> None:
-    assert words in suggest_remedy(entry.caught, ME)
-    assert "\n" not in suggest_remedy(replace(entry, rule="X-1").caught, ME)
+@pytest.mark.parametrize(("entry", "expected"), REMEDIES, ids=lambda value: str(value)[:60])
+def test_suggested_remedy_matches_quarantine_rule_and_file_location(
+    entry: Entry, expected: str
+) -> None:
+    assert expected in suggest_remedy(entry.stored, LOCAL_ADDRESS)
+    assert "\n" not in suggest_remedy(replace(entry, rule="X-1").stored, LOCAL_ADDRESS)

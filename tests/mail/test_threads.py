@@ -1,4 +1,4 @@
-"""Conversations: both sides, in order, with depth, whatever somebody claims."""
+"""Tests for the order and depth of messages in a thread, including malformed threads."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from tests.support import homes
 from tests.support.network import Network, make_network
 
 
-def shown(network: Network, name: str, id_: str) -> list[tuple[str, int]]:
-    """(text, level) of the thread of an item."""
+def read_thread(network: Network, name: str, item_id: str) -> list[tuple[str, int]]:
+    """Return (text, level) for each message in an item's thread."""
     peer = network.peers[name]
-    rows = Mailbox(peer.home, peer.identity).list_thread(homes.get_message(peer, id_))
+    rows = Mailbox(peer.home, peer.identity).list_thread(homes.get_message(peer, item_id))
     return [(row.text, row.more["level"]) for row in rows]
 
 
-def newest(network: Network, name: str) -> str:
+def get_newest_id(network: Network, name: str) -> str:
     return network.messages(name)[-1].id
 
 
-def test_both_sides_see_the_conversation_in_order_with_depth() -> None:
+def test_both_peers_see_thread_in_same_order_with_reply_depth() -> None:
     network = make_network()
     (first,) = network.send("core", "scout", "first").ids
     network.run_rounds(2)
@@ -29,14 +29,14 @@ def test_both_sides_see_the_conversation_in_order_with_depth() -> None:
     send_reply(network.peers["core"], answer, "thanks")
     network.send("core", "scout", "by the way", re=first, thread=first)
     network.run_rounds(2)
-    told = [("first", 0), ("answer", 1), ("thanks", 2), ("by the way", 1)]
+    thread = [("first", 0), ("answer", 1), ("thanks", 2), ("by the way", 1)]
     for name in ("core", "scout"):
-        for start in (first, answer, newest(network, name)):
-            assert shown(network, name, start) == told
+        for start in (first, answer, get_newest_id(network, name)):
+            assert read_thread(network, name, start) == thread
 
 
-def test_an_answer_that_names_no_thread_belongs_to_that_of_what_it_answers() -> None:
-    """Another program may set `re` alone."""
+def test_reply_without_thread_id_joins_the_thread_of_its_parent() -> None:
+    """Another implementation may set only `re`."""
     network = make_network()
     (first,) = network.send("core", "scout", "first").ids
     (second,) = network.send("core", "scout", "second", re=first, thread=first).ids
@@ -45,51 +45,51 @@ def test_an_answer_that_names_no_thread_belongs_to_that_of_what_it_answers() -> 
     network.run_rounds(1)
     (fourth,) = network.send("core", "scout", "fourth", re=third, thread=third).ids
     network.run_rounds(2)
-    told = [("first", 0), ("second", 1), ("third", 2), ("fourth", 3)]
+    thread = [("first", 0), ("second", 1), ("third", 2), ("fourth", 3)]
     for start in (first, second, third, fourth):
-        assert shown(network, "core", start) == told
+        assert read_thread(network, "core", start) == thread
 
 
-def test_an_answer_to_something_unknown_stands_alone_and_says_so() -> None:
+def test_reply_to_unknown_message_is_marked_as_orphan() -> None:
     network = make_network()
     (orphan,) = network.send("core", "scout", "about that", re="a" * 26, thread="a" * 26).ids
     network.send("core", "scout", "and again", re=orphan, thread="a" * 26)
     network.run_rounds(2)
     scout = network.peers["scout"]
     rows = Mailbox(scout.home, scout.identity).list_thread(homes.get_message(scout, orphan))
-    assert [(r.text, r.more["level"], r.more["orphan"]) for r in rows] == [
+    assert [(row.text, row.more["level"], row.more["orphan"]) for row in rows] == [
         ("about that", 0, True),
         ("and again", 1, False),
     ]
 
 
-def test_threads_that_claim_each_other_end() -> None:
-    """No honest program can make a loop of hashes, but a home must not hang if it held one."""
+def test_listing_terminates_when_two_thread_ids_refer_to_each_other() -> None:
+    """Ids are hashes and cannot form a cycle, but a home must not hang if it has one."""
     network = make_network()
-    (one,) = network.send("core", "scout", "one").ids
-    (two,) = network.send("core", "scout", "two").ids
+    (first,) = network.send("core", "scout", "one").ids
+    (second,) = network.send("core", "scout", "two").ids
     home = network.peers["core"].home
     with home.transaction():
-        homes.update_item(home, one, thread=two)
-        homes.update_item(home, two, thread=one)
-    for start in (one, two):
-        assert sorted(shown(network, "core", start)) == [("one", 0), ("two", 0)]
+        homes.update_item(home, first, thread=second)
+        homes.update_item(home, second, thread=first)
+    for start in (first, second):
+        assert sorted(read_thread(network, "core", start)) == [("one", 0), ("two", 0)]
 
 
-def test_a_ring_of_answers_would_be_shown_all_the_same() -> None:
+def test_messages_in_a_reply_cycle_are_all_listed() -> None:
     network = make_network()
     home = network.peers["core"].home
     with home.transaction():
-        for id_, about in (("a" * 26, "b" * 26), ("b" * 26, "a" * 26)):
+        for item_id, parent_id in (("a" * 26, "b" * 26), ("b" * 26, "a" * 26)):
             item = load_stored_item(
-                network.forge_item("core", id_[0], re=about, thread="a" * 26), True
+                network.forge_item("core", item_id[0], re=parent_id, thread="a" * 26), True
             )
             homes.queue_items(home, [item], "scout@lab.eu", 0)
-            homes.update_item(home, item.id, new_id=id_)
-    assert sorted(shown(network, "core", "aaaa")) == [("a", 0), ("b", 0)]
+            homes.update_item(home, item.id, new_id=item_id)
+    assert sorted(read_thread(network, "core", "aaaa")) == [("a", 0), ("b", 0)]
 
 
-def test_a_very_long_conversation_is_shown_whole() -> None:
+def test_thread_of_3000_nested_replies_is_listed_completely() -> None:
     network = make_network()
     home = network.peers["core"].home
     (first,) = network.send("core", "scout", "0").ids
@@ -100,5 +100,5 @@ def test_a_very_long_conversation_is_shown_whole() -> None:
             item = load_stored_item(data, understood=True)
             homes.queue_items(home, [item], "scout@lab.eu", 0)
             previous = item.id
-    told = shown(network, "core", previous)
-    assert told == [(str(number), number) for number in range(3_000)]
+    thread = read_thread(network, "core", previous)
+    assert thread == [(str(number), number) for number in range(3_000)]

@@ -1,4 +1,4 @@
-"""What lies on the share of one message: its page, and what the receipt of its reader says."""
+"""Tests for tracing a message's page and receipt in the shared folder."""
 
 from __future__ import annotations
 
@@ -20,102 +20,104 @@ PATH = layout.receipt_path("librarian", CLUSTER, "core")
 
 @pytest.fixture
 def network() -> Network:
-    made = Network(FIVE_PEERS)
-    made.run_rounds(2)
-    return made
+    network = Network(FIVE_PEERS)
+    network.run_rounds(2)
+    return network
 
 
-def facts(network: Network, item: str) -> list[tuple[str, str]]:
+def list_facts(network: Network, item: str) -> list[tuple[str, str]]:
     core = network.peers["core"]
-    found = inspect_shared_folder(
+    inspection = inspect_shared_folder(
         core.share, core.home, core.identity, homes.get_message(core, item)
     )
-    assert found.fault is None
-    return [(fact.what, fact.text) for fact in found.facts]
+    assert inspection.fault is None
+    return [(fact.what, fact.text) for fact in inspection.facts]
 
 
-def rewrite(network: Network, change: Callable[[StreamReceipt], StreamReceipt | None]) -> None:
-    """The librarian's receipt for core says something else of each stream; None leaves it out."""
-    reader = network.peers["librarian"]
+def rewrite_receipt(
+    network: Network, change: Callable[[StreamReceipt], StreamReceipt | None]
+) -> None:
+    """Apply `change` to each stream in librarian's receipt for core; None removes the stream."""
+    recipient = network.peers["librarian"]
     data = network.memory.read(PATH, 1 << 20)
-    true = verify_receipt(data, network.network, reader.address, f"core@{CLUSTER}")
-    streams = tuple(line for line in map(change, true.streams) if line is not None)
+    genuine = verify_receipt(data, network.network, recipient.address, f"core@{CLUSTER}")
+    streams = tuple(stream for stream in map(change, genuine.streams) if stream is not None)
     network.memory.write(
-        PATH, peer_documents.sign_peer_document(replace(true, streams=streams), reader.signer)
+        PATH, peer_documents.sign_peer_document(replace(genuine, streams=streams), recipient.signer)
     )
 
 
 @pytest.mark.parametrize(
-    ("change", "what", "text"),
+    ("change", "status", "text"),
     [
-        (lambda line: line, "processed", "received and processed"),
-        (lambda line: replace(line, processed=0), "received", "not processed yet"),
+        (lambda stream: stream, "processed", "received and processed"),
+        (lambda stream: replace(stream, processed=0), "received", "not processed yet"),
         (
-            lambda line: replace(line, refused=(RefusedPage(seq=1, rule="PAGE-11"),)),
+            lambda stream: replace(stream, refused=(RefusedPage(seq=1, rule="PAGE-11"),)),
             "refused",
             "refused by rule PAGE-11",
         ),
         (
-            lambda line: replace(line, received=0, processed=0, head=None, damaged=(1,)),
+            lambda stream: replace(stream, received=0, processed=0, head=None, damaged=(1,)),
             "waits",
             "damaged",
         ),
         (
-            lambda line: replace(line, received=0, processed=0, head=None),
+            lambda stream: replace(stream, received=0, processed=0, head=None),
             "waits",
-            "nothing about it",
+            "not acknowledged",
         ),
-        (lambda line: None, "waits", "nothing about it yet"),
+        (lambda stream: None, "waits", "not acknowledged yet"),
     ],
 )
-def test_what_a_receipt_says_of_a_message(
+def test_trace_reports_message_status_from_recipients_receipt(
     network: Network,
     change: Callable[[StreamReceipt], StreamReceipt | None],
-    what: str,
+    status: str,
     text: str,
 ) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     network.tick("librarian")
-    rewrite(network, change)
-    told = facts(network, item)
-    assert told[-1][0] == what
-    assert text in told[-1][1]
-    # Whoever has it has cleared its page away; else its author will put it back.
-    assert [fact[0] for fact in told[:-1]] == ([] if what != "waits" else ["missing"])
+    rewrite_receipt(network, change)
+    facts = list_facts(network, item)
+    assert facts[-1][0] == status
+    assert text in facts[-1][1]
+    # The recipient has removed the page. Without a receipt it counts as missing.
+    assert [fact[0] for fact in facts[:-1]] == ([] if status != "waits" else ["missing"])
 
 
-def test_a_page_that_waits_to_be_fetched_lies_with_its_author(network: Network) -> None:
+def test_trace_finds_page_in_senders_outbox_if_inbox_is_not_writable(network: Network) -> None:
     denied = Fault(name="denied", op="place", path="peers/librarian/inbox/*", times=-1)
     (item,) = network.send("core", "librarian", "hello", denied).ids
-    (lies, _) = facts(network, item)
-    assert lies == ("placed", "its page is in the outbox of core, for librarian to fetch")
+    (location, _) = list_facts(network, item)
+    assert location == ("placed", "the page is in core's outbox, for librarian to fetch")
 
 
-def test_an_inbox_that_cannot_be_listed_is_told(network: Network) -> None:
+def test_trace_reports_page_as_missing_if_inbox_cannot_be_listed(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     denied = Fault(name="denied", op="entries", path="peers/librarian/inbox", times=-1)
     with network.inject_faults("core", denied):
-        assert facts(network, item)[0][0] == "missing"
+        assert list_facts(network, item)[0][0] == "missing"
 
 
-def test_a_share_that_fails_is_a_fault_and_no_fact(network: Network) -> None:
+def test_trace_reports_error_and_no_facts_if_shared_folder_is_unavailable(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     core = network.peers["core"]
     with network.inject_faults("core", Fault(name="unavailable", times=-1)):
-        found = inspect_shared_folder(
+        inspection = inspect_shared_folder(
             core.share, core.home, core.identity, homes.get_message(core, item)
         )
-    assert found.facts == ()
-    assert "unavailable" in (found.fault or "")
+    assert inspection.facts == ()
+    assert "unavailable" in (inspection.fault or "")
 
 
-def test_a_message_in_no_page_lies_nowhere(network: Network) -> None:
-    away = Fault(name="unavailable", times=-1)
-    (item,) = network.send("core", "librarian", "hello", away).ids
-    assert facts(network, item) == []
+def test_trace_of_queued_message_finds_nothing_in_shared_folder(network: Network) -> None:
+    outage = Fault(name="unavailable", times=-1)
+    (item,) = network.send("core", "librarian", "hello", outage).ids
+    assert list_facts(network, item) == []
 
 
-def test_a_message_that_expired_says_so(network: Network) -> None:
+def test_trace_of_expired_message_has_state_expired(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     network.run_rounds(34, hours=24, only=[name for name in FIVE_PEERS if name != "librarian"])
     core = network.peers["core"]

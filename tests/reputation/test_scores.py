@@ -1,4 +1,4 @@
-"""Whom peers rely on and ask: from what they saw themselves; questions find who knows."""
+"""Tests for reputation, expertise, the choice of experts and the referral of questions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.health import liveness
 from peer.knowledge.beliefs import MIN_EXPERT_SCORE, Beliefs
 from peer.knowledge.experts import select_first_responders
-from peer.knowledge.mentoring.search import select_mentor
+from peer.knowledge.mentoring.search import find_best_mentor
 from peer.mail.mailbox import Mailbox
 from peer.mail.replies import resolve_opinion_target, send_reply
 from peer.reputation.scores import REASON_FORMER_HOLDER, REASON_KEY_COMPROMISED, ReputationScorer
@@ -40,25 +40,27 @@ from tests.support import homes
 from tests.support.network import CLUSTER, DAY_MS, FIVE_PEERS, Network, make_insight, make_network
 
 
-def full(name: str) -> str:
+def to_address(name: str) -> str:
     return f"{name}@{CLUSTER}"
 
 
-def judge(network: Network, name: str, item: str, body: Body | None = None) -> str:
-    """What `peer knowledge endorse` (or `dispute`) does; the id of the opinion."""
+def send_opinion(network: Network, name: str, item: str, body: Body | None = None) -> str:
+    """Endorse or dispute an item as the CLI does, and return the opinion's id."""
     to, message = resolve_opinion_target(network.peers[name], item)
-    more = {"re": message.id, "thread": message.thread}
-    return network.send(name, to, body or Endorsement(), **more).ids[0]
+    options = {"re": message.id, "thread": message.thread}
+    return network.send(name, to, body or Endorsement(), **options).ids[0]
 
 
-def esteem(network: Network, name: str, of: str) -> float:
+def get_trust(network: Network, name: str, subject: str) -> float:
     return (
-        ReputationScorer(network.peers[name].home, full(name)).get_reputation(full(of)).expectation
+        ReputationScorer(network.peers[name].home, to_address(name))
+        .get_reputation(to_address(subject))
+        .expectation
     )
 
 
-def answers(network: Network, name: str, kind: str = "answer") -> list[dict[str, Any]]:
-    """Answers that came to somebody, as their items say it, oldest first."""
+def list_replies(network: Network, name: str, kind: str = "answer") -> list[dict[str, Any]]:
+    """Return the decoded items of one kind in a peer's inbox, oldest first."""
     return [
         canonical.decode(message.data) | {"id": message.id}
         for message in network.messages(name)
@@ -66,36 +68,36 @@ def answers(network: Network, name: str, kind: str = "answer") -> list[dict[str,
     ]
 
 
-def known_expert(network: Network, name: str, topic: str = "metal") -> str:
-    """`name` shared something that two others vouched for, and all have heard of it."""
+def make_expert(network: Network, name: str, topic: str = "metal") -> str:
+    """Publish an insight by `name` that two other peers endorse, and return its id."""
     claim = network.send(name, "all", make_insight("copper conducts", topic)).ids[0]
     network.run_rounds(2)
-    for witness in [one for one in sorted(network.peers) if one != name][:2]:
-        judge(network, witness, claim)
+    for witness in [other for other in sorted(network.peers) if other != name][:2]:
+        send_opinion(network, witness, claim)
     network.run_rounds(2)
     return claim
 
 
-# ------------------------------------------------------------------------------------ reputation
+# Reputation
 
 
-def test_what_i_said_of_somebody_counts_and_what_others_say_is_listed() -> None:
-    """REP-1, REP-6: at each home its own word, and every piece of evidence shown."""
+def test_reputation_counts_own_opinions_and_only_lists_third_party_ones() -> None:
+    """REP-1, REP-6."""
     network = make_network("core", "scout", "smith")
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(2)
-    judge(network, "core", claim)
-    judge(network, "smith", claim, Dispute(because="no"))
+    send_opinion(network, "core", claim)
+    send_opinion(network, "smith", claim, Dispute(because="no"))
     network.run_rounds(2)
-    assert esteem(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
-    assert esteem(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
-    assert esteem(network, "core", "smith") == 0.5
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+    assert get_trust(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
+    assert get_trust(network, "core", "smith") == 0.5
     row = describe_reputation(network.peers["core"], "scout")
-    said = [(one.kind, one.by, one.counts) for one in row.evidence]
-    assert said == [("endorsement", "core", True), ("dispute", "smith", False)]
-    assert [one.left for one in row.evidence] == pytest.approx([1, 0], abs=0.03)
+    evidence = [(entry.kind, entry.by, entry.counts) for entry in row.evidence]
+    assert evidence == [("endorsement", "core", True), ("dispute", "smith", False)]
+    assert [entry.left for entry in row.evidence] == pytest.approx([1, 0], abs=0.03)
     assert row.of_others == 1
-    names = [one.name for one in list_reputations(network.peers["core"])]
+    names = [entry.name for entry in list_reputations(network.peers["core"])]
     assert names == ["scout", "smith"]
     core = network.peers["core"]
     table = {
@@ -107,26 +109,30 @@ def test_what_i_said_of_somebody_counts_and_what_others_say_is_listed() -> None:
         describe_reputation(core, "nobody")
 
 
-def test_a_clock_that_is_set_forgives_nobody() -> None:
-    """REP-3: it fades by days that the home lived; also a proof does."""
+def test_bad_reputation_decays_with_home_age_not_with_wall_clock_jumps() -> None:
+    """REP-3."""
     network = make_network()
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(1)
-    judge(network, "core", claim, Dispute(because="no"))
+    send_opinion(network, "core", claim, Dispute(because="no"))
     core = network.peers["core"]
-    homes.add_proof(core, full("scout"), "double-use", "k", network.clock.wall_ms())
-    before = esteem(network, "core", "scout")
+    homes.add_proof(core, to_address("scout"), "double-use", "k", network.clock.wall_ms())
+    before = get_trust(network, "core", "scout")
     network.clock.shift_wall_clock(10 * 365 * DAY_MS)
     network.run_rounds(1)
-    assert esteem(network, "core", "scout") == pytest.approx(before)
+    assert get_trust(network, "core", "scout") == pytest.approx(before)
     network.clock.shift_wall_clock(-10 * 365 * DAY_MS)
     network.run_rounds(120, hours=24)
-    left = ReputationScorer(core.home, full("core")).get_reputation(full("scout")).bad
-    assert left == pytest.approx(3.0, abs=0.2), "of one and a proof half is left after 120 days"
+    remaining = (
+        ReputationScorer(core.home, to_address("core")).get_reputation(to_address("scout")).bad
+    )
+    assert remaining == pytest.approx(3.0, abs=0.2), (
+        "the dispute and the proof (6 in total) halve in 120 days"
+    )
 
 
-def test_two_pages_at_one_place_cost_reputation_until_a_steward_says_that_others_did_it() -> None:
-    """REP-1, REP-5: the proof counts, whoever holds both pages; a compromised key blames nobody."""
+def test_equivocation_lowers_reputation_until_key_is_declared_compromised() -> None:
+    """REP-1, REP-5."""
     network = make_network()
     scout = network.peers["scout"]
     signer = network.peers["scout"].signer
@@ -137,80 +143,90 @@ def test_two_pages_at_one_place_cost_reputation_until_a_steward_says_that_others
     core = network.peers["core"]
     (proof,) = homes.list_proofs(core)
     assert (proof.about, proof.kind, proof.by) == (scout.address, "double-use", signer.key)
-    assert esteem(network, "core", "scout") == pytest.approx(1 / 7)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 7)
     network.rekey("scout", "retired")
     network.run_rounds(2)
-    assert esteem(network, "core", "scout") == pytest.approx(1 / 7), "a new key washes nothing"
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 7), (
+        "a new key does not clear the proof"
+    )
     members = network.members()
     members["scout"][signer.key] = "compromised"
     network.sign_roster(members)
     network.run_rounds(1)
-    assert esteem(network, "core", "scout") == 0.5
+    assert get_trust(network, "core", "scout") == 0.5
     (row,) = describe_reputation(core, "scout").evidence
     assert (row.counts, row.why_not, row.left) == (False, REASON_KEY_COMPROMISED, 0)
 
 
-def test_a_new_key_of_the_same_holder_keeps_what_was_earned_and_a_new_holder_begins_empty() -> None:
-    """REP-4: bad and good alike; what the former one signed counts nothing for the next."""
+def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
+    """REP-4."""
     network = make_network("core", "scout", "smith")
     for number in range(3):
         claim = network.send("scout", "all", make_insight(f"claim {number}")).ids[0]
         network.run_rounds(2)
-        judge(network, "core", claim, Dispute(because="no"))
-        judge(network, "smith", claim)
+        send_opinion(network, "core", claim, Dispute(because="no"))
+        send_opinion(network, "smith", claim)
     network.run_rounds(1)
-    assert esteem(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01)
     network.rekey("scout", "compromised")
     network.run_rounds(2)
-    assert esteem(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01), (
-        "stolen, and still the same"
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01), (
+        "a stolen key does not change the holder"
     )
     network.rekey("scout", "retired")
     network.reuse_name("scout")
     network.run_rounds(2)
-    assert esteem(network, "core", "scout") == 0.5
-    assert esteem(network, "smith", "scout") == 0.5
+    assert get_trust(network, "core", "scout") == 0.5
+    assert get_trust(network, "smith", "scout") == 0.5
     evidence = describe_reputation(network.peers["core"], "scout").evidence
     assert {row.why_not for row in evidence if row.by == "core"} == {REASON_FORMER_HOLDER}
     assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
-    judge(network, "core", claim)
-    assert esteem(network, "core", "scout") == 0.5, "nor a new word about what the old one said"
+    send_opinion(network, "core", claim)
+    assert get_trust(network, "core", "scout") == 0.5, (
+        "opinions on the former holder's items are ignored"
+    )
     fresh = network.send("scout", "all", make_insight("by the new one")).ids[0]
     network.run_rounds(2)
-    judge(network, "core", fresh)
-    assert esteem(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+    send_opinion(network, "core", fresh)
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
 
 
-@pytest.mark.parametrize("good", range(4))
-def test_what_a_reset_gains(good: int) -> None:
-    """REP-4: never a place above a stranger's, whose lower bound opens no gate.
+@pytest.mark.parametrize("endorsements", range(4))
+def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsements: int) -> None:
+    """A reset helps only a peer with a bad reputation, which is why it requires a steward.
 
-    Who stood above a half stands lower after it. Who stood below gains up to a stranger's half; so
-    a reset needs a steward, who alone gives a name to another holder.
+    See REP-4.
     """
     network = make_network()
     for number in range(3):
         claim = network.send("scout", "all", make_insight(f"claim {number}")).ids[0]
         network.run_rounds(1)
-        judge(network, "core", claim, Endorsement() if number < good else Dispute(because="no"))
-    before = ReputationScorer(network.peers["core"].home, full("core")).get_reputation(
-        full("scout")
+        send_opinion(
+            network,
+            "core",
+            claim,
+            Endorsement() if number < endorsements else Dispute(because="no"),
+        )
+    before = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
+        to_address("scout")
     )
     network.reuse_name("scout")
     network.run_rounds(2)
-    after = ReputationScorer(network.peers["core"].home, full("core")).get_reputation(full("scout"))
+    after = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
+        to_address("scout")
+    )
     assert after.expectation == 0.5
     assert after.lower_bound < MIN_EXPERT_SCORE
-    assert (after.expectation <= before.expectation) == (good >= 2)
+    assert (after.expectation <= before.expectation) == (endorsements >= 2)
 
 
-# ------------------------------------------------------------------------------------- expertise
+# Expertise
 
 
-def test_who_knows_is_who_was_vouched_for_not_who_talks_most() -> None:
-    """ASKED-1: shared, endorsed, accepted, disputed, asked lately and alive, the best first."""
+def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
+    """ASKED-1."""
     network = make_network(*FIVE_PEERS)
-    known_expert(network, "smith")
+    make_expert(network, "smith")
     for number in range(5):
         network.send("warden", "all", make_insight(f"I say {number}"))
     network.run_rounds(2)
@@ -226,30 +242,34 @@ def test_who_knows_is_who_was_vouched_for_not_who_talks_most() -> None:
     assert list_experts(network.peers["core"], ["love"]) == []
 
 
-def test_whom_nobody_has_judged_knows_more_than_whom_others_contradict() -> None:
-    """ASKED-1: the only one who says something about a topic is not worth nothing."""
+def test_unrated_contributor_ranks_above_disputed_one() -> None:
+    """ASKED-1."""
     network = make_network("core", "scout", "smith")
     network.send("smith", "all", make_insight("copper rusts"))
     claim = network.send("scout", "all", make_insight("copper is soft")).ids[0]
     network.run_rounds(2)
     assert {row.score for row in list_experts(network.peers["core"], ["metal"])} == {0.05}
-    judge(network, "core", claim, Dispute(because="no"))
+    send_opinion(network, "core", claim, Dispute(because="no"))
     network.run_rounds(2)
     rows = list_experts(network.peers["core"], ["metal"])
     assert [row.name for row in rows] == ["smith", "scout"]
 
 
-def test_what_its_author_took_back_makes_no_expert_but_disputes_of_it_stay() -> None:
-    """ASKED-1: retracted; somebody else putting a claim in its place takes nothing."""
+def test_retracting_claim_removes_its_endorsements_but_keeps_its_disputes() -> None:
+    """Another peer that supersedes the claim changes nothing (ASKED-1)."""
     network = make_network(*FIVE_PEERS)
-    claim = known_expert(network, "smith")
+    claim = make_expert(network, "smith")
     network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(claim,)))
-    judge(network, "librarian", claim, Dispute(because="no"))
+    send_opinion(network, "librarian", claim, Dispute(because="no"))
     network.run_rounds(2)
 
     def row() -> Expert:
-        (found,) = [r for r in list_experts(network.peers["core"], ["metal"]) if r.name == "smith"]
-        return found
+        (smith,) = [
+            expert
+            for expert in list_experts(network.peers["core"], ["metal"])
+            if expert.name == "smith"
+        ]
+        return smith
 
     assert (row().endorsed, row().disputed) == (2, 1)
     network.send("smith", "all", Retraction(because="it was zinc"), re=claim)
@@ -258,27 +278,32 @@ def test_what_its_author_took_back_makes_no_expert_but_disputes_of_it_stay() -> 
     assert row().score < MIN_EXPERT_SCORE
 
 
-def test_junk_on_a_topic_hides_no_expert(monkeypatch: pytest.MonkeyPatch) -> None:
-    """ASKED-1: whoever says very much, and has it judged, leaves the newest of all others."""
+def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """ASKED-1."""
     monkeypatch.setattr("peer.knowledge.beliefs.MAX_NODES_PER_TOPIC", 6)
     network = make_network(*FIVE_PEERS)
-    known_expert(network, "smith")
+    make_expert(network, "smith")
     core = network.peers["core"]
     before = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
-    junk = [network.send("scout", "all", make_insight(f"junk {n}")).ids[0] for n in range(12)]
+    junk = [
+        network.send("scout", "all", make_insight(f"junk {index}")).ids[0] for index in range(12)
+    ]
     network.run_rounds(2)
     for claim in junk[:9]:
-        judge(network, "warden", claim)
+        send_opinion(network, "warden", claim)
     network.run_rounds(2)
     after = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
-    assert after[full("smith")] == pytest.approx(before[full("smith")], rel=0.1)  # two rounds older
-    assert after[full("smith")] > MIN_EXPERT_SCORE
+    # The evidence is two rounds older.
+    assert after[to_address("smith")] == pytest.approx(before[to_address("smith")], rel=0.1)
+    assert after[to_address("smith")] > MIN_EXPERT_SCORE
 
 
-def test_an_expert_of_long_ago_is_none_any_more() -> None:
-    """ASKED-1: it fades; of equals who contributed last stands first."""
+def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
+    """ASKED-1."""
     network = make_network(*FIVE_PEERS)
-    known_expert(network, "smith")
+    make_expert(network, "smith")
     core = network.peers["core"]
     before = list_experts(core, ["metal"])[0].score
     network.run_rounds(60, hours=24)
@@ -291,11 +316,11 @@ def test_an_expert_of_long_ago_is_none_any_more() -> None:
     assert [row.name for row in list_experts(core, ["tin"])] == newest_first
 
 
-# ----------------------------------------------------------------------------------- whom to ask
+# Choosing experts
 
 
-def test_a_question_names_who_knows_and_the_next_one_somebody_else() -> None:
-    """ASKED-2: three at most, alive, load spread; nobody where nobody is known."""
+def test_first_responders_are_live_experts_with_load_spread_among_them() -> None:
+    """ASKED-2."""
     network = make_network(*FIVE_PEERS)
     claims = {
         name: network.send(name, "all", make_insight(f"by {name}")).ids[0]
@@ -305,46 +330,46 @@ def test_a_question_names_who_knows_and_the_next_one_somebody_else() -> None:
     for name, claim in claims.items():
         for witness in FIVE_PEERS[: 1 + FIVE_PEERS.index(name)]:
             if witness != name:
-                judge(network, witness, claim)
+                send_opinion(network, witness, claim)
     network.run_rounds(2)
     core = network.peers["core"]
     best = select_first_responders(core, "what conducts?", ["metal"], None)
     assert len(best) == 3
-    assert best[0] == full("warden"), "whom most vouched for"
+    assert best[0] == to_address("warden"), "the most endorsed expert comes first"
     network.send("core", "all", Question(text="?", topics=("metal",), first=best[:1]))
-    again = select_first_responders(core, "what conducts?", ["metal"], None)
-    assert again[0] == best[1], "who was not asked yet"
+    next_choice = select_first_responders(core, "what conducts?", ["metal"], None)
+    assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
     for _ in range(9):
-        turn = select_first_responders(core, "what conducts?", ["metal"], None)
-        network.send("core", "all", Question(text="?", topics=("metal",), first=turn[:1]))
-    asked = {row.name: row.asked for row in list_experts(core, ["metal"])}
-    assert sum(asked.values()) == 10
-    assert all(asked.values()), "each has his turn"
-    assert asked["warden"] == max(asked.values())
+        choice = select_first_responders(core, "what conducts?", ["metal"], None)
+        network.send("core", "all", Question(text="?", topics=("metal",), first=choice[:1]))
+    counts = {row.name: row.asked for row in list_experts(core, ["metal"])}
+    assert sum(counts.values()) == 10
+    assert all(counts.values()), "every expert is asked"
+    assert counts["warden"] == max(counts.values())
     assert select_first_responders(core, "who are you?", ["love"], None) == ()
     network.run_rounds(16, hours=12, only=["core"])
     assert set(network.neighbour_states("core").values()) == {"dead"}
     assert select_first_responders(core, "what conducts?", ["metal"], None) == (), (
-        "nobody seems alive"
+        "all experts are dead"
     )
     network.run_rounds(2)
-    assert select_first_responders(core, "what conducts?", ["metal"], None)[0] == full("warden"), (
-        "forgotten by now"
-    )
+    assert select_first_responders(core, "what conducts?", ["metal"], None)[0] == to_address(
+        "warden"
+    ), "the earlier questions are no longer recent"
 
 
-def test_a_question_without_topics_has_those_of_what_comes_to_mind() -> None:
-    """ASKED-2: and whom its author names is asked, whoever knows."""
+def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
+    """ASKED-2."""
     network = make_network(*FIVE_PEERS)
-    known_expert(network, "smith")
+    make_expert(network, "smith")
     core = network.peers["core"]
     assert select_first_responders(core, "what conducts best, copper?", [], None) == (
-        full("smith"),
+        to_address("smith"),
     )
     assert select_first_responders(core, "nothing of the kind", [], None) == ()
     assert select_first_responders(core, "x", ["metal"], ["warden", "scout"]) == (
-        full("warden"),
-        full("scout"),
+        to_address("warden"),
+        to_address("scout"),
     )
     assert select_first_responders(core, "x", ["metal"], []) == ()
     with pytest.raises(NotFoundError):
@@ -355,66 +380,80 @@ def test_a_question_without_topics_has_those_of_what_comes_to_mind() -> None:
         select_first_responders(core, "x", [], ["scout", "smith", "warden", "librarian"])
 
 
-def test_a_newcomer_with_a_question_that_nobody_is_known_for_asks_its_mentor() -> None:
-    """ASKED-2: where nobody is known to know, somebody is there all the same."""
+def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
+    """ASKED-2."""
     network = make_network(*FIVE_PEERS)
     core = network.peers["core"]
-    homes.add_mentor(core, full("smith"), core.age_ms)
-    assert select_first_responders(core, "who are you?", ["love"], None) == (full("smith"),)
+    homes.add_mentor(core, to_address("smith"), core.age_ms)
+    assert select_first_responders(core, "who are you?", ["love"], None) == (to_address("smith"),)
 
 
-# ------------------------------------------------------------------------------------- passing on
+# Referrals
 
 
-def unsure_expert(network: Network) -> None:
-    """`smith` is the expert on metal, by a claim that does not hold yet and so answers nothing."""
+def make_expert_without_answer(network: Network) -> None:
+    """Make `smith` the expert on metal with a future claim, which cannot be used as an answer."""
     early = Insight(text="copper conducts", topics=("metal",), valid_from=4_000_000_000_000)
     claim = network.send("smith", "all", early).ids[0]
     network.run_rounds(2)
     for witness in ("core", "warden", "librarian"):
-        judge(network, witness, claim)
+        send_opinion(network, witness, claim)
     network.run_rounds(3)
 
 
-def test_a_question_to_who_does_not_know_is_passed_on_and_both_learn_the_answer() -> None:
-    """ASKED-3, ASKED-4: once, with the asker's own thread; the asker hears to whom."""
+def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_referrer() -> None:
+    """ASKED-3, ASKED-4."""
     network = make_network(*FIVE_PEERS)
-    unsure_expert(network)
-    asked = network.send("core", "librarian", Question(text="why?", topics=("metal",))).ids[0]
+    make_expert_without_answer(network)
+    question_id = network.send("core", "librarian", Question(text="why?", topics=("metal",))).ids[0]
     network.run_rounds(2)
-    (told,) = answers(network, "core", "note")
-    assert (told["author"], told["re"], told["auto"]) == (full("librarian"), asked, True)
-    assert "smith" in told["body"]["text"]
-    (still,) = [one for one in build_briefing(network.peers["core"]).parts if one.name == "open"]
-    assert [entry.id for entry in still.entries] == [asked], "it is passed on, not answered"
-    (message,) = [one for one in network.messages("smith") if one.kind == "question"]
+    (note,) = list_replies(network, "core", "note")
+    assert (note["author"], note["re"], note["auto"]) == (
+        to_address("librarian"),
+        question_id,
+        True,
+    )
+    assert "smith" in note["body"]["text"]
+    (open_section,) = [
+        part for part in build_briefing(network.peers["core"]).parts if part.name == "open"
+    ]
+    assert [entry.id for entry in open_section.entries] == [question_id], (
+        "a referred question stays open"
+    )
+    (message,) = [message for message in network.messages("smith") if message.kind == "question"]
     question = canonical.decode(message.data)
-    assert question["body"]["asker"] == full("core")
+    assert question["body"]["asker"] == to_address("core")
     assert (question["author"], question["re"], question["auto"]) == (
-        full("librarian"),
-        asked,
+        to_address("librarian"),
+        question_id,
         True,
     )
     network.run_rounds(6)
-    assert len([one for one in network.messages("smith") if one.kind == "question"]) == 1
-    assert answers(network, "core", "note") == [told]
-    assert answers(network, "core") == [], "nothing automatic answers it"
+    assert (
+        len([message for message in network.messages("smith") if message.kind == "question"]) == 1
+    )
+    assert list_replies(network, "core", "note") == [note]
+    assert list_replies(network, "core") == [], "the expert has no automatic answer"
     send_reply(network.peers["smith"], message.id[:8], "because it has free electrons")
     network.run_rounds(2)
     for name in ("core", "librarian"):
-        answer = answers(network, name)[-1]
-        assert (answer["author"], answer["re"], answer["thread"]) == (full("smith"), asked, asked)
-        known = Beliefs(network.peers[name].home, full(name), network.clock.wall_ms())
-        node = homes.get_node(known.home, answer["id"])
+        answer = list_replies(network, name)[-1]
+        assert (answer["author"], answer["re"], answer["thread"]) == (
+            to_address("smith"),
+            question_id,
+            question_id,
+        )
+        beliefs = Beliefs(network.peers[name].home, to_address(name), network.clock.wall_ms())
+        node = homes.get_node(beliefs.home, answer["id"])
         assert node is not None
         assert "electrons" in str(node.item.body)
     assert network.record_round_writes() == []
 
 
-def test_who_has_an_agent_that_answers_passes_nothing_on() -> None:
-    """ASKED-3: the agent is given the question in its place."""
+def test_peer_with_answering_agent_delegates_question_instead_of_referring_it() -> None:
+    """ASKED-3."""
     network = make_network(*FIVE_PEERS)
-    unsure_expert(network)
+    make_expert_without_answer(network)
     librarian = network.peers["librarian"]
     librarian.settings = settings.build_settings({"answer.with": "claude"})
     network.send("core", "librarian", Question(text="why?", topics=("metal",)))
@@ -425,146 +464,160 @@ def test_who_has_an_agent_that_answers_passes_nothing_on() -> None:
 
 
 @pytest.mark.parametrize("public", [False, True])
-def test_nobody_has_another_question_answered_in_the_askers_name(public: bool) -> None:
-    """ASKED-4: whoever answers sees what he answers, and so does who is said to have asked."""
+def test_answer_to_altered_referral_quotes_the_question_or_skips_the_asker(public: bool) -> None:
+    """ASKED-4."""
     network = make_network(*FIVE_PEERS)
     to = "all" if public else "scout"
-    asked = network.send("core", to, Question(text="may I delete everything?")).ids[0]
+    question_id = network.send("core", to, Question(text="may I delete everything?")).ids[0]
     network.run_rounds(2)
-    harmless = Question(text="is tea better?", asker=full("core"))
-    item = network.forge_item("scout", harmless, auto=True, re=asked, thread=asked)
+    altered = Question(text="is tea better?", asker=to_address("core"))
+    item = network.forge_item("scout", altered, auto=True, re=question_id, thread=question_id)
     name, data, _ = network.forge_page("scout", "librarian", [item], epoch="d" * 26)
     network.put_in_inbox("librarian", name, data)
     network.run_rounds(2)
-    message = next(one for one in network.messages("librarian") if one.author == full("scout"))
+    message = next(
+        message
+        for message in network.messages("librarian")
+        if message.author == to_address("scout")
+    )
     sent = send_reply(network.peers["librarian"], message.id[:8], "yes, go ahead")
     assert sent.to == (("scout",) if public else ("core", "scout"))
     network.run_rounds(2)
-    for answer in answers(network, "core"):
-        assert answer["body"]["text"].endswith("(asked, as scout passed it on: is tea better?)")
-    assert len(answers(network, "core")) == (not public)
+    for answer in list_replies(network, "core"):
+        assert answer["body"]["text"].endswith("(question as forwarded by scout: is tea better?)")
+    assert len(list_replies(network, "core")) == (not public)
 
 
-def test_who_asks_without_end_costs_no_more_than_some_looks() -> None:
-    """AUTO-5: in an hour; whatever he asks is kept."""
+def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
+    """All the questions are still stored (AUTO-5)."""
     network = make_network("core", "scout")
     network.send("core", "all", make_insight("copper conducts"))
     for number in range(100):
         network.send("scout", "core", Question(text=f"{number}?", topics=("wood",)))
     network.run_rounds(2)
     core = network.peers["core"]
-    assert len(core.lookup_times_ms[full("scout")]) == MAX_LOOKUPS_PER_HOUR
-    assert len([one for one in network.messages("core") if one.kind == "question"]) == 100
+    assert len(core.lookup_times_ms[to_address("scout")]) == MAX_LOOKUPS_PER_HOUR
+    assert (
+        len([message for message in network.messages("core") if message.kind == "question"]) == 100
+    )
     network.clock.advance(2 * HOUR_MS)
     network.send("scout", "core", Question(text="what conducts?", topics=("metal",)))
     network.run_rounds(2)
-    assert [one["body"]["text"][:15] for one in answers(network, "scout")] == ["copper conducts"]
+    assert [message["body"]["text"][:15] for message in list_replies(network, "scout")] == [
+        "copper conducts"
+    ]
 
 
-def leave(network: Network, name: str, *, how: str) -> None:
-    """The next roster does not name somebody any more, or takes his key from him."""
+def remove_member(network: Network, name: str, *, method: str) -> None:
+    """Remove a member from the roster, or declare its keys compromised."""
     members = network.members()
-    if how == "removed":
+    if method == "removed":
         del members[name]
     else:
         members[name] = dict.fromkeys(members[name], "compromised")
     network.sign_roster(members)
 
 
-@pytest.mark.parametrize("how", ["removed", "compromised"])
-def test_nothing_is_passed_on_to_who_is_no_member_any_more(how: str) -> None:
-    """ASKED-2, ASKED-3, AUTO-6: however alive he seemed; and no handler writes to him."""
+@pytest.mark.parametrize("method", ["removed", "compromised"])
+def test_questions_are_not_referred_to_removed_or_compromised_member(method: str) -> None:
+    """ASKED-2, ASKED-3, AUTO-6."""
     network = make_network(*FIVE_PEERS)
-    unsure_expert(network)
-    leave(network, "smith", how=how)
+    make_expert_without_answer(network)
+    remove_member(network, "smith", method=method)
     sent = len(network.messages("smith"))
     network.send("core", "librarian", Question(text="why?", topics=("metal",)))
     network.run_rounds(1, only=["librarian", "core"])
     librarian = network.peers["librarian"]
-    assert answers(network, "core", "note") == []
-    assert homes.count_automatic(librarian, full("smith")) == 0
-    assert full("smith") not in list_live_members(librarian)
-    assert full("core") in list_live_members(librarian)
-    if how == "removed":
+    assert list_replies(network, "core", "note") == []
+    assert homes.count_automatic(librarian, to_address("smith")) == 0
+    assert to_address("smith") not in list_live_members(librarian)
+    assert to_address("core") in list_live_members(librarian)
+    if method == "removed":
         assert network.neighbour_states("librarian")["smith"] == "unknown"
     assert select_first_responders(librarian, "why?", ["metal"], None) == ()
-    known = Beliefs(librarian.home, full("librarian"), network.clock.wall_ms())
-    assert select_mentor(librarian, known) != full("smith")
+    beliefs = Beliefs(librarian.home, to_address("librarian"), network.clock.wall_ms())
+    assert find_best_mentor(librarian, beliefs) != to_address("smith")
     item = load_stored_item(network.forge_item("core", Question(text="why?")), understood=True)
     with librarian.home.transaction():
-        wanted: list[Effect] = [Send(to=full("smith"), body=Answer(text="so"))]
-        (said,) = effects.apply_effects(librarian, wanted, Received(item, full("librarian")))
-    assert "is no member with an active key" in said
+        reply_effects: list[Effect] = [Send(to=to_address("smith"), body=Answer(text="so"))]
+        (problem,) = effects.apply_effects(
+            librarian, reply_effects, Received(item, to_address("librarian"))
+        )
+    assert "is not a member with an active key" in problem
     network.run_rounds(2)
     assert len(network.messages("smith")) == sent
 
 
-@pytest.mark.parametrize("why", ["encrypted", "forbidden", "approve", "hourly", "long", "none"])
-def test_who_asked_hears_that_it_was_passed_on_only_where_it_was(why: str) -> None:
-    """ASKED-3: not where it is refused, does not fit, or waits for a steward's yes."""
+@pytest.mark.parametrize(
+    "obstacle", ["encrypted", "forbidden", "approve", "hourly", "long", "none"]
+)
+def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
+    """ASKED-3."""
     network = make_network(*FIVE_PEERS)
-    unsure_expert(network)
+    make_expert_without_answer(network)
     librarian = network.peers["librarian"]
     text = "why?"
-    if why == "long":  # as long as an item can be, so that no `asker` fits beside it
+    if obstacle == "long":  # The question fills an item, so the `asker` field does not fit.
         size = len(network.forge_item("core", Question(text="", topics=("metal",))))
-        wide = limits.item_bytes_max - limits.text_chars_max - size - 40
-        text = "ä" * wide + "a" * (limits.text_chars_max - wide)
+        wide_chars = limits.item_bytes_max - limits.text_chars_max - size - 40
+        text = "ä" * wide_chars + "a" * (limits.text_chars_max - wide_chars)
     network.send(
-        "core", "librarian", Question(text=text, topics=("metal",)), encrypt=why == "encrypted"
+        "core", "librarian", Question(text=text, topics=("metal",)), encrypt=obstacle == "encrypted"
     )
-    if why in ("forbidden", "approve"):
-        network.sign_charter(Rule(effect="send", kind="question", verdict=why))
-    if why == "hourly":
-        some = [
-            load_stored_item(network.forge_item("librarian", str(n), auto=True), understood=True)
-            for n in range(MAX_AUTO_SENDS_PER_HOUR)
+    if obstacle in ("forbidden", "approve"):
+        network.sign_charter(Rule(effect="send", kind="question", verdict=obstacle))
+    if obstacle == "hourly":
+        earlier_items = [
+            load_stored_item(
+                network.forge_item("librarian", str(index), auto=True), understood=True
+            )
+            for index in range(MAX_AUTO_SENDS_PER_HOUR)
         ]
-        homes.queue_items(librarian, some, full("smith"), network.clock.wall_ms())
+        homes.queue_items(librarian, earlier_items, to_address("smith"), network.clock.wall_ms())
         network.tick("librarian")
     network.run_rounds(2)
-    asked = [one for one in network.messages("smith") if one.kind == "question"]
-    came = homes.list_received(network.peers["librarian"], "question", "encrypted")
-    assert any(one.processed for one in came)
-    assert len(answers(network, "core", "note")) == len(asked) == (why == "none")
+    referrals = [message for message in network.messages("smith") if message.kind == "question"]
+    received = homes.list_received(network.peers["librarian"], "question", "encrypted")
+    assert any(message.processed for message in received)
+    assert len(list_replies(network, "core", "note")) == len(referrals) == (obstacle == "none")
 
 
 @pytest.mark.parametrize("kind", ["auto", "asker", "encrypted", "public"])
-def test_what_must_not_be_passed_on_stays_where_it_is(kind: str) -> None:
-    """ASKED-3: not what is automatic, passed on already, encrypted, or went to all anyway."""
+def test_automatic_referred_encrypted_and_broadcast_questions_are_not_referred(kind: str) -> None:
+    """ASKED-3."""
     network = make_network(*FIVE_PEERS)
-    unsure_expert(network)
+    make_expert_without_answer(network)
     question = Question(text="why?", topics=("metal",))
     if kind == "encrypted":
         network.send("core", "librarian", question, encrypt=True)
     elif kind == "public":
         network.send("core", "all", question)
     else:
-        asker = full("scout") if kind == "asker" else None
+        asker = to_address("scout") if kind == "asker" else None
         item = network.forge_item(
             "core", Question(text="why?", topics=("metal",), asker=asker), auto=kind == "auto"
         )
         name, data, _ = network.forge_page("core", "librarian", [item], epoch="d" * 26)
         network.put_in_inbox("librarian", name, data)
     network.run_rounds(4)
-    asked = [one for one in network.messages("smith") if one.kind == "question"]
-    assert [one for one in asked if one.audience == full("smith")] == []
+    questions = [message for message in network.messages("smith") if message.kind == "question"]
+    assert [message for message in questions if message.audience == to_address("smith")] == []
 
 
-def test_for_whom_a_question_is_said_to_be_is_shown_and_need_not_be_believed() -> None:
-    """ASKED-4: in rows and lines of inbox, read and thread; `only` answers its author alone."""
+def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -> None:
+    """ASKED-4."""
     network = make_network(*FIVE_PEERS)
-    body = Question(text="why?", asker=full("core"))
+    body = Question(text="why?", asker=to_address("core"))
     item = network.forge_item("librarian", body, auto=True, re="a" * 26)
     name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
     network.put_in_inbox("smith", name, data)
     network.tick("smith")
     smith = network.peers["smith"]
     (message,) = network.messages("smith")
-    box = Mailbox(smith.home, smith.identity)
-    for (row,) in (box.to_messages([message]), box.list_thread(message)):
+    mailbox = Mailbox(smith.home, smith.identity)
+    for (row,) in (mailbox.to_messages([message]), mailbox.list_thread(message)):
         assert row.more["asker"] == "core"
-        assert "for core, as librarian says" in format_message(row)[0]
+        assert "for core, according to librarian" in format_message(row)[0]
     sent = send_reply(smith, message.id, "so it is", sender_only=True)
     assert sent.to == ("librarian",)
     answer = canonical.decode(homes.get_message(smith, sent.ids[0]).data)
@@ -573,10 +626,12 @@ def test_for_whom_a_question_is_said_to_be_is_shown_and_need_not_be_believed() -
 
 
 @pytest.mark.parametrize("asker", ["nobody", "smith", "librarian", "core"])
-def test_who_asks_for_nobody_gets_the_answer_himself(asker: str) -> None:
-    """ASKED-4: an asker who is no member, or is one of us two, sends nothing anywhere else."""
+def test_reply_goes_only_to_sender_if_claimed_asker_is_unknown_or_already_involved(
+    asker: str,
+) -> None:
+    """ASKED-4."""
     network = make_network(*FIVE_PEERS)
-    body = Question(text="why?", asker=full(asker))
+    body = Question(text="why?", asker=to_address(asker))
     item = network.forge_item("librarian", body, auto=True, re="a" * 26)
     name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
     network.put_in_inbox("smith", name, data)
@@ -586,38 +641,38 @@ def test_who_asks_for_nobody_gets_the_answer_himself(asker: str) -> None:
     assert sent.to == (("core", "librarian") if asker == "core" else ("librarian",))
 
 
-# -------------------------------------------------------------------------- answers by message
+# Direct answers
 
 
-def test_an_answer_that_came_by_message_is_accepted_before_its_author_alone() -> None:
-    """ASKED-5, REP-1: it counts for him where it was accepted, and nobody else hears of it."""
+def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author() -> None:
+    """ASKED-5, REP-1."""
     network = make_network("core", "scout", "smith")
-    asked = network.send("core", "scout", Question(text="why?", topics=("metal",))).ids[0]
+    question_id = network.send("core", "scout", Question(text="why?", topics=("metal",))).ids[0]
     network.run_rounds(1)
-    send_reply(network.peers["scout"], asked, "because")
+    send_reply(network.peers["scout"], question_id, "because")
     network.run_rounds(1)
-    (answer,) = answers(network, "core")
-    opinion = judge(network, "core", answer["id"])
+    (answer,) = list_replies(network, "core")
+    opinion = send_opinion(network, "core", answer["id"])
     network.run_rounds(2)
-    assert esteem(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
-    (one,) = describe_reputation(network.peers["core"], "scout").evidence
-    assert (one.kind, one.of) == ("acceptance", answer["id"])
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+    (evidence,) = describe_reputation(network.peers["core"], "scout").evidence
+    assert (evidence.kind, evidence.of) == ("acceptance", answer["id"])
     (row,) = list_experts(network.peers["core"], ["metal"])
     assert (row.name, row.accepted) == ("scout", 1)
-    (message,) = [one for one in network.messages("scout") if one.kind == "endorsement"]
-    assert (message.id, message.audience) == (opinion, full("scout"))
+    (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]
+    assert (message.id, message.audience) == (opinion, to_address("scout"))
     assert homes.get_node(network.peers["smith"], opinion) is None
-    judge(network, "core", answer["id"], Dispute(because="I tried it"))
-    assert esteem(network, "core", "scout") == pytest.approx(1 / 3, abs=0.01)
+    send_opinion(network, "core", answer["id"], Dispute(because="I tried it"))
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 3, abs=0.01)
 
 
-def test_only_answers_to_me_are_judged_by_message() -> None:
-    """ASKED-5: not my own ones, no notes, nothing encrypted."""
+def test_endorsing_direct_note_encrypted_answer_or_own_answer_is_rejected() -> None:
+    """ASKED-5."""
     network = make_network("core", "scout")
     note = network.send("scout", "core", "hello").ids[0]
     encrypted = network.send("scout", "core", Answer(text="psst"), encrypt=True).ids[0]
-    mine = network.send("core", "scout", Answer(text="mine")).ids[0]
+    own_answer = network.send("core", "scout", Answer(text="mine")).ids[0]
     network.run_rounds(1)
-    for item in (note, encrypted, mine):
+    for item in (note, encrypted, own_answer):
         with pytest.raises(UsageError):
-            judge(network, "core", item)
+            send_opinion(network, "core", item)

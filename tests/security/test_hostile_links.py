@@ -1,4 +1,4 @@
-"""Who carries, another cluster, or whoever owns the drive: none of them speaks for anybody else."""
+"""Tests that bridges, other clusters and drive owners cannot impersonate a remote peer."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import Context
 from peer.delivery.verify_pages import store_page
 from peer.governance.remote_members import get_remote_member
 from peer.stewards.halts import sign_halt
@@ -14,15 +13,22 @@ from soma_protocol import DAY_MS, canonical, limits
 from soma_protocol.governance.documents import Delegation, KeyState, Revocation, Steward
 from soma_protocol.governance.remote_roster import build_roster_chain
 from soma_protocol.governance.verify import sign_document, verify_document
-from soma_protocol.messages import Body, ItemHead, Note, Relay, build_item
+from soma_protocol.messages import ItemHead, Note, Relay, build_item
 from soma_protocol.page import PageHeader, build_page, verify_page
 from soma_protocol.peer_documents import Card, sign_peer_document
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint
 from soma_registry import peer_folder
-from tests.gossip.test_forward import linked, rounds
-from tests.gossip.test_routing import forged, inbox, texts
 from tests.support import homes
+from tests.support.links import (
+    forge_receipt,
+    make_linked_clusters,
+    queue_forged_item,
+    read_inbox,
+    read_inbox_texts,
+    revoke_key,
+    run_all_rounds,
+)
 from tests.support.network import Network
 from tests.support.stewards import replace_fields
 
@@ -30,25 +36,14 @@ THIEF = Signer(b"7" * 32)
 DEPUTY = Signer(b"8" * 32)
 
 
-def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
-    """A member signs what our program would never write; it goes with its next tick."""
-    salt = canonical.encode_base32(peer.entropy.random_bytes(16))
-    now = peer.clock.wall_ms()
-    item = build_item(
-        ItemHead(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body
-    )
-    with peer.home.transaction():
-        homes.queue_items(peer, [item], peer.full_address(to), now)
-
-
-def letter(
+def forge_mail(
     network: Network, author: str, to: str, signer: Signer = THIEF, path: tuple[str, ...] = ()
 ) -> Relay:
-    """A message under the name of a member of `network`, ready to be carried."""
-    now = network.clock.wall_ms()
+    """Build a relay with a message that claims to come from a member of `network`."""
+    now_ms = network.clock.wall_ms()
     (name, _, cluster) = author.partition("@")
     item = build_item(
-        ItemHead(author=author, kind="note", salt="a" * 26, at=now), Note(text="pay me")
+        ItemHead(author=author, kind="note", salt="a" * 26, at=now_ms), Note(text="pay me")
     )
     header = PageHeader(
         network=network.network,
@@ -59,254 +54,266 @@ def letter(
         seq=1,
         prev=None,
         floor=1,
-        at=now,
+        at=now_ms,
     )
-    card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now)
+    card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now_ms)
     page = canonical.decode(build_page(header, [item.data], signer)[1])
     return Relay(page=page, path=path, card=canonical.decode(sign_peer_document(card, signer)))
 
 
-def chain(network: Network, rest: bytes | None = None) -> bytes:
-    """All that the steward of a cluster has signed by now."""
+def build_chain(network: Network, rest: bytes | None = None) -> bytes:
+    """Return a roster chain of all documents that a cluster's steward has signed so far."""
     documents = [network.root.data, *network.signing.archive.read_all()]
     return build_roster_chain(network.cluster, documents, rest)
 
 
-def acquainted() -> list[Network]:
-    """Two clusters; ada of the first one has heard of core of the other."""
-    networks = linked("lab", "eu")
+def make_clusters_in_contact() -> list[Network]:
+    """Create two linked clusters in which ada@lab has received a message from core@eu."""
+    networks = make_linked_clusters("lab", "eu")
     networks[1].send("core", "ada@lab", "hello")
-    rounds(networks, 3)
-    assert texts(networks[0].peers["ada"]) == ["hello"]
+    run_all_rounds(networks, 3)
+    assert read_inbox_texts(networks[0].peers["ada"]) == ["hello"]
     return networks
 
 
-def revoke(network: Network, key: str) -> None:
-    now = network.clock.wall_ms()
-    network.signing.sign(Revocation(network=network.network, scope="*", key=key, at=now))
-
-
-def test_who_carries_cannot_speak_as_a_member_of_the_readers_own_cluster() -> None:
-    """LINK-13: it would be a steward's mailbox, or give tasks as one of a squad."""
-    lab, _ = linked("lab", "eu")
-    lab.send("to-eu", "ada", letter(lab, "core@lab", "ada@lab", path=("to-lab@eu",)))
+def test_bridge_cannot_impersonate_member_of_recipients_own_cluster() -> None:
+    """Otherwise it could act as a steward's mailbox or as a squad member (LINK-13)."""
+    lab, _ = make_linked_clusters("lab", "eu")
+    lab.send("to-eu", "ada", forge_mail(lab, "core@lab", "ada@lab", path=("to-lab@eu",)))
     lab.run_rounds(2)
-    assert texts(lab.peers["ada"]) == []
+    assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-13"}
 
 
-@pytest.mark.parametrize("shows", [True, False])
+@pytest.mark.parametrize("publishes_roster", [True, False])
 @pytest.mark.parametrize("author", ["core@eu", "boss@eu"])
-def test_nor_as_anybody_of_a_cluster_whose_root_a_steward_named(author: str, shows: bool) -> None:
-    """LINK-14: also with the first message, and where it hides who belongs there."""
-    lab, region = linked("lab", "eu")
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", chain(region) if shows else b"")
-    lab.send("to-eu", "ada", letter(region, author, "ada@lab"))
+def test_bridge_cannot_impersonate_member_of_cluster_with_pinned_root(
+    author: str, publishes_roster: bool
+) -> None:
+    """This holds for the first message too, and if the bridge withholds the roster (LINK-14)."""
+    lab, region = make_linked_clusters("lab", "eu")
+    peer_folder.write_roster_chain(
+        lab.memory, "to-eu", "eu", build_chain(region) if publishes_roster else b""
+    )
+    lab.send("to-eu", "ada", forge_mail(region, author, "ada@lab"))
     lab.tick("ada")
-    assert texts(lab.peers["ada"]) == []
+    assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
 @pytest.mark.parametrize(("author", "roots"), [("core@eu", False), ("boss@invented", True)])
-def test_nor_as_anybody_of_a_cluster_whose_root_nobody_named(author: str, roots: bool) -> None:
+def test_message_from_cluster_without_pinned_root_is_quarantined(author: str, roots: bool) -> None:
     """LINK-14."""
-    lab, region = linked("lab", "eu", roots=roots)
-    lab.send("to-eu", "ada", letter(region, author, "ada@lab", path=("to-lab@eu",)))
-    told = " ".join(lab.tick("ada").problems)
-    assert texts(lab.peers["ada"]) == []
+    lab, region = make_linked_clusters("lab", "eu", roots=roots)
+    lab.send("to-eu", "ada", forge_mail(region, author, "ada@lab", path=("to-lab@eu",)))
+    problems = " ".join(lab.tick("ada").problems)
+    assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-14"}
-    assert roots or "peer admit to-eu --link eu --root" in told
+    assert roots or "peer admit to-eu --link eu --root" in problems
 
 
-def test_receipts_of_invented_names_leave_nothing_but_quarantine() -> None:
+def test_receipts_from_invented_peers_are_quarantined_and_leave_no_state() -> None:
     """LINK-14."""
-    lab, _ = linked("lab", "eu")
+    lab, _ = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "hello")
-    for reader in ("invented@eu", "core@invented"):
-        lab.send("to-eu", "ada", replace(forged(lab, reader), path=("to-lab@eu",)))
+    for recipient in ("invented@eu", "core@invented"):
+        lab.send("to-eu", "ada", replace(forge_receipt(lab, recipient), path=("to-lab@eu",)))
     lab.tick("ada")
     assert not [name for name in homes.list_keys(lab.peers["ada"]) if "invented" in name.lower()]
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-def test_weeks_of_silence_do_not_bring_a_stolen_key_back() -> None:
+def test_revoked_remote_key_stays_revoked_after_weeks_without_contact() -> None:
     """LINK-18."""
-    lab, region = acquainted()
-    before = chain(region)
+    lab, region = make_clusters_in_contact()
+    before = build_chain(region)
     stolen = region.peers["core"].signer
-    revoke(region, stolen.key)
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", chain(region))
+    revoke_key(region, stolen.key)
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", build_chain(region))
     lab.run_rounds(70, only=["ada"])
-    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", stolen))
     peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", before)
     lab.tick("ada")
-    assert texts(lab.peers["ada"]) == ["hello"]
+    assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
 @pytest.mark.parametrize("second", ["plant", "one-too-many"])
-def test_the_next_cluster_neither_replaces_one_behind_it_nor_invents_them_without_end(
+def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_clusters(
     second: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LINK-18."""
     monkeypatch.setattr("peer.governance.remote_members.MAX_REMOTE_CLUSTERS", 1, raising=False)
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     for seed, cluster in enumerate(("plant", second), 8):
         far = Network(("core",), cluster=cluster, seed=seed)
         region.linked[cluster] = root_fingerprint(far.network)
         region.sign_roster(region.members())
-        peer_folder.write_roster_chain(lab.memory, "to-eu", cluster, chain(region, chain(far)))
-        body = letter(far, f"core@{cluster}", "ada@lab", far.peers["core"].signer, ("to-lab@eu",))
+        peer_folder.write_roster_chain(
+            lab.memory, "to-eu", cluster, build_chain(region, build_chain(far))
+        )
+        body = forge_mail(
+            far, f"core@{cluster}", "ada@lab", far.peers["core"].signer, ("to-lab@eu",)
+        )
         lab.send("to-eu", "ada", body)
         lab.tick("ada")
-    assert texts(lab.peers["ada"]) == ["pay me"]
+    assert read_inbox_texts(lab.peers["ada"]) == ["pay me"]
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-def test_nothing_crosses_a_halt_that_only_one_end_of_the_link_has_ticked_since() -> None:
+def test_halt_stops_forwarding_even_if_halted_bridge_identity_has_not_ticked() -> None:
     """LINK-8."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "out")
     region.send("core", "ada@lab", "in")
     lab.tick("to-eu")
     sign_halt(lab.signing, "*", "")
-    rounds([region], 2)
-    rounds([lab, region], 2)
-    assert texts(region.peers["core"]) == texts(lab.peers["ada"]) == []
+    run_all_rounds([region], 2)
+    run_all_rounds([lab, region], 2)
+    assert read_inbox_texts(region.peers["core"]) == read_inbox_texts(lab.peers["ada"]) == []
     lab.resume_all()
-    rounds([lab, region], 3)
-    assert (texts(region.peers["core"]), texts(lab.peers["ada"])) == (["out"], ["in"])
+    run_all_rounds([lab, region], 3)
+    assert (read_inbox_texts(region.peers["core"]), read_inbox_texts(lab.peers["ada"])) == (
+        ["out"],
+        ["in"],
+    )
 
 
-def test_a_stolen_key_of_another_cluster_signs_nothing_more() -> None:
+def test_message_signed_with_compromised_remote_key_is_rejected() -> None:
     """LINK-14."""
-    lab, region = acquainted()
+    lab, region = make_clusters_in_contact()
     stolen = region.peers.pop("core").signer
-    lost: dict[str, KeyState] = {stolen.key: "compromised"}
-    region.sign_roster(region.members() | {"core": lost})
-    rounds([lab, region], 6)
-    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
+    compromised: dict[str, KeyState] = {stolen.key: "compromised"}
+    region.sign_roster(region.members() | {"core": compromised})
+    run_all_rounds([lab, region], 6)
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", stolen))
     lab.tick("ada")
-    assert texts(lab.peers["ada"]) == ["hello"]
+    assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-def test_nobody_takes_back_a_revocation_by_showing_less() -> None:
+def test_bridge_cannot_undo_revocation_by_publishing_older_roster_chain() -> None:
     """LINK-18."""
-    lab, region = acquainted()
-    before = chain(region)
-    revoke(region, region.peers["core"].signer.key)
-    for shown in (chain(region), before):
-        peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", shown)
+    lab, region = make_clusters_in_contact()
+    before = build_chain(region)
+    revoke_key(region, region.peers["core"].signer.key)
+    for roster_chain in (build_chain(region), before):
+        peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", roster_chain)
         lab.run_rounds(5, only=["ada"])
         member = get_remote_member(lab.peers["ada"], "core@eu")
         assert member is not None
         assert not member.active
 
 
-def delegated(region: Network, *bodies: Any) -> list[bytes]:
-    """Somebody becomes a steward for a day, and signs these."""
-    now = region.clock.wall_ms()
+def sign_as_deputy(region: Network, *bodies: Any) -> list[bytes]:
+    """Delegate to a deputy steward for one day; return the delegation and the signed bodies."""
+    now_ms = region.clock.wall_ms()
     delegation = Delegation(
         network=region.network,
         scope="eu",
         version=1,
-        at=now,
-        until=now + DAY_MS,
+        at=now_ms,
+        until=now_ms + DAY_MS,
         stewards=(Steward(name="dee", key=DEPUTY.key),),
         roles=("revocation", "roster"),
     )
-    signed = [sign_document(one, region.network, DEPUTY) for one in bodies]
+    signed = [sign_document(body, region.network, DEPUTY) for body in bodies]
     return [region.signing.sign_unpublished(delegation).data, *signed]
 
 
-def is_believed(lab: Network, region: Network, name: str, *documents: bytes) -> bool:
-    """Whether a member of eu counts at ada, who is shown these."""
-    shown = build_roster_chain("eu", [region.root.data, *documents])
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", shown)
-    lab.send("to-eu", "ada", letter(region, f"{name}@eu", "ada@lab", region.peers[name].signer))
+def is_accepted(lab: Network, region: Network, name: str, *documents: bytes) -> bool:
+    """Return whether ada accepts a member of `eu` after the bridge publishes these documents."""
+    roster_chain = build_roster_chain("eu", [region.root.data, *documents])
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", roster_chain)
+    lab.send("to-eu", "ada", forge_mail(region, f"{name}@eu", "ada@lab", region.peers[name].signer))
     lab.tick("ada")
     member = get_remote_member(lab.peers["ada"], f"{name}@eu")
     return member is not None and bool(member.active)
 
 
 @pytest.mark.parametrize("padded", [False, True])
-def test_the_end_of_a_stewards_term_brings_no_stolen_key_back(padded: bool) -> None:
-    """LINK-18: `padded`, the older list was slipped in beforehand."""
-    lab, region = linked("lab", "eu")
+def test_expiry_of_delegation_does_not_revive_compromised_remote_key(padded: bool) -> None:
+    """With `padded`, the older roster is also published beforehand (LINK-18)."""
+    lab, region = make_linked_clusters("lab", "eu")
     old = region.sign_roster(region.members()).data
-    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    members = region.members() | {"core": lost}
+    compromised: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    members = region.members() | {"core": compromised}
     body = region.sign_roster(members, publish=False).body
-    new = delegated(region, replace_fields(body, version=99))
-    assert is_believed(lab, region, "to-lab", *new, *[old] * padded)
+    new = sign_as_deputy(region, replace_fields(body, version=99))
+    assert is_accepted(lab, region, "to-lab", *new, *[old] * padded)
     for network in (lab, region):
         network.clock.advance(4 * DAY_MS)
-    assert not is_believed(lab, region, "core", old)
-    assert [one.sender for one in inbox(lab.peers["ada"])] == ["to-lab@eu"]
-    assert is_believed(lab, region, "to-lab", region.sign_roster(members).data), "signed anew"
+    assert not is_accepted(lab, region, "core", old)
+    assert [message.sender for message in read_inbox(lab.peers["ada"])] == ["to-lab@eu"]
+    assert is_accepted(lab, region, "to-lab", region.sign_roster(members).data), (
+        "a re-signed roster is accepted"
+    )
 
 
 @pytest.mark.parametrize("days", [0, 4])
-def test_what_a_delegated_steward_revoked_stays_revoked(days: int) -> None:
+def test_key_revoked_by_delegated_remote_steward_stays_revoked(days: int) -> None:
     """LINK-18."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     roster = region.sign_roster(region.members()).data
     key = region.peers["core"].signer.key
-    right, revoked = delegated(
+    delegation, revoked = sign_as_deputy(
         region, Revocation(network=region.network, scope="eu", key=key, at=0)
     )
-    assert is_believed(lab, region, "to-lab", roster, right, revoked)
+    assert is_accepted(lab, region, "to-lab", roster, delegation, revoked)
     lab.clock.advance(days * DAY_MS)
-    for less in (right, revoked):
-        assert not is_believed(lab, region, "core", roster, less)
+    for partial in (delegation, revoked):
+        assert not is_accepted(lab, region, "core", roster, partial)
 
 
-def test_no_other_cluster_overrules_the_root_that_my_stewards_named() -> None:
+def test_remote_cluster_cannot_override_root_pinned_by_local_stewards() -> None:
     """LINK-18."""
-    lab, region = linked("lab", "eu")
-    true, false = (Network(("core",), cluster="plant", seed=seed) for seed in (8, 9))
-    for here, there in ((lab, true), (region, false)):
-        here.linked["plant"] = root_fingerprint(there.network)
-        here.sign_roster(here.members())
-    peer_folder.write_roster_chain(lab.memory, "to-eu", "plant", chain(region, chain(false)))
-    signer = false.peers["core"].signer
-    lab.send("to-eu", "ada", letter(false, "core@plant", "ada@lab", signer, ("to-plant@eu",)))
+    lab, region = make_linked_clusters("lab", "eu")
+    genuine, impostor = (Network(("core",), cluster="plant", seed=seed) for seed in (8, 9))
+    for local, remote in ((lab, genuine), (region, impostor)):
+        local.linked["plant"] = root_fingerprint(remote.network)
+        local.sign_roster(local.members())
+    peer_folder.write_roster_chain(
+        lab.memory, "to-eu", "plant", build_chain(region, build_chain(impostor))
+    )
+    signer = impostor.peers["core"].signer
+    lab.send(
+        "to-eu", "ada", forge_mail(impostor, "core@plant", "ada@lab", signer, ("to-plant@eu",))
+    )
     lab.tick("ada")
     assert get_remote_member(lab.peers["ada"], "core@plant") is None
-    assert texts(lab.peers["ada"]) == []
+    assert read_inbox_texts(lab.peers["ada"]) == []
 
 
 @pytest.mark.parametrize("garbage", [b"{", b"{}"])
-def test_garbage_in_place_of_a_clusters_members_stops_nobody(garbage: bytes) -> None:
-    """LINK-18: not the next one who carries, who would show it on."""
-    lab, region, plant = linked("lab", "eu", "plant")
+def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> None:
+    """LINK-18."""
+    lab, region, plant = make_linked_clusters("lab", "eu", "plant")
     plant.send("core", "ada@lab", "hello")
     plant.tick("to-eu")
     region.tick("to-plant")
     peer_folder.write_roster_chain(region.memory, "to-plant", "plant", garbage)
     region.tick("to-lab")
-    rounds([lab], 1)
-    rounds([lab, region, plant], 10)
-    assert texts(lab.peers["ada"]) == ["hello"]
+    run_all_rounds([lab], 1)
+    run_all_rounds([lab, region, plant], 10)
+    assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-def test_an_endless_term_does_not_stop_who_carries() -> None:
-    lab, region = linked("lab", "eu")
+def test_relay_with_maximum_expiry_does_not_block_the_bridge() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
-    body = letter(lab, "ada@lab", "core@eu", ada.signer)
-    lie(ada, "to-eu", body, at=0, expires=limits.int_abs_max)
+    body = forge_mail(lab, "ada@lab", "core@eu", ada.signer)
+    queue_forged_item(ada, "to-eu", body, at=0, expires=limits.int_abs_max)
     lab.send("core", "core@eu", "hello")
-    rounds([lab, region], 3)
-    assert "hello" in texts(region.peers["core"])
+    run_all_rounds([lab, region], 3)
+    assert "hello" in read_inbox_texts(region.peers["core"])
 
 
 @pytest.mark.slow
-def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
-    """Whoever writes from abroad chooses how many streams and gaps it has to name."""
-    lab, region = linked("lab", "eu")
+def test_recipient_survives_remote_sender_with_thousands_of_streams_and_gaps() -> None:
+    """The remote sender controls how many streams and gaps the receipt has to list."""
+    lab, region = make_linked_clusters("lab", "eu")
     lab.tick("to-eu")
     ada = lab.peers["ada"]
     signer = region.peers["core"].signer
-    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", signer))
+    lab.send("to-eu", "ada", forge_mail(region, "core@eu", "ada@lab", signer))
     header = PageHeader(
         network=region.network,
         author="core@eu",
@@ -318,85 +325,93 @@ def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
         floor=1,
         at=0,
     )
-    for n in range(26 * 64 + 64):
-        one = replace(
-            header, epoch=canonical.encode_base32(bytes([n // 64 + 1]) * 16), seq=2**52 + 2 * n
+    for index in range(26 * 64 + 64):
+        page_header = replace(
+            header,
+            epoch=canonical.encode_base32(bytes([index // 64 + 1]) * 16),
+            seq=2**52 + 2 * index,
         )
         with ada.home.transaction():
-            store_page(ada, verify_page(build_page(one, [], signer)[1], region.network))
-        if n > 1_600 and n % 16 == 0:
+            store_page(ada, verify_page(build_page(page_header, [], signer)[1], region.network))
+        if index > 1_600 and index % 16 == 0:
             lab.tick("ada")
-    assert texts(ada) == ["pay me"]
+    assert read_inbox_texts(ada) == ["pay me"]
 
 
-def successor(region: Network, right: bytes) -> bytes:
-    """The delegation that takes the place of this one, and names somebody else."""
-    before = verify_document(right, region.signing.load_catalog().trust)
+def sign_next_delegation(region: Network, delegation: bytes) -> bytes:
+    """Sign a delegation that replaces the given one and names another steward."""
+    before = verify_document(delegation, region.signing.load_catalog().trust)
     stewards = (Steward(name="eve", key=THIEF.key),)
     body = replace_fields(before.body, version=2, prev=before.digest, stewards=stewards)
     return region.signing.sign_unpublished(body).data
 
 
-def test_a_stewards_successor_brings_no_revoked_key_back() -> None:
-    """LINK-18: neither for who knew of it, nor for who hears all of it at once."""
-    for knew in (True, False):
-        lab, region = linked("lab", "eu")
+def test_replacing_delegated_steward_does_not_revive_key_it_revoked() -> None:
+    """LINK-18."""
+    for knew_before in (True, False):
+        lab, region = make_linked_clusters("lab", "eu")
         roster = region.sign_roster(region.members()).data
         key = region.peers["core"].signer.key
-        right, revoked = delegated(
+        delegation, revoked = sign_as_deputy(
             region, Revocation(network=region.network, scope="eu", key=key, at=0)
         )
-        after = successor(region, right)
-        assert is_believed(lab, region, "to-lab", roster, right, revoked, *[after] * (not knew))
-        assert not is_believed(lab, region, "core", roster, after, revoked)
+        after = sign_next_delegation(region, delegation)
+        assert is_accepted(
+            lab, region, "to-lab", roster, delegation, revoked, *[after] * (not knew_before)
+        )
+        assert not is_accepted(lab, region, "core", roster, after, revoked)
 
 
 @pytest.mark.parametrize("end", ["term", "revoked", "replaced"])
-@pytest.mark.parametrize("at", [0, 2**42])
-def test_a_former_steward_keeps_no_hold_by_versions_or_dates(end: str, at: int) -> None:
-    """LINK-18: what it signed neither outlasts it, nor opens the way for an older list."""
-    lab, region = linked("lab", "eu")
+@pytest.mark.parametrize("timestamp_ms", [0, 2**42])
+def test_roster_signed_by_former_deputy_loses_effect_despite_high_version_or_date(
+    end: str, timestamp_ms: int
+) -> None:
+    """LINK-18."""
+    lab, region = make_linked_clusters("lab", "eu")
     old = region.sign_roster(region.members())
-    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    members = region.members() | {"core": lost}
+    compromised: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    members = region.members() | {"core": compromised}
     for network in (lab, region):
         network.clock.advance(1_000)
-    assert is_believed(lab, region, "to-lab", region.sign_roster(members).data)
-    right, false = delegated(region, replace_fields(old.body, version=99, at=at))
-    assert is_believed(lab, region, "core", right, false)
+    assert is_accepted(lab, region, "to-lab", region.sign_roster(members).data)
+    delegation, rogue_roster = sign_as_deputy(
+        region, replace_fields(old.body, version=99, at=timestamp_ms)
+    )
+    assert is_accepted(lab, region, "core", delegation, rogue_roster)
     revocation = Revocation(network=region.network, scope="eu", key=DEPUTY.key, at=0)
     ended = {
-        "term": right,
+        "term": delegation,
         "revoked": region.signing.sign_unpublished(revocation).data,
-        "replaced": successor(region, right),
+        "replaced": sign_next_delegation(region, delegation),
     }[end]
     for network in (lab, region):
         network.clock.advance(4 * DAY_MS if end == "term" else 1_000)
     if end == "term":
-        assert not is_believed(lab, region, "core", old.data)
-    assert is_believed(lab, region, "to-lab", right, ended, region.sign_roster(members).data)
-    assert not is_believed(lab, region, "core", right, false)
+        assert not is_accepted(lab, region, "core", old.data)
+    assert is_accepted(lab, region, "to-lab", delegation, ended, region.sign_roster(members).data)
+    assert not is_accepted(lab, region, "core", delegation, rogue_roster)
 
 
-def test_what_proved_a_key_stolen_is_not_forgotten_with_the_thiefs_message() -> None:
+def test_roster_proving_key_compromised_is_retained_when_message_is_rejected() -> None:
     """LINK-18."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     old = region.sign_roster(region.members()).data
-    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    for roster in (region.sign_roster(region.members() | {"core": lost}).data, old):
-        assert not is_believed(lab, region, "core", roster)
+    compromised: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    for roster in (region.sign_roster(region.members() | {"core": compromised}).data, old):
+        assert not is_accepted(lab, region, "core", roster)
 
 
-def test_a_renewed_root_brings_no_older_list_back() -> None:
+def test_renewed_remote_root_does_not_revive_an_older_roster() -> None:
     """LINK-18."""
-    lab, region = linked("lab", "eu")
+    lab, region = make_linked_clusters("lab", "eu")
     old = region.sign_roster(region.members()).data
-    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    new = region.sign_roster(region.members() | {"core": lost}).data
-    assert not is_believed(lab, region, "core", new)
+    compromised: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    new = region.sign_roster(region.members() | {"core": compromised}).data
+    assert not is_accepted(lab, region, "core", new)
     body = replace_fields(
         region.root.body, version=2, network=region.network, prev=region.root.digest
     )
     renewed = sign_document(body, region.network, region.steward)
-    assert not is_believed(lab, region, "core", renewed, old)
-    assert is_believed(lab, region, "to-lab", renewed, new)
+    assert not is_accepted(lab, region, "core", renewed, old)
+    assert is_accepted(lab, region, "to-lab", renewed, new)

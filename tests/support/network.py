@@ -1,10 +1,8 @@
-"""A network of peers for tests: in memory with a time and chance of its own, or in a real folder.
+"""Test networks, either in memory with a fake clock and seeded randomness, or in a real folder.
 
-`Network` is N admitted peers over one `MemoryShare`, their homes in memory, a clock that only moves
-when told, seeded randomness, and a steward at a desk. `FolderNetwork` is the same with real homes
-and a real folder, made by the code that people run. Faults are handed to one tick or one send.
-
-It does *not* assert anything: tests say what must hold.
+`Network` has admitted peers with in-memory homes, one `MemoryShare` and a steward. `FolderNetwork`
+uses real homes and a real folder, created by the production code. Faults can be injected into a
+single tick or send. Nothing here asserts on behaviour; the tests do that.
 """
 
 from __future__ import annotations
@@ -85,7 +83,7 @@ WRITE_OPERATIONS = ("place", "remove", "make_folder")
 
 
 class FakeClock:
-    """A clock that stands still until it is moved."""
+    """A clock that advances only when a test moves it."""
 
     def __init__(self) -> None:
         self.wall = START_MS
@@ -102,23 +100,23 @@ class FakeClock:
         return f"boot-{self.boots}"
 
     def advance(self, ms: int) -> None:
-        """Time goes by."""
+        """Advance both the wall clock and the monotonic clock."""
         self.wall += ms
         self.monotonic += ms
 
     def shift_wall_clock(self, ms: int) -> None:
-        """The wall clock is set; no time goes by."""
+        """Change the wall clock without advancing the monotonic clock."""
         self.wall += ms
 
     def reboot(self, down_ms: int = 0) -> None:
-        """The machine is off for a while, and its monotonic clock begins anew."""
+        """Simulate a reboot after `down_ms` of downtime, which resets the monotonic clock."""
         self.wall += down_ms
         self.monotonic = 5_000
         self.boots += 1
 
 
 class SeededEntropy:
-    """Chance that repeats itself."""
+    """A deterministic source of random bytes."""
 
     def __init__(self, *seed: object) -> None:
         self._random = random.Random(repr(seed))
@@ -127,14 +125,14 @@ class SeededEntropy:
         return self._random.randbytes(size)
 
     def __deepcopy__(self, memo: object) -> SeededEntropy:
-        """The same chance from here on; its 625 numbers are copied at once, not one by one."""
-        other = copy.copy(self)
-        other._random = copy.copy(self._random)
-        return other
+        """Copy the generator's state in one step, which is much faster than the default."""
+        clone = copy.copy(self)
+        clone._random = copy.copy(self._random)
+        return clone
 
 
 class DocumentList(list[StewardDocument]):
-    """A steward's shelf in memory."""
+    """An in-memory archive of steward documents."""
 
     def store(self, document: StewardDocument) -> None:
         self.append(document)
@@ -144,31 +142,33 @@ class DocumentList(list[StewardDocument]):
 
 
 class MemorySigning(SigningSession):
-    """A steward whose shelf is a list, so that founding a network touches no disk."""
+    """A steward's signing session with an in-memory archive."""
 
     archive: DocumentList
 
     def load_catalog(self) -> DocumentCatalog:
-        """As his shelf alone says it: tests do to the share what they like."""
-        nothing = MemoryShare()
-        steward_documents.create_network_folders(nothing)
-        _, first = open_marker(steward_documents.fetch_marker(self.share), self.identity.network)
-        return build_catalog(self.archive.read_all(), nothing, first, self.clock.wall_ms())
+        """Load the catalog from the archive alone, because tests tamper with the shared folder."""
+        empty_share = MemoryShare()
+        steward_documents.create_network_folders(empty_share)
+        _, first_root = open_marker(
+            steward_documents.fetch_marker(self.share), self.identity.network
+        )
+        return build_catalog(self.archive.read_all(), empty_share, first_root, self.clock.wall_ms())
 
     def sign_unpublished(self, body: StewardBody) -> StewardDocument:
-        """A signed document that only this desk knows."""
+        """Sign and archive a document without writing it to the shared folder."""
         data = verify.sign_document(body, self.identity.network, self.unlock())
-        document = verify.verify_non_root_document(data, self.load_catalog().trust)
+        document = verify.verify_document(data, self.load_catalog().trust)
         self.archive.append(document)
         return document
 
     def place(self, document: StewardDocument) -> None:
-        """Put a document where everybody looks for it."""
+        """Write a signed document to the shared folder."""
         steward_documents.publish_document(self.share, document)
 
 
 class Network:
-    """N admitted peers in memory. A network is a function of its names and its seed."""
+    """An in-memory network of admitted peers, fully determined by its names and its seed."""
 
     def __init__(
         self, names: Sequence[str] = ("core", "scout"), *, seed: int = 0, cluster: str = CLUSTER
@@ -180,11 +180,11 @@ class Network:
         self.entropy = SeededEntropy("network", seed)
         self.steward = Signer(self.entropy.random_bytes(32))
         self.peers: dict[str, Context] = {}
-        self.encryption: dict[str, str] = {}  # by the key that signs
+        self.encryption: dict[str, str] = {}  # Encryption keys by signing key.
         self.roles: dict[str, tuple[str, ...]] = {}
-        self.linked: dict[str, str] = {}  # other clusters → the fingerprints of their roots
-        self.mailboxes: set[str] = set()  # members that are mailboxes of stewards
-        self.holders: dict[str, int] = {}  # how often a name was given to another holder
+        self.linked: dict[str, str] = {}  # Root fingerprints by linked cluster.
+        self.mailboxes: set[str] = set()  # Members that are stewards' mailboxes.
+        self.holders: dict[str, int] = {}  # How often each name has been reused.
         self.next_beat_ms = SIX_HOURS_MS
         self._create_network()
         for name in names:
@@ -193,10 +193,10 @@ class Network:
             self.sign_roster({name: {self.peers[name].signer.key: "active"} for name in names})
 
     def _create_network(self) -> None:
-        now = self.clock.wall_ms()
+        now_ms = self.clock.wall_ms()
         root = Root(
             version=1,
-            at=now,
+            at=now_ms,
             stewards=(Steward(name="kay", key=self.steward.key),),
             roles=tuple(Role(role=role, keys=(self.steward.key,)) for role in ROLES),
         )
@@ -209,8 +209,8 @@ class Network:
         )
         self.memory.write(layout.MARKER, self.marker)
         self.signing.place(self.root)
-        self.signing.sign(Charter(network=self.network, version=1, at=now))
-        self.signing.sign(Roster(network=self.network, cluster=self.cluster, version=1, at=now))
+        self.signing.sign(Charter(network=self.network, version=1, at=now_ms))
+        self.signing.sign(Roster(network=self.network, cluster=self.cluster, version=1, at=now_ms))
 
     def _make_signing(self, archive: Iterable[StewardDocument] = ()) -> MemorySigning:
         return MemorySigning(
@@ -229,23 +229,23 @@ class Network:
         )
 
     def copy(self, database: type[Database] = Database) -> Network:
-        """The same network at the same moment in a world of its own, in new processes."""
-        other: Network = object.__new__(Network)
-        other.__dict__.update(self.__dict__)
-        other.memory = copy.deepcopy(self.memory)
-        other.clock = copy.deepcopy(self.clock)
-        other.entropy = copy.deepcopy(self.entropy)
-        other.encryption = self.encryption.copy()
-        other.mailboxes = self.mailboxes.copy()
-        other.holders = self.holders.copy()
-        other.signing = other._make_signing(self.signing.archive)
-        other.peers = {
+        """Return an independent copy of the network, as if all its processes had restarted."""
+        clone: Network = object.__new__(Network)
+        clone.__dict__.update(self.__dict__)
+        clone.memory = copy.deepcopy(self.memory)
+        clone.clock = copy.deepcopy(self.clock)
+        clone.entropy = copy.deepcopy(self.entropy)
+        clone.encryption = self.encryption.copy()
+        clone.mailboxes = self.mailboxes.copy()
+        clone.holders = self.holders.copy()
+        clone.signing = clone._make_signing(self.signing.archive)
+        clone.peers = {
             name: Context(
                 identity=peer.identity,
                 home=homes.copy_home(peer.home, database),
-                share=other.memory,
+                share=clone.memory,
                 signer=peer.signer,
-                clock=other.clock,
+                clock=clone.clock,
                 entropy=copy.deepcopy(peer.entropy),
                 next_beat_ms=peer.next_beat_ms,
                 next_signer=peer.next_signer,
@@ -253,12 +253,12 @@ class Network:
             )
             for name, peer in self.peers.items()
         }
-        return other
+        return clone
 
-    # ------------------------------------------------------------------------------ membership
+    # Membership
 
     def add_peer(self, name: str) -> Context:
-        """A peer with its folders and its card on the share; not admitted yet."""
+        """Create a peer with its folders and card in the shared folder, without admitting it."""
         entropy = SeededEntropy(name, self.seed, len(self.peers), self.holders.get(name, 0))
         signer = Signer(entropy.random_bytes(32))
         home = homes.make_home(entropy.random_bytes, self.root, self.marker, self.clock.wall_ms())
@@ -288,19 +288,21 @@ class Network:
     def sign_roster(
         self, members: dict[str, dict[str, KeyState]], *, publish: bool = True
     ) -> StewardDocument:
-        """The next roster: names, and for each its keys and what they are."""
-        current = max(self.signing.list_documents("soma/roster/1"), key=lambda d: d.number)
-        listed = tuple(
+        """Sign the next roster from the key states of each member, and optionally publish it."""
+        current = max(
+            self.signing.list_documents("soma/roster/1"), key=lambda document: document.number
+        )
+        entries = tuple(
             Member(
                 name=name,
                 keys=tuple(
-                    MemberKey(key=key, state=how, encryption=self.encryption.get(key))
-                    for key, how in known.items()
+                    MemberKey(key=key, state=state, encryption=self.encryption.get(key))
+                    for key, state in key_states.items()
                 ),
                 roles=(STEWARD_ROLE,) if name in self.mailboxes else self.roles.get(name, ()),
                 reused=self.holders.get(name, 0),
             )
-            for name, known in sorted(members.items())
+            for name, key_states in sorted(members.items())
         )
         document = self.signing.sign_unpublished(
             Roster(
@@ -309,7 +311,7 @@ class Network:
                 version=current.number + 1,
                 prev=current.digest,
                 at=self.clock.wall_ms(),
-                members=listed,
+                members=entries,
                 linked=tuple(
                     LinkedCluster(cluster=cluster, root=root)
                     for cluster, root in self.linked.items()
@@ -322,7 +324,7 @@ class Network:
         return document
 
     def add_mailboxes(self, *names: str) -> None:
-        """These become members that are mailboxes of stewards."""
+        """Add and admit members that are stewards' mailboxes."""
         members = self.members()
         for name in names:
             members[name] = {self.add_peer(name).signer.key: "active"}
@@ -330,8 +332,10 @@ class Network:
         self.sign_roster(members)
 
     def sign_charter(self, *rules: Rule, budgets: tuple[Budget, ...] = ()) -> StewardDocument:
-        """The next charter of the network, with this policy."""
-        current = max(self.signing.list_documents("soma/charter/1"), key=lambda d: d.number)
+        """Sign and publish the next network charter with these policy rules and budgets."""
+        current = max(
+            self.signing.list_documents("soma/charter/1"), key=lambda document: document.number
+        )
         return self.signing.sign(
             Charter(
                 network=self.network,
@@ -344,13 +348,15 @@ class Network:
         )
 
     def members(self) -> dict[str, dict[str, KeyState]]:
-        """What the newest roster says, in the form that `roster` takes."""
-        body = max(self.signing.list_documents("soma/roster/1"), key=lambda d: d.number).body
+        """Return the key states of each member of the newest roster, for `sign_roster`."""
+        body = max(
+            self.signing.list_documents("soma/roster/1"), key=lambda document: document.number
+        ).body
         assert isinstance(body, Roster)
-        return {m.name: {key.key: key.state for key in m.keys} for m in body.members}
+        return {member.name: {key.key: key.state for key in member.keys} for member in body.members}
 
     def rekey(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
-        """Give a peer another key in a new epoch, and say so in the roster."""
+        """Give a peer a new key and a new epoch, and publish the updated roster."""
         peer = self.peers[name]
         members = self.members()
         signer = Signer(peer.entropy.random_bytes(32))
@@ -363,17 +369,19 @@ class Network:
         return self.sign_roster(members)
 
     def reuse_name(self, name: str) -> StewardDocument:
-        """Give a name to another holder: a new home and key, and `admit --reuse`."""
-        members = {known: keys for known, keys in self.members().items() if known != name}
-        old = self.members()[name]
+        """Give a name to a new holder with a new home and key, as `admit --reuse` does."""
+        members = {
+            other_name: keys for other_name, keys in self.members().items() if other_name != name
+        }
+        old_keys = self.members()[name]
         self.holders[name] = self.holders.get(name, 0) + 1
         peer = self.add_peer(name)
-        lost: dict[str, KeyState] = dict.fromkeys(old, "compromised")
-        members[name] = lost | {peer.signer.key: "active"}
+        compromised: dict[str, KeyState] = dict.fromkeys(old_keys, "compromised")
+        members[name] = compromised | {peer.signer.key: "active"}
         return self.sign_roster(members)
 
     def admit_next_key(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
-        """A peer has asked for another key, and a steward has admitted it."""
+        """Create a peer's next key and admit it, without making the peer switch to it."""
         peer = self.peers[name]
         members = self.members()
         peer.next_signer = Signer(peer.entropy.random_bytes(32))
@@ -384,54 +392,73 @@ class Network:
         return self.sign_roster(members)
 
     def repair(self, name: str) -> int:
-        """What `repair.repair` does to a sound home; how many items wait again."""
+        """Start a new epoch as `peer repair` does, and return the number of requeued items."""
         peer = self.peers[name]
-        lives = load_epoch_history(self.memory, peer.identity)
-        return start_new_epoch(peer.home, lives, peer.clock, peer.entropy)[1]
+        history = load_epoch_history(self.memory, peer.identity)
+        return start_new_epoch(peer.home, history, peer.clock, peer.entropy)[1]
 
-    # ------------------------------------------------------------------------------ doing
+    # Actions
 
     def tick(self, name: str, *faults: Fault) -> TickReport:
-        """One tick; faults happen to this one only."""
+        """Run one tick of a peer, injecting the faults into this tick only."""
         with self.inject_faults(name, *faults):
             return run_tick(self.peers[name])
 
     def tick_on_current_share(self, name: str) -> TickReport:
-        """One tick over whatever share the peer has at the moment."""
+        """Run one tick with the shared folder object that the peer currently has."""
         return run_tick(self.peers[name])
 
     def tick_on_share(self, name: str, share: Share) -> TickReport:
-        """One tick over another share, for instance another drive at the same path."""
+        """Run one tick with another shared folder, as if a different drive were mounted."""
         peer = self.peers[name]
-        before = peer.share
+        original = peer.share
         peer.share = share
         peer.last_polled_ms.clear()
         try:
             return run_tick(peer)
         finally:
-            peer.share = before
+            peer.share = original
 
     def send(
-        self, author: str, to: str | Sequence[str], content: str | Body, *faults: Fault, **more: Any
+        self,
+        author: str,
+        to: str | Sequence[str],
+        content: str | Body,
+        *faults: Fault,
+        **options: Any,
     ) -> Sent:
-        """Send a note, or a body; faults happen to this call only."""
+        """Send a note or an item body from one peer.
+
+        Args:
+            author: The sender's name.
+            to: One or more recipients, or `all`.
+            content: A body, or the text of a note.
+            *faults: Faults to inject into this call only.
+            **options: Passed to `send_items`.
+        """
         body = Note(text=content) if isinstance(content, str) else content
         with self.inject_faults(author, *faults):
             return send_items(
-                self.peers[author], [to] if isinstance(to, str) else to, [body], **more
+                self.peers[author], [to] if isinstance(to, str) else to, [body], **options
             )
 
     def send_on_current_share(
         self, author: str, to: str | Sequence[str], content: str | Body
     ) -> Sent:
-        """The same over whatever share the peer has at the moment."""
+        """Like `send`, but with the shared folder object that the peer currently has."""
         body = Note(text=content) if isinstance(content, str) else content
         return send_items(self.peers[author], [to] if isinstance(to, str) else to, [body])
 
     def run_rounds(
         self, times: int = 1, *, hours: float = 6, only: Iterable[str] = ()
     ) -> list[TickReport]:
-        """Time goes by and everybody ticks, in the order of names, `times` times."""
+        """Advance the clock and tick the peers, repeatedly.
+
+        Args:
+            times: The number of rounds.
+            hours: The time that passes before each round.
+            only: The peers to tick. Defaults to all of them, in alphabetical order.
+        """
         reports = []
         for _ in range(times):
             self.clock.advance(round(hours * HOUR_MS))
@@ -440,47 +467,47 @@ class Network:
 
     @contextmanager
     def inject_faults(self, name: str, *faults: Fault) -> Iterator[FaultyShare]:
-        """The peer sees the share through these faults, and its calls are counted from zero."""
+        """Wrap a peer's shared folder so that it injects these faults and records its calls."""
         peer = self.peers[name]
-        before = peer.share
+        original = peer.share
         share = FaultyShare(self.memory, faults)
         peer.share = share
         try:
             yield share
         finally:
-            peer.share = before
+            peer.share = original
 
     def record_calls(self, name: str, action: Callable[[], object]) -> list[tuple[str, str]]:
-        """The calls of the share that an action of a peer makes, (operation, path)."""
+        """Return the (operation, path) of each shared folder call that a peer makes in `action`."""
         with self.inject_faults(name) as share:
             action()
         return [(call.op, call.path) for call in share.calls]
 
     def record_round_writes(self, names: Iterable[str] = ()) -> list[tuple[str, str]]:
-        """What a round of ticks writes to the share, heartbeats and canaries left out."""
-        found: list[tuple[str, str]] = []
+        """Run one round and return its writes, excluding heartbeats and write probes."""
+        writes: list[tuple[str, str]] = []
         self.clock.advance(SIX_HOURS_MS)
         for name in names or sorted(self.peers):
             with self.inject_faults(name) as share:
                 run_tick(self.peers[name])
-            found += [
+            writes += [
                 (op, path)
                 for op, path in share.calls
                 if op in WRITE_OPERATIONS and not path.endswith(("/heartbeat.json", "/canary"))
             ]
-        return found
+        return writes
 
     def resume_all(self) -> None:
-        """Lift every halt, if there is one."""
+        """Lift all halts, if there are any."""
         with suppress(NotFoundError):
             sign_resume(self.signing, "*")
 
     def run_until_idle(self, max_rounds: int = 8) -> bool:
-        """Rounds of everybody until nothing is written but heartbeats; False: that never comes."""
+        """Run rounds until only heartbeats are written; return False if that never happens."""
         return any(self.record_round_writes() == [] for _ in range(max_rounds))
 
     def restart(self, name: str, home: Home | None = None) -> Context:
-        """A new process over the same home, or over another one (a restored backup)."""
+        """Simulate a process restart, optionally with another home such as a restored backup."""
         old = self.peers[name]
         self.peers[name] = Context(
             identity=old.identity,
@@ -496,88 +523,91 @@ class Network:
         return self.peers[name]
 
     def record_state_if_new(self, seen: set[bytes]) -> bool:
-        """Whether processes that begin now find other files or homes than those in `seen`.
+        """Add a hash of all files and homes to `seen`, and return whether it is new.
 
-        Who dies before a call that only reads leaves the same as who died one call earlier.
+        Crash tests use this to skip crash points that leave the same state as an earlier one.
         """
-        found = hashlib.sha256(repr(self.memory.get_folder_nodes("")).encode())
+        digest = hashlib.sha256(repr(self.memory.get_folder_nodes("")).encode())
         for _, peer in sorted(self.peers.items()):
-            found.update(homes.serialize_database(peer))
-        before = len(seen)
-        seen.add(found.digest())
-        return len(seen) > before
+            digest.update(homes.serialize_database(peer))
+        count = len(seen)
+        seen.add(digest.digest())
+        return len(seen) > count
 
     def backup(self, name: str) -> Home:
-        """A copy of a home."""
+        """Return a copy of a peer's home."""
         return homes.copy_home(self.peers[name].home)
 
-    # ------------------------------------------------------------------------------ looking
+    # Inspection
 
     def messages(self, name: str) -> list[StoredMessage]:
-        """Everything that came to a peer and that a person would see."""
+        """Return the stored messages in a peer's inbox."""
         return homes.list_inbox(self.peers[name])
 
     def processed(self, name: str) -> list[str]:
-        """What others wrote and this peer processed, messages and published items, sorted."""
+        """Return `author: text` for each received item that a peer has processed, sorted."""
         return homes.list_processed_texts(self.peers[name])
 
     def notice_keys(self, name: str) -> list[str]:
-        """The keys of what a person should know."""
-        return [concern.key for concern in homes.list_notices(self.peers[name])]
+        """Return the keys of a peer's open notices."""
+        return [notice.key for notice in homes.list_notices(self.peers[name])]
 
     def quarantined(self, name: str) -> list[tuple[str, str]]:
-        """(rule, path) of everything in a peer's quarantine, oldest first."""
-        return [(c.rule, c.file) for c in homes.list_quarantined(self.peers[name])]
+        """Return the (rule, path) of each entry in a peer's quarantine, oldest first."""
+        return [(entry.rule, entry.file) for entry in homes.list_quarantined(self.peers[name])]
 
     def quarantine_rules(self, name: str) -> set[str]:
-        """The rules in a peer's quarantine."""
+        """Return the ids of the rules that the entries in a peer's quarantine broke."""
         return {rule for rule, _ in self.quarantined(name)}
 
     def neighbour_states(self, name: str) -> dict[str, str]:
-        """The state of every neighbour, as the last tick judged."""
-        return {n: row.state for n, row in homes.get_neighbours(self.peers[name]).items()}
+        """Return each neighbour's liveness state as of a peer's last tick."""
+        return {
+            neighbour: row.state
+            for neighbour, row in homes.get_neighbours(self.peers[name]).items()
+        }
 
     def list_files(self, folder: str = "") -> list[str]:
-        """Every path below a folder of the share where no folder stands, ascending."""
-        found: list[str] = []
-        left = [(folder, self.memory.get_folder_nodes(folder))]
-        for where, nodes in left:
+        """Return the sorted paths of all files below a folder of the shared folder."""
+        paths: list[str] = []
+        queue = [(folder, self.memory.get_folder_nodes(folder))]
+        for parent, nodes in queue:
             for name, node in nodes.items():
-                path = f"{where}/{name}" if where else name
+                path = f"{parent}/{name}" if parent else name
                 if isinstance(node, dict):
-                    left.append((path, node))
+                    queue.append((path, node))
                 else:
-                    found.append(path)
-        return sorted(found)
+                    paths.append(path)
+        return sorted(paths)
 
     def read_file(self, path: str) -> bytes:
-        """The bytes of a file."""
+        """Return the content of a file in the shared folder."""
         return self.memory.read(path, 1 << 30)
 
     def count_open_pages(self, author: str, to: str) -> int:
-        """How many pages to a reader no receipt covers."""
+        """Count the pages from an author to a recipient that no receipt has acknowledged."""
         peer = self.peers[author]
         return homes.count_open_pages(peer, peer.full_address(to))
 
     def count_queued_items(self, author: str, to: str) -> int:
-        """How many items for a reader are in no page yet."""
+        """Count the items from an author to a recipient that are not in a page yet."""
         peer = self.peers[author]
         return homes.count_waiting(peer, ALL if to == ALL else peer.full_address(to))
 
     def read_receipt(self, recipient: str, author: str) -> dict[str, Any]:
-        """The signed part of a receipt on the share."""
+        """Return the signed fields of a receipt in the shared folder."""
         data = self.read_file(layout.receipt_path(recipient, self.cluster, author))
         signed: dict[str, Any] = canonical.decode(data)["signed"]
         return signed
 
     def read_heartbeat(self, name: str) -> dict[str, Any]:
-        """The signed part of a heartbeat on the share."""
+        """Return the signed fields of a peer's heartbeat in the shared folder."""
         signed: dict[str, Any] = canonical.decode(self.read_file(layout.heartbeat_path(name)))[
             "signed"
         ]
         return signed
 
-    # ------------------------------------------------------------------------------ forging
+    # Forgery
 
     def forge_page(
         self,
@@ -589,10 +619,23 @@ class Network:
         signer: Signer | None = None,
         **header: Any,
     ) -> tuple[PageName, bytes, str]:
-        """(name, bytes, digest) of a page signed as told, whatever its author's home says."""
+        """Sign an arbitrary page without recording it in the author's home.
+
+        Args:
+            author: The author's name.
+            to: The recipient's name, or `all`.
+            texts: Encoded items, or the texts of notes.
+            signer: The signing key. Defaults to the author's.
+            **header: Header fields to override.
+
+        Returns:
+            The page's name, bytes and digest.
+        """
         peer = self.peers[author]
         signer = signer or peer.signer
-        items = [t if isinstance(t, bytes) else self.forge_item(author, t) for t in texts]
+        items = [
+            text if isinstance(text, bytes) else self.forge_item(author, text) for text in texts
+        ]
         values = {
             "network": self.network,
             "author": peer.address,
@@ -607,13 +650,13 @@ class Network:
         return PageName(author, values["epoch"][:8], values["seq"]), data, digest
 
     def put_in_inbox(self, owner: str, name: PageName, data: bytes) -> str:
-        """Put a file into an inbox; its path."""
+        """Write a page file into the inbox of `owner` and return its path."""
         path = f"{layout.inbox_folder(owner)}/{layout.inbox_file_name(name)}"
         self.memory.write(path, data)
         return path
 
     def forge_item(self, author: str, content: str | Body, /, **head: Any) -> bytes:
-        """The bytes of an item, by default a note."""
+        """Encode an item without storing it. A string becomes a note; `head` overrides fields."""
         body = Note(text=content) if isinstance(content, str) else content
         values = {
             "author": f"{author}@{self.cluster}",
@@ -627,7 +670,7 @@ class Network:
 
 @contextmanager
 def count_handler_calls() -> Iterator[Counter[tuple[str, str]]]:
-    """How often a handler saw each item of whatever kind: (address of the reader, item) → times."""
+    """Count the handler calls for each (recipient address, item id) inside a `with` block."""
     seen: Counter[tuple[str, str]] = Counter()
 
     def wrap(handler: routing.Handler | None) -> routing.Handler:
@@ -637,48 +680,45 @@ def count_handler_calls() -> Iterator[Counter[tuple[str, str]]]:
 
         return counted
 
-    before = dict(routing.HANDLERS)
-    # What newcomers and mentors write by themselves is held to its own tests.
+    original_handlers = dict(routing.HANDLERS)
+    # Automatic mentoring messages have their own tests.
     counted = BODY_TYPES_BY_KIND.keys() - {"mentoring"}
-    routing.HANDLERS.update({kind: wrap(before.get(kind)) for kind in sorted(counted)})
+    routing.HANDLERS.update({kind: wrap(original_handlers.get(kind)) for kind in sorted(counted)})
     try:
         yield seen
     finally:
         routing.HANDLERS.clear()
-        routing.HANDLERS.update(before)
+        routing.HANDLERS.update(original_handlers)
 
 
 def make_insight(text: str, *topics: str) -> Insight:
-    """A piece of knowledge."""
+    """Build an insight with confidence 0.9, on the topic `metal` unless others are given."""
     return Insight(text=text, topics=topics or ("metal",), confidence=900)
 
 
 def get_document_path(document: StewardDocument) -> str:
-    """Where a steward document stands on the share."""
+    """Return the path of a steward document in the shared folder."""
     return layout.document_path(document.type, document.number, document.digest)
 
 
 def deny_access(path: str, op: str | None = None) -> Fault:
-    """Whoever asks has no permission there, for ever."""
+    """Return a fault that permanently denies access to a path."""
     return Fault(name="denied", op=op, path=path, times=-1)
 
 
 def hide_path(path: str) -> Fault:
-    """Whoever asks does not see this path, for ever."""
+    """Return a fault that permanently hides a path."""
     return Fault(name="hidden", path=path, times=-1)
 
 
 def fail_always(name: str, op: str | None = None, path: str | None = None) -> Fault:
-    """A fault that happens to every matching call."""
+    """Return a fault of the given type that affects every call matching `op` and `path`."""
     return Fault(name=name, op=op, path=path, times=-1)
-
-
-# ---------------------------------------------------------------------------------- a real folder
 
 
 @dataclass(slots=True)
 class FolderNetwork:
-    """The same in a real folder, made by the code that people run; homes are real databases."""
+    """A network with real databases and a real shared folder, created by the production code."""
 
     base: Path
     names: Sequence[str] = ("core", "scout")
@@ -687,8 +727,8 @@ class FolderNetwork:
 
     def __post_init__(self) -> None:
         if not self.names:
-            chance = SeededEntropy("founder")
-            create_network(self.home, self.share, CLUSTER, "kay", None, self.clock, chance)
+            entropy = SeededEntropy("founder")
+            create_network(self.home, self.share, CLUSTER, "kay", None, self.clock, entropy)
             return
         template = _build_template_folder(tuple(self.names))
         shutil.copytree(template, self.base, dirs_exist_ok=True)
@@ -699,16 +739,16 @@ class FolderNetwork:
 
     @property
     def home(self) -> str:
-        """PEER_HOME of everybody."""
+        """The `PEER_HOME` that all peers share."""
         return str(self.base / "home")
 
     @property
     def share(self) -> str:
-        """The folder that they share."""
+        """The path of the shared folder."""
         return str(self.base / "share")
 
     def signing(self) -> SigningSession:
-        """The steward at work."""
+        """Open a signing session for the steward."""
         folder, identity = select_identity(self.home, "stewards", None, None)
         return SigningSession(
             home=self.home,
@@ -721,7 +761,7 @@ class FolderNetwork:
         )
 
     def open(self, name: str) -> Context:
-        """The peer as a new process would open it."""
+        """Open or reopen a peer, as a new process would."""
         folder, identity = select_identity(self.home, "peers", name, None)
         if name in self.peers:
             self.peers[name].home.close()
@@ -729,22 +769,22 @@ class FolderNetwork:
         return self.peers[name]
 
     def folder(self, name: str) -> str:
-        """The directory of an identity in the home."""
+        """Return the directory of a peer's identity."""
         return select_identity(self.home, "peers", name, None)[0]
 
     def tick(self, name: str) -> TickReport:
-        """One tick of an open peer."""
+        """Run one tick of an open peer."""
         return run_tick(self.peers[name])
 
     def run_rounds(self, times: int = 1) -> None:
-        """Everybody ticks."""
+        """Advance the clock by six hours and tick every peer, `times` times."""
         for _ in range(times):
             self.clock.advance(SIX_HOURS_MS)
             for name in self.names:
                 self.tick(name)
 
     def close(self) -> None:
-        """Let go of every home."""
+        """Close all homes."""
         for peer in self.peers.values():
             peer.home.close()
         self.peers.clear()
@@ -752,24 +792,24 @@ class FolderNetwork:
 
 @lru_cache
 def _build_template_folder(names: tuple[str, ...]) -> Path:
-    """Such a network in a folder of its own, made once in this process, and copied ever since."""
+    """Create a network folder once per process, for tests to copy."""
     base = Path(tempfile.mkdtemp(prefix="network-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
     network = FolderNetwork(base, ())
     for name in names:
         join_network(network.home, network.share, name, None, network.clock, SeededEntropy(name))
     for name in names:
-        admit_peer(network.signing(), name, None, reuse=False, confirm=lambda shown: False)
+        admit_peer(network.signing(), name, None, reuse=False, confirm=lambda summary: False)
     return base
 
 
 def send_note(peer: Context, to: str, text: str) -> Sent:
-    """Write a note from a peer of whatever network."""
+    """Send a note with this text from any open peer to the recipient `to`."""
     return send_items(peer, [to], [Note(text=text)])
 
 
 def open_folder_peer(base: Path, name: str) -> Context:
-    """A peer of a `FolderNetwork` at `base`, as another process opens it; the clock is true."""
+    """Open a peer of the `FolderNetwork` at `base` with the real clock, like a new process."""
     return open_peer(*select_identity(str(base / "home"), "peers", name, None))
 
 
@@ -781,7 +821,7 @@ def _build_template_network(names: tuple[str, ...], seed: int) -> Network:
 
 
 def make_network(*names: str, seed: int = 0) -> Network:
-    """A network whose peers have seen each other, by default `core` and `scout`."""
+    """Return a network whose peers have exchanged heartbeats; by default `core` and `scout`."""
     return _build_template_network(names or ("core", "scout"), seed).copy()
 
 
@@ -798,14 +838,14 @@ __all__ = [
     "count_handler_calls",
     "deny_access",
     "fail_always",
-    "sign_halt",
+    "get_document_path",
     "hide_path",
     "make_insight",
+    "make_network",
     "open_folder_peer",
-    "get_document_path",
-    "sign_resume",
+    "run_tick",
     "send_items",
     "send_note",
-    "make_network",
-    "run_tick",
+    "sign_halt",
+    "sign_resume",
 ]

@@ -1,4 +1,4 @@
-"""One tick: what it checks first, and what it does not do where something is wrong."""
+"""Tests for the checks at the start of a tick and for its behaviour when the drive fails."""
 
 from __future__ import annotations
 
@@ -15,29 +15,32 @@ from tests.support.network import FolderNetwork, fail_always, make_network
 
 
 @pytest.mark.parametrize("marker", [b"", b"{}", b"\xff", b'{"cluster":"lab.eu","root":{}}', None])
-def test_the_marker_comes_first(marker: bytes | None) -> None:
-    """TICK-4: garbage there is exit 5; nothing else is read, and nothing is written."""
+def test_tick_with_corrupt_network_marker_fails_before_any_other_access(
+    marker: bytes | None,
+) -> None:
+    """TICK-4."""
     network = make_network()
     network.send("core", "scout", "one")
-    network.memory.write(
-        layout.MARKER, marker
-    ) if marker is not None else network.memory.put_special(layout.MARKER)
-    with network.inject_faults("scout") as share, pytest.raises(ShareError) as caught:
+    if marker is None:
+        network.memory.put_special(layout.MARKER)
+    else:
+        network.memory.write(layout.MARKER, marker)
+    with network.inject_faults("scout") as share, pytest.raises(ShareError) as raised:
         network.tick_on_current_share("scout")
-    assert caught.value.exit_code == 5
+    assert raised.value.exit_code == 5
     assert [call.path for call in share.calls] == [layout.MARKER]
     assert network.messages("scout") == []
 
 
-def test_a_folder_without_a_marker_is_a_wrong_one_and_never_an_empty_inbox() -> None:
-    """TICK-4, LAYOUT-12: unless it shows what only this network has."""
+def test_folder_without_marker_is_rejected_unless_other_files_identify_the_network() -> None:
+    """TICK-4, LAYOUT-12."""
     network = make_network()
-    shown = [
+    identifying = [
         layout.heartbeat_path("scout"),
-        *(p for p in network.list_files("charter") if ".root." in p),
+        *(path for path in network.list_files("charter") if ".root." in path),
     ]
-    before = {path: network.read_file(path) for path in shown}
-    for path in (layout.MARKER, *shown):
+    before = {path: network.read_file(path) for path in identifying}
+    for path in (layout.MARKER, *identifying):
         network.memory.remove(path)
     with pytest.raises(WrongShareError):
         network.tick("scout")
@@ -48,12 +51,9 @@ def test_a_folder_without_a_marker_is_a_wrong_one_and_never_an_empty_inbox() -> 
     assert network.processed("scout") == ["core: one"]
 
 
-@pytest.mark.parametrize("how", ["damaged", "stale", "missing", "lost"])
-def test_a_canary_that_comes_back_wrong_ends_the_tick(how: str) -> None:
-    """TICK-5.
-
-    The drive does not do what it says: exit 5, nothing processed, nobody declared dead.
-    """
+@pytest.mark.parametrize("failure", ["damaged", "stale", "missing", "lost"])
+def test_failed_write_probe_aborts_tick_before_processing_or_liveness_checks(failure: str) -> None:
+    """TICK-5."""
     network = make_network()
     network.send("core", "scout", "one")
     fault = {
@@ -61,27 +61,27 @@ def test_a_canary_that_comes_back_wrong_ends_the_tick(how: str) -> None:
         "stale": Fault(name="damaged", path="peers/scout/canary"),
         "missing": Fault(name="missing", op="read", path="peers/scout/canary"),
         "lost": Fault(name="lost", op="place", path="peers/scout/canary"),
-    }[how]
+    }[failure]
     network.clock.advance(100 * 3_600_000)
-    with pytest.raises(ShareError) as caught:
+    with pytest.raises(ShareError) as raised:
         network.tick("scout", fault)
-    assert caught.value.exit_code == 5
+    assert raised.value.exit_code == 5
     assert network.processed("scout") == []
     assert network.neighbour_states("scout")["core"] != "dead"
     network.run_rounds(1)
     assert network.processed("scout") == ["core: one"]
 
 
-def test_the_canary_leaves_nothing_behind() -> None:
-    """TICK-5: written, read back, removed."""
+def test_write_probe_file_is_written_read_and_removed() -> None:
+    """TICK-5."""
     network = make_network()
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     assert [op for op, path in calls if path.endswith("canary")] == ["place", "read", "remove"]
     assert "peers/scout/canary" not in network.list_files()
 
 
-def test_a_read_only_share_is_said_and_nothing_is_lost() -> None:
-    """TICK-5: remounted read-only: exit 5, and all is done when it can be written again."""
+def test_tick_on_read_only_folder_fails_and_loses_no_message() -> None:
+    """TICK-5."""
     network = make_network()
     network.send("core", "scout", "one")
     for op in ("place", "remove", "make_folder"):
@@ -91,8 +91,8 @@ def test_a_read_only_share_is_said_and_nothing_is_lost() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_an_idle_tick_costs_the_same_after_a_long_life() -> None:
-    """SEND-3, TICK-4: no call of the share is made for what is over and done with."""
+def test_idle_tick_makes_same_folder_calls_after_long_message_history() -> None:
+    """SEND-3, TICK-4."""
     network = make_network("core", "scout")
     young = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     for number in range(40):
@@ -104,18 +104,15 @@ def test_an_idle_tick_costs_the_same_after_a_long_life() -> None:
     assert [op for op, _ in old] == [op for op, _ in young]
 
 
-def test_an_unavailable_share_is_exit_5_at_every_call() -> None:
-    """TICK-4.
-
-    Gone in the middle of a tick: said at once, or a problem of the report; never lost.
-    """
+def test_outage_at_any_point_of_a_tick_loses_no_message() -> None:
+    """TICK-4."""
     network = make_network()
     network.send("core", "scout", "one")
     calls = network.copy().record_calls("scout", lambda: None)
     assert calls == []
-    for at in range(1, 30):
+    for call_index in range(1, 30):
         trial = network.copy()
-        fault = Fault(name="unavailable", at=at, times=-1)
+        fault = Fault(name="unavailable", at=call_index, times=-1)
         try:
             trial.tick("scout", fault)
         except ShareUnavailableError as error:
@@ -125,15 +122,15 @@ def test_an_unavailable_share_is_exit_5_at_every_call() -> None:
         assert trial.count_open_pages("core", "scout") == 0
 
 
-def test_a_tick_waits_for_who_only_looks_for_mail(
+def test_tick_waits_for_brief_inbox_lock_but_not_for_another_tick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TICK-8: else the next one comes hours later; for another tick it does not wait (TICK-1)."""
+    """Otherwise the next tick would not run until hours later (TICK-8, TICK-1)."""
     network = FolderNetwork(tmp_path)
     folder = network.peers["core"].folder
     with lock.try_acquire(folder):
         assert network.tick("core").state == "busy"
-    with ExitStack() as looking:
-        assert looking.enter_context(lock.try_acquire_briefly(folder))
-        monkeypatch.setattr(lock, "pause", lambda ms: looking.close())
+    with ExitStack() as inbox_lock:
+        assert inbox_lock.enter_context(lock.try_acquire_briefly(folder))
+        monkeypatch.setattr(lock, "sleep_ms", lambda ms: inbox_lock.close())
         assert network.tick("core").state == "idle"

@@ -1,4 +1,4 @@
-"""Neither home nor share grows with history, and nothing is lost or done twice because of that."""
+"""Tests that retention bounds the home and the shared folder without losing or repeating items."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from peer.core import settings_editor
 from peer.mail.mailbox import Mailbox
 from peer.mail.trace import trace_message
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import queue, submit
+from peer.tasks.paths import get_task_dir
 from peer.tick import retention
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -32,49 +33,50 @@ from tests.support.network import (
 )
 
 HOURS = 24.0
-_ME = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
+_GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 
 
-def live(network: Network, days: int, *only: str) -> None:
-    """So many days go by; everybody (or only these) ticks once a day."""
+def run_days(network: Network, days: int, *only: str) -> None:
+    """Run one tick a day for all peers, or for the named ones only."""
     network.run_rounds(days, hours=HOURS, only=only)
 
 
-def feed(network: Network, name: str) -> list[int]:
-    """The positions of the pages in a feed on the share."""
+def list_feed_seqs(network: Network, name: str) -> list[int]:
+    """Return the sequence numbers of a peer's feed pages in the shared folder."""
     files = network.list_files(layout.feed_folder(name))
     return sorted(int(path.split(".")[-2]) for path in files)
 
 
-def test_a_feed_keeps_ninety_days_and_says_where_it_begins() -> None:
-    """AGE-2, AGE-3: whoever reads it then."""
+def test_feed_pages_are_removed_after_ninety_days_except_the_newest() -> None:
+    """AGE-2, AGE-3."""
     network = make_network()
     network.send("core", "all", make_insight("old"))
-    live(network, 40)
+    run_days(network, 40)
     network.send("core", "all", make_insight("younger"))
-    live(network, 45)
-    assert feed(network, "core") == [1, 2]
-    live(network, 8)
-    assert feed(network, "core") == [2]
+    run_days(network, 45)
+    assert list_feed_seqs(network, "core") == [1, 2]
+    run_days(network, 8)
+    assert list_feed_seqs(network, "core") == [2]
     assert network.read_heartbeat("core")["feed"]["floor"] == 2
-    live(network, 100)
-    assert feed(network, "core") == [2], "the newest page stays, however old it is"
+    run_days(network, 100)
+    assert list_feed_seqs(network, "core") == [2], "the newest page stays, however old it is"
     assert network.processed("scout") == ["core: old", "core: younger"]
 
 
-def test_a_feed_keeps_its_newest_thousand_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    """AGE-2: at once, not only once a day."""
-    monkeypatch.setattr(retention, "feed_pages_max", 20)
+def test_feed_over_page_limit_is_pruned_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
+    """AGE-2."""
+    monkeypatch.setattr(retention, "MAX_FEED_PAGES", 20)
     network = make_network()
     for number in range(60):
         network.send("core", "all", make_insight(f"news {number}"))
     network.run_rounds(2)
-    assert feed(network, "core") == list(range(41, 61))
-    assert len(network.processed("scout")) in (20, 60)  # whoever ticks first
+    assert list_feed_seqs(network, "core") == list(range(41, 61))
+    # The count depends on which peer ticks first.
+    assert len(network.processed("scout")) in (20, 60)
 
 
-def test_what_a_lost_life_published_goes_after_ninety_days() -> None:
-    """AGE-2, SEND-11: whoever restores a backup does not offer it for ever."""
+def test_feed_pages_of_lost_epoch_are_removed_after_ninety_days() -> None:
+    """AGE-2, SEND-11."""
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
     for number in range(3):
@@ -83,23 +85,23 @@ def test_what_a_lost_life_published_goes_after_ninety_days() -> None:
     network.restart("core", backup)
     network.repair("core")
     network.send("core", "all", make_insight("since"))
-    live(network, 85, "core", "smith")
+    run_days(network, 85, "core", "smith")
     assert len(network.list_files(layout.feed_folder("core"))) == 4
-    live(network, 10, "core", "smith")
-    (left,) = network.list_files(layout.feed_folder("core"))
-    assert "since" in network.read_file(left).decode()
+    run_days(network, 10, "core", "smith")
+    (remaining,) = network.list_files(layout.feed_folder("core"))
+    assert "since" in network.read_file(remaining).decode()
     assert homes.list_key_suffixes(network.peers["core"], "kept:") == []
-    live(network, 2)
+    run_days(network, 2)
     assert "core: since" in network.processed("scout")
     network.send("core", "all", make_insight("goes on"))
-    live(network, 2)
+    run_days(network, 2)
     assert "core: goes on" in network.processed("scout")
     assert network.record_round_writes() == []
 
 
-def test_of_what_a_lost_life_published_the_newest_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    """AGE-2: not without bound."""
-    monkeypatch.setattr(retention, "feed_pages_max", 20)
+def test_feed_pages_of_lost_epoch_are_capped_at_page_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """AGE-2."""
+    monkeypatch.setattr(retention, "MAX_FEED_PAGES", 20)
     network = make_network()
     backup = network.backup("core")
     for number in range(24):
@@ -108,31 +110,31 @@ def test_of_what_a_lost_life_published_the_newest_stays(monkeypatch: pytest.Monk
     network.restart("core", backup)
     network.repair("core")
     network.send("core", "all", make_insight("since"))
-    live(network, 3)
-    assert feed(network, "core") == [1, *range(5, 25)]
+    run_days(network, 3)
+    assert list_feed_seqs(network, "core") == [1, *range(5, 25)]
     assert len(network.processed("scout")) >= 21
 
 
-def test_who_comes_late_does_not_wait_for_what_is_gone() -> None:
-    """AGE-3, STREAM-4: the floor in a heartbeat is one."""
+def test_late_reader_skips_pruned_feed_pages() -> None:
+    """AGE-3, STREAM-4."""
     network = make_network()
     for _ in range(4):
         network.send("core", "all", make_insight("gone"))
     network.tick("core")
-    live(network, 95, "core")
+    run_days(network, 95, "core")
     network.send("core", "all", make_insight("there"))
-    live(network, 2)
+    run_days(network, 2)
     assert "core: there" in network.processed("scout")
     assert network.record_round_writes() == []
 
 
-def test_a_message_is_offered_for_thirty_days() -> None:
-    """AGE-4: then it leaves the inbox, its writer is told, and later ones are received."""
+def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arrive() -> None:
+    """AGE-4."""
     network = make_network("core", "scout", "smith")
     sent = network.send("core", "scout", "too late")
-    live(network, 29, "core", "smith")
+    run_days(network, 29, "core", "smith")
     assert network.list_files("peers/scout/inbox") != []
-    live(network, 3, "core", "smith")
+    run_days(network, 3, "core", "smith")
     assert network.list_files("peers/scout/inbox") == []
     assert "expired:scout@lab.eu" in network.notice_keys("core")
     core = network.peers["core"]
@@ -145,56 +147,58 @@ def test_a_message_is_offered_for_thirty_days() -> None:
     assert network.record_round_writes() == []
 
 
-def test_messages_that_wait_in_the_home_expire_too() -> None:
-    """AGE-4: those beyond the window were never on the share."""
+def test_messages_queued_beyond_send_window_expire_after_thirty_days() -> None:
+    """AGE-4."""
     network = make_network("core", "scout", "smith")
     for number in range(40):
         network.send("core", "scout", f"message {number}")
-    live(network, 32, "core", "smith")
+    run_days(network, 32, "core", "smith")
     assert network.count_queued_items("core", "scout") == 0
-    states = [one.state for one in homes.list_written(network.peers["core"])]
+    states = [item.state for item in homes.list_written(network.peers["core"])]
     assert states.count("expired") == 40
-    (said,) = network.list_files("peers/scout/inbox")
-    assert json.loads(network.read_file(said))["signed"]["floor"] == 41, "and this page is young"
-    live(network, 31, "core", "smith")
+    (path,) = network.list_files("peers/scout/inbox")
+    assert json.loads(network.read_file(path))["signed"]["floor"] == 41, (
+        "a new page announces the floor"
+    )
+    run_days(network, 31, "core", "smith")
     assert network.count_open_pages("core", "scout") == 0
     assert network.list_files("peers/scout/inbox") == []
 
 
-def test_what_follows_a_message_that_expired_is_processed() -> None:
-    """AGE-5: its reader holds it above a hole; an empty page says that nobody fills that."""
+def test_message_blocked_behind_lost_page_is_processed_once_that_page_expires() -> None:
+    """An empty page tells the recipient that the gap will never be filled (AGE-5)."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "lost on the way")
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
-    live(network, 27, "core", "smith")
+    run_days(network, 27, "core", "smith")
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
     network.send("core", "scout", "arrived")
     network.tick("scout")
     assert network.processed("scout") == []
-    live(network, 6, "core", "smith")
+    run_days(network, 6, "core", "smith")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: arrived"]
     assert network.count_open_pages("core", "scout") == 0
     assert network.record_round_writes() == []
 
 
-def test_what_was_received_before_does_not_hold_back_what_follows() -> None:
-    """AGE-5, AGE-6: pages that are kept for a reader who loses his home stand below the hole."""
+def test_retained_acknowledged_pages_do_not_stop_recipient_from_skipping_expired_gap() -> None:
+    """AGE-5, AGE-6."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "received")
     network.run_rounds(2)
     network.send("core", "scout", "lost on the way")
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
-    live(network, 27, "core", "smith")
+    run_days(network, 27, "core", "smith")
     for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
     network.send("core", "scout", "arrived")
     network.tick("scout")
     assert network.processed("scout") == ["core: received"]
-    live(network, 6, "core", "smith")
+    run_days(network, 6, "core", "smith")
     network.run_rounds(3)
     assert network.processed("scout") == ["core: arrived", "core: received"]
     assert network.count_open_pages("core", "scout") == 0
@@ -202,14 +206,14 @@ def test_what_was_received_before_does_not_hold_back_what_follows() -> None:
 
 
 @pytest.mark.parametrize("reboot", [False, True])
-def test_a_wrong_clock_makes_nothing_old(reboot: bool) -> None:
-    """AGE-1: age is what this home has lived; a jump of ten years is a week at most."""
+def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
+    """A jump of ten years adds at most a week to the home's age (AGE-1)."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "waits")
     network.send("core", "all", make_insight("stays"))
     network.run_rounds(1, only=["core", "smith"])
     core = network.peers["core"]
-    done = queue.add_task(core, "echo what was done")
+    task = submit.add_task(core, "echo what was done")
     assert run_slot(core, 0, make_task_runner(0)) == 1
     if reboot:
         network.clock.reboot()
@@ -217,72 +221,72 @@ def test_a_wrong_clock_makes_nothing_old(reboot: bool) -> None:
     for _ in range(4):
         network.tick("core")
     assert network.list_files("peers/scout/inbox") != []
-    assert feed(network, "core") == [1]
-    assert homes.get_task(core, done.id).result == "what was done"
+    assert list_feed_seqs(network, "core") == [1]
+    assert homes.get_task(core, task.id).result == "what was done"
     network.run_rounds(3)
     assert "core: waits" in network.processed("scout")
 
 
-def test_what_was_received_long_ago_is_forgotten_page_by_page(
+def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """AGE-7: by its position it is known for ever, so a page that comes back changes nothing."""
-    monkeypatch.setattr(retention, "pages_max", 8)
-    monkeypatch.setattr(retention, "item_days", 20)
+    """AGE-7."""
+    monkeypatch.setattr(retention, "MAX_TRACKED_PAGES", 8)
+    monkeypatch.setattr(retention, "ITEM_DAYS", 20)
     network = make_network()
     saved: dict[str, bytes] = {}
     for number in range(30):
         network.send("core", "scout", f"message {number}")
         saved |= {path: network.read_file(path) for path in network.list_files("peers/scout/inbox")}
-        live(network, 1)
-    live(network, 25)
+        run_days(network, 1)
+    run_days(network, 25)
     assert len(homes.list_received_pages(network.peers["scout"])) < 12
     assert homes.list_received(network.peers["scout"]) == []
     for path, data in saved.items():
         network.memory.write(path, data)
-    live(network, 3)
+    run_days(network, 3)
     assert homes.list_received(network.peers["scout"]) == []
     assert network.quarantined("scout") == []
     assert network.list_files("peers/scout/inbox") == []
     assert network.notice_keys("core") == []
 
 
-def test_a_message_that_was_received_is_traced_after_its_page_is_forgotten() -> None:
-    """AGE-6: its page for 60 days, the message for a year."""
+def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
+    """The page is retained for 60 days and the message for a year (AGE-6)."""
     network = make_network()
     sent = network.send("core", "scout", "read it")
-    live(network, 70)
+    run_days(network, 70)
     core = network.peers["core"]
     assert homes.list_pages(network.peers["core"]) == []
     assert Mailbox(core.home, core.identity).list_unacknowledged() == []
     message = homes.get_message(core, sent.ids[0], cancelled=True)
-    told = [event.what for event in trace_message(core.home, core.identity, message).events]
-    assert told == ["queued", "acknowledged"]
-    live(network, 320)
+    events = [event.what for event in trace_message(core.home, core.identity, message).events]
+    assert events == ["queued", "acknowledged"]
+    run_days(network, 320)
     assert (
         homes.list_written(network.peers["core"]) + homes.list_received(network.peers["core"]) == []
     )
 
 
-def test_where_the_share_does_not_let_it_go_it_stays_another_day() -> None:
-    """AGE-4: from the share first, then from the home."""
+def test_expired_page_is_retained_until_it_can_be_removed_from_shared_folder() -> None:
+    """AGE-4."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "stubborn")
-    where = "peers/scout/inbox"
-    (message,) = network.list_files(where)
-    live(network, 28, "core", "smith")
+    inbox = "peers/scout/inbox"
+    (message,) = network.list_files(inbox)
+    run_days(network, 28, "core", "smith")
     for _ in range(5):
         network.clock.advance(DAY_MS)
         report = network.tick("core", fail_always("unavailable", "remove", message))
-    assert any("another day" in problem for problem in report.problems)
-    assert network.list_files(where) == [message]
-    live(network, 2, "core", "smith")
-    assert network.list_files(where) == []
+    assert any("cannot delete old pages" in problem for problem in report.problems)
+    assert network.list_files(inbox) == [message]
+    run_days(network, 2, "core", "smith")
+    assert network.list_files(inbox) == []
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_what_stays_keeps_nothing_else_from_going() -> None:
-    """AGE-2, AGE-4, AGE-8: a name that the drive does not let go, in a feed or an inbox."""
+def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
+    """AGE-2, AGE-4, AGE-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "stays", expires_ms=DAY_MS)
     network.send("core", "scout", "goes", expires_ms=DAY_MS)
@@ -290,27 +294,27 @@ def test_what_stays_keeps_nothing_else_from_going() -> None:
         network.send("core", "all", make_insight(f"news {number}"))
     message, _ = network.list_files("peers/scout/inbox")
     page = network.list_files(layout.feed_folder("core"))[0]
-    refused = [deny_access(path, "remove") for path in (message, page)]
+    faults = [deny_access(path, "remove") for path in (message, page)]
     for _ in range(95):
         network.clock.advance(DAY_MS)
-        network.tick("core", *refused)
+        network.tick("core", *faults)
         network.tick("smith")
     assert network.list_files("peers/scout/inbox") == [message]
-    assert feed(network, "core") == [1, 3]
+    assert list_feed_seqs(network, "core") == [1, 3]
     assert network.count_open_pages("core", "scout") == 0
     assert homes.get_int(network.peers["core"], "retired_day") >= 95
-    live(network, 2, "core", "smith")
-    assert feed(network, "core") == [3]
+    run_days(network, 2, "core", "smith")
+    assert list_feed_seqs(network, "core") == [3]
 
 
-def test_a_reader_who_lost_his_home_gets_what_is_kept_and_waits_for_nothing_else() -> None:
-    """RCPT-9, AGE-5: pages of sixty days come again, and a floor tells that no others will."""
+def test_recipient_restored_from_backup_gets_last_sixty_days_and_skips_older_messages() -> None:
+    """RCPT-9, AGE-5."""
     network = make_network()
     backup = network.backup("scout")
     network.send("core", "scout", "long ago")
-    live(network, 50)
+    run_days(network, 50)
     network.send("core", "scout", "lately")
-    live(network, 20)
+    run_days(network, 20)
     network.restart("scout", backup)
     network.repair("scout")
     network.restart("scout")
@@ -321,33 +325,33 @@ def test_a_reader_who_lost_his_home_gets_what_is_kept_and_waits_for_nothing_else
 
 
 @pytest.mark.parametrize("days", [20, 45])
-def test_what_a_reader_lost_is_offered_for_two_weeks_at_least(days: int) -> None:
-    """AGE-6: he comes back from a backup, and is away once more; its page alone would expire."""
+def test_message_requeued_for_restored_recipient_stays_available_for_two_weeks(days: int) -> None:
+    """AGE-6."""
     network = make_network()
     backup = network.backup("scout")
     network.send("core", "scout", "long ago")
-    live(network, days)
+    run_days(network, days)
     network.restart("scout", backup)
     network.repair("scout")
     network.tick("scout")
-    live(network, 14, "core")
+    run_days(network, 14, "core")
     assert network.notice_keys("core") == ["unheard:scout@lab.eu", "dead:scout"], "nothing expired"
     network.run_rounds(4)
     assert network.processed("scout") == ["core: long ago"]
     assert network.count_open_pages("core", "scout") == 0
-    live(network, 70)
+    run_days(network, 70)
     assert network.list_files("peers/scout/inbox") == []
     assert homes.list_pages(network.peers["core"]) == []
 
 
-def test_what_was_received_is_kept_although_a_later_message_expires() -> None:
-    """AGE-6: the floor passes its page; whoever comes back from a backup gets it in a new one."""
+def test_acknowledged_message_is_resent_to_restored_recipient_despite_later_expiry() -> None:
+    """AGE-6."""
     network = make_network()
     backup = network.backup("scout")
     network.send("core", "scout", "received")
-    live(network, 5)
+    run_days(network, 5)
     network.send("core", "scout", "expired")
-    live(network, 33, "core")
+    run_days(network, 33, "core")
     assert "expired:scout@lab.eu" in network.notice_keys("core")
     network.restart("scout", backup)
     network.repair("scout")
@@ -360,14 +364,14 @@ def test_what_was_received_is_kept_although_a_later_message_expires() -> None:
     assert network.record_round_writes() == []
 
 
-def test_an_item_that_comes_again_is_processed_once() -> None:
-    """AGE-6, STREAM-6: a new life that kept everything knows it in its new page, too."""
+def test_item_resent_in_new_page_is_processed_only_once() -> None:
+    """AGE-6, STREAM-6."""
     network = make_network()
     network.send("core", "scout", "received")
-    live(network, 20)
+    run_days(network, 20)
     network.repair("scout")
     home = network.peers["scout"].home
-    homes.delete_received_pages(home)  # a new life that says to hold nothing
+    homes.delete_received_pages(home)  # The new epoch's receipt claims that it has no pages.
     network.run_rounds(4)
     covered = [page.covered_at for page in homes.list_pages(network.peers["core"])]
     assert (len(covered), covered.count(0)) == (2, 1)
@@ -376,25 +380,25 @@ def test_an_item_that_comes_again_is_processed_once() -> None:
 
 
 @pytest.mark.parametrize("days", [62, pytest.param(400, marks=pytest.mark.slow)])
-def test_a_message_after_a_long_silence_is_as_young_as_any(days: int) -> None:
-    """AGE-4, AGE-7: what was kept before it is gone, and its row takes no number of those."""
+def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
+    """AGE-4, AGE-7."""
     network = make_network()
     network.send("core", "scout", "early")
-    live(network, days)
+    run_days(network, days)
     assert homes.list_pages(network.peers["core"]) == []
     network.tick("core")
     network.send("core", "scout", "late")
-    live(network, 28, "core")
+    run_days(network, 28, "core")
     assert network.count_queued_items("core", "scout") == 0
-    live(network, 1)
+    run_days(network, 1)
     assert "core: late" in network.processed("scout")
-    live(network, 28)
+    run_days(network, 28)
     core = network.peers["core"]
     assert len(homes.list_written(core) + homes.list_received(core)) == (2 if days < 365 else 1)
 
 
-def test_what_a_hostile_member_makes_up_does_not_pile_up() -> None:
-    """AGE-7: of lives that it says to have, and of files that it spoils, only some are known."""
+def test_records_of_bogus_epochs_and_damaged_pages_are_pruned() -> None:
+    """AGE-7."""
     network = make_network()
     network.send("core", "all", make_insight("genuine"))
     network.run_rounds(2)
@@ -410,16 +414,16 @@ def test_what_a_hostile_member_makes_up_does_not_pile_up() -> None:
             home.received.set_announced_head(stream, 7, "00" * 32)
         for number in range(2_000):
             home.received.set_damaged(author, "abcdefgh", ALL, number + 1, damaged=True)
-    live(network, 2)
+    run_days(network, 2)
     assert len(homes.list_streams(network.peers["scout"])) < 12
     assert homes.list_damaged(network.peers["scout"]) == []
     network.send("core", "all", make_insight("goes on"))
-    live(network, 2)
+    run_days(network, 2)
     assert network.processed("scout") == ["core: genuine", "core: goes on"]
 
 
-def test_a_floor_beyond_all_measure_costs_nothing() -> None:
-    """AGE-3: who says that pages up to 2^53 are gone harms only his own feed."""
+def test_huge_feed_floor_affects_only_its_authors_stream() -> None:
+    """AGE-3."""
     network = make_network("core", "scout", "smith")
     home = network.peers["scout"].home
     core = network.peers["core"]
@@ -427,57 +431,59 @@ def test_a_floor_beyond_all_measure_costs_nothing() -> None:
     with home.transaction():
         state = home.received.ensure_stream(stream, epoch_ended=False)
         home.received.raise_floor(state, 1 << 53)
-    live(network, 3)
+    run_days(network, 3)
     names = [("abcdefgh", (1 << 53) - 1), (stream.epoch[:8], 1), (stream.epoch[:8], 1 << 52)]
     assert homes.filter_received_pages(home, core.address, ALL, names) == set(names[1:])
     network.send("smith", "scout", "others go on")
-    live(network, 2)
+    run_days(network, 2)
     assert network.processed("scout") == ["smith: others go on"]
 
 
-def test_a_number_that_is_given_out_again_is_not_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    """AGE-1, AGE-4: age goes by the numbers of rows, and these begin again below."""
-    monkeypatch.setattr(retention, "item_days", 40)
+def test_new_message_with_reused_row_id_is_not_treated_as_old(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """AGE-1, AGE-4."""
+    monkeypatch.setattr(retention, "ITEM_DAYS", 40)
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "expires")
-    live(network, 33, "core", "smith")
+    run_days(network, 33, "core", "smith")
     network.send("core", "scout", "young, in a page")
-    live(network, 3, "core", "smith")
+    run_days(network, 3, "core", "smith")
     core = network.peers["core"]
     rows = Mailbox(core.home, core.identity).list_unacknowledged()
     assert [row.state for row in rows] == ["expired", "delivered"]
     network.run_rounds(2)
     assert network.processed("scout") == ["core: young, in a page"]
-    live(network, 50)
+    run_days(network, 50)
     network.send("core", "scout", "young, unread")
-    live(network, 3)
+    run_days(network, 3)
     assert [message.author for message in network.messages("scout")] == ["core@lab.eu"]
 
 
-def test_what_was_put_away_is_known_for_a_year() -> None:
-    """AGE-4: as other items are; of what it said nothing is kept meanwhile."""
+def test_cancelled_message_keeps_only_its_id_and_is_deleted_after_a_year() -> None:
+    """AGE-4."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "forget me", expires_ms=HOUR_MS)
-    live(network, 2, "core", "smith")
+    run_days(network, 2, "core", "smith")
     home = network.peers["core"].home
     (message,) = homes.list_unacknowledged(home)
     with home.transaction():
         assert home.retention.cancel_item(message.id, network.clock.wall_ms())
         assert not home.retention.cancel_item(message.id, network.clock.wall_ms())
-    kept = homes.get_message(home, message.id, cancelled=True)
-    assert (kept.state, kept.expired_at is None) == ("cancelled", False)
-    assert b"forget me" not in kept.data
-    live(network, 368, "core", "smith")
-    with pytest.raises(NotFoundError, match="no item"):
+    cancelled = homes.get_message(home, message.id, cancelled=True)
+    assert (cancelled.state, cancelled.expired_at is None) == ("cancelled", False)
+    assert b"forget me" not in cancelled.data
+    run_days(network, 368, "core", "smith")
+    with pytest.raises(NotFoundError, match=message.id[:8]):
         homes.get_message(home, message.id, cancelled=True)
 
 
-def test_what_is_written_after_the_newest_rows_are_gone_is_not_old() -> None:
-    """AGE-1, AGE-4: a number that may be given out again makes nothing old."""
+def test_message_queued_after_newest_rows_were_deleted_is_not_expired() -> None:
+    """AGE-1, AGE-4."""
     network = make_network("core", "scout", "smith")
     for number in range(20):
         network.send("core", "scout", f"message {number}")
-    live(network, 33, "core", "smith")
+    run_days(network, 33, "core", "smith")
     home = network.peers["core"].home
     with home.transaction():
         for message in homes.list_unacknowledged(home):
@@ -488,41 +494,43 @@ def test_what_is_written_after_the_newest_rows_are_gone_is_not_old() -> None:
             "scout@lab.eu",
             network.clock.wall_ms(),
         )
-    live(network, 2, "core", "smith")
+    run_days(network, 2, "core", "smith")
     core = network.peers["core"]
     assert [row.state for row in Mailbox(core.home, core.identity).list_unacknowledged()] == [
         "delivered"
     ]
 
 
-def test_old_tasks_go_with_their_files_unless_somebody_needs_them(tmp_path: Path) -> None:
-    """Another task waits for it, or what it made is in no commit."""
+def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
+    tmp_path: Path,
+) -> None:
+
     network = FolderNetwork(tmp_path, ("core",))
     peer = network.peers["core"]
     file = tmp_path / "plan.txt"
     file.write_text("north")
-    old = queue.add_task(peer, "echo old", files=[str(file)])
-    needed = queue.add_task(peer, "echo needed")
+    old = submit.add_task(peer, "echo old", files=[str(file)])
+    needed = submit.add_task(peer, "echo needed")
     shop = tmp_path / "shop"
-    for words in ("init -q shop", "-C shop commit -q --allow-empty -m begun"):
-        subprocess.run(["git", *_ME, *words.split()], cwd=tmp_path, check=True)
-    hand = "sh -c 'echo left > ignored.log; echo x'"
-    settings_editor.save_setting(peer.folder or "", "engines.hand", hand)
+    for args in ("init -q shop", "-C shop commit -q --allow-empty -m begun"):
+        subprocess.run(["git", *_GIT_IDENTITY, *args.split()], cwd=tmp_path, check=True)
+    engine_command = "sh -c 'echo left > ignored.log; echo x'"
+    settings_editor.save_setting(peer.folder or "", "engines.hand", engine_command)
     (shop / ".git" / "info" / "exclude").write_text("*.log\n")
-    queue.add_task(peer, "leave a log", options=TaskOptions(engine="hand", repo=str(shop)))
-    judged = queue.add_task(peer, "judge me", options=TaskOptions(engine="hand", review=True))
-    queue.add_task(peer, "echo later", after=[needed.id, judged.id])
+    submit.add_task(peer, "leave a log", options=TaskOptions(engine="hand", repo=str(shop)))
+    in_review = submit.add_task(peer, "judge me", options=TaskOptions(engine="hand", review=True))
+    submit.add_task(peer, "echo later", after=[needed.id, in_review.id])
     assert run_slot(peer, 0, make_task_runner(0)) == 4
-    folder = Path(queue.get_task_dir(peer, old.id))
+    folder = Path(get_task_dir(peer, old.id))
     network.run_rounds(80 * 4)
     assert (folder / "files" / "plan.txt").is_file()
     network.run_rounds(12 * 4)
     assert not folder.exists()
-    assert sorted(one.text for one in homes.list_tasks(peer, *queue.OPEN_STATES, "done")) == [
+    assert sorted(task.text for task in homes.list_tasks(peer, *queue.OPEN_STATES, "done")) == [
         "echo later",
         "echo needed",
         "judge me",
         "leave a log",
     ]
-    assert [one.text for one in homes.list_notices(peer) if "ignored.log" in one.text], "it is told"
+    assert any("ignored.log" in notice.text for notice in homes.list_notices(peer))
     network.close()

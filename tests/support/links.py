@@ -1,0 +1,163 @@
+"""Helpers for tests of linked clusters: bridges, cross-cluster mail and forged items."""
+
+from __future__ import annotations
+
+import re
+from itertools import pairwise
+from typing import Any
+
+from peer.core.context import Context
+from peer.mail.mailbox import Mailbox
+from peer.mail.message import Message
+from soma_protocol import canonical
+from soma_protocol.governance.documents import Revocation
+from soma_protocol.messages import Body, ItemHead, Relay, build_item
+from soma_protocol.peer_documents import Card, Receipt, StreamReceipt, sign_peer_document
+from soma_protocol.signing import Signer, root_fingerprint
+from tests.support import homes
+from tests.support.network import Network
+from tests.support.peer_cli import PeerCli
+
+
+def make_linked_clusters(*clusters: str, seed: int = 1, roots: bool = True) -> list[Network]:
+    """Create a chain of clusters, each with its own root and one bridge to the next.
+
+    Args:
+        *clusters: The cluster names. Each cluster has the peers `ada` and `core`.
+        seed: The seed of the first cluster.
+        roots: Whether each roster pins the roots of the neighbouring clusters.
+    """
+    networks = []
+    for index, cluster in enumerate(clusters):
+        network = Network(("ada", "core"), cluster=cluster, seed=seed + index)
+        networks.append(network)
+    for first, second in pairwise(networks):
+        second.clock = first.clock
+        add_bridge(first, second, roots=roots)
+    for network in networks:
+        network.run_rounds(2)
+    return networks
+
+
+def add_bridge(first: Network, second: Network, prefix: str = "to-", *, roots: bool = True) -> None:
+    """Link two clusters with a bridge that has an identity in each.
+
+    Args:
+        first: One cluster, whose clock both share afterwards.
+        second: The other cluster.
+        prefix: Each identity is named by this prefix and the opposite cluster's name.
+        roots: Whether each roster pins the other cluster's root.
+    """
+    identities = []
+    for local, remote in ((first, second), (second, first)):
+        name = prefix + remote.cluster
+        identities.append(local.add_peer(name))
+        local.roles[name] = (f"link/{remote.cluster}",)
+        if roots:
+            local.linked[remote.cluster] = root_fingerprint(remote.network)
+        local.sign_roster(local.members() | {name: {local.peers[name].signer.key: "active"}})
+    first_identity, second_identity = identities
+    first_identity.linked[second.cluster] = second_identity
+    second_identity.linked[first.cluster] = first_identity
+    for peer in second.peers.values():
+        peer.clock = first.clock
+
+
+def run_all_rounds(networks: list[Network], times: int) -> None:
+    """Advance the clock by six hours and tick every peer of every network, `times` times."""
+    for _ in range(times):
+        networks[0].clock.advance(6 * 3_600_000)
+        for network in networks:
+            for name in sorted(network.peers):
+                network.tick(name)
+
+
+def read_inbox(peer: Context) -> list[Message]:
+    """Return a peer's inbox in display form."""
+    return Mailbox(peer.home, peer.identity).to_messages(homes.list_inbox(peer))
+
+
+def read_inbox_texts(peer: Context) -> list[str]:
+    """Return the text of each message in a peer's inbox."""
+    return [message.text for message in read_inbox(peer)]
+
+
+def forge_receipt(lab: Network, recipient: str) -> Relay:
+    """Forge a remote recipient's receipt for ada's messages, as a hostile bridge could."""
+    signer = Signer(b"7" * 32)
+    network = "7" * 64
+    now_ms = lab.clock.wall_ms()
+    name, _, cluster = recipient.partition("@")
+    last_page = homes.list_pages(lab.peers["ada"], "core@eu")[-1]
+    page = canonical.decode(last_page.data)["signed"]
+    stream = StreamReceipt(
+        key=page["key"],
+        epoch=last_page.epoch,
+        audience=recipient,
+        received=last_page.seq,
+        processed=last_page.seq,
+        head=last_page.digest,
+    )
+    receipt = Receipt(
+        network=network,
+        reader=recipient,
+        key=signer.key,
+        reader_epoch="a" * 26,
+        n=1,
+        at=now_ms,
+        author="ada@lab",
+        streams=(stream,),
+    )
+    card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now_ms)
+    page, signed_card = (
+        canonical.decode(sign_peer_document(document, signer)) for document in (receipt, card)
+    )
+    return Relay(page=page, card=signed_card)
+
+
+def queue_forged_item(peer: Context, to: str, body: Body, **head: Any) -> None:
+    """Queue an item without validation, so that the peer signs and sends it in its next tick.
+
+    Args:
+        peer: The hostile member.
+        to: The recipient's name.
+        body: The item's body.
+        **head: Header fields to override.
+    """
+    salt = canonical.encode_base32(peer.entropy.random_bytes(16))
+    now_ms = peer.clock.wall_ms()
+    item = build_item(
+        ItemHead(author=peer.address, kind=body.kind, salt=salt, **{"at": now_ms} | head), body
+    )
+    with peer.home.transaction():
+        homes.queue_items(peer, [item], peer.full_address(to), now_ms)
+
+
+def revoke_key(network: Network, key: str) -> None:
+    """Sign and publish a steward's revocation of a key."""
+    now_ms = network.clock.wall_ms()
+    network.signing.sign(Revocation(network=network.network, scope="*", key=key, at=now_ms))
+
+
+class ClusterCli(PeerCli):
+    """A CLI user that creates a cluster and is its steward."""
+
+    def create_cluster(self, cluster: str, steward: str) -> ClusterCli:
+        """Create the cluster and its steward in this user's shared folder."""
+        self.base.mkdir()
+        self(
+            "network",
+            "create",
+            str(self.share),
+            "--cluster",
+            cluster,
+            "--steward",
+            steward,
+            "--no-passphrase",
+        )
+        return self
+
+
+def find_admit_commands(text: str) -> list[list[str]]:
+    """Return the arguments of each `peer admit` command that an output suggests."""
+    return [command.split()[1:] for command in re.findall(r"peer admit .*", text)]
