@@ -1,31 +1,32 @@
-# Every habit of this project by name. Needs Python >= 3.11 and make; the rest is made in .venv.
+# Development tasks. Requires Python >= 3.11 and make; Python dependencies are installed in .venv.
 
 PYTHON  ?= python3
 WORKERS ?= 2
-# Many tests wait for processes and drives: one more of them than there are cores keeps those busy.
+# Many tests wait for subprocesses or I/O, so use one more test process than there are cores.
 TESTERS ?= 3
-# The check has minutes: it plays a tenth of what `make sim` plays.
+# To save time, `make check` simulates a tenth of the seeds that `make sim` does.
 SEEDS   ?= $(if $(filter check,$(MAKECMDGOALS)),10,100)
 HOURS   ?= 1
 VENV    := .venv
 BIN     := $(VENV)/bin
 INSTALL := $(BIN)/python -m pip --disable-pip-version-check install --quiet -c constraints.txt
 
-# One stamp for each set of packages: pip runs again only when what we ask for has changed.
-MADE    := $(VENV)/.made
+# One stamp file per dependency set, so that pip runs only when the requirements change.
+CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
-MODEL   := $(BIN)/python -m peer.knowledge.embedding || echo 'finding by meaning is not tested'
+MODEL   := $(BIN)/python -m peer.knowledge.embedding || echo 'no model: semantic search is not tested'
 SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
-ASKED   := $(MADE) pyproject.toml constraints.txt
+INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
 EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py tests/contract \
-               tests/simulation/test_plots.py \
-               $(patsubst %,tests/integration/test_%.py,recalling cli_recall mcp nats web a2a)
+               tests/simulation/test_plots.py tests/knowledge/test_recall.py \
+               tests/cli/test_recall.py tests/registry/test_nats.py tests/web/test_dashboard.py \
+               tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py
 
-# Some environments set it; then each of many processes would compile everything again.
+# Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
@@ -34,140 +35,140 @@ unexport PYTHONDONTWRITEBYTECODE
         sample-is-current schemas reference bench sim years floods bugs fuzz soak drives crash \
         networks sandbox agents check constraints clean
 
-help:  ## what can be made
+help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
-	  while read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
+	  while read -r name text; do printf '  make %-18s %s\n' "$$name" "$$text"; done
 
-demo: $(RUNTIME)  ## five peers in a fresh folder, several rounds; asks nothing
+demo: $(RUNTIME)  ## Run five peers in a temporary folder
 	$(BIN)/peer demo
 
-test: $(DEV)  ## the tests that every change runs; minutes
+test: $(DEV)  ## Run all tests except the slow ones (minutes)
 	$(BIN)/python -m pytest -n $(TESTERS) --dist worksteal -m 'not slow'
 
-test-all: $(DEV)  ## the slow ones as well: campaigns of kills and faults, real drives, planted bugs
+test-all: $(DEV)  ## Run all tests, including crash, drive and planted-bug tests
 	HYPOTHESIS_PROFILE=$${HYPOTHESIS_PROFILE:-ci} $(BIN)/python -m pytest -n $(TESTERS) --dist worksteal
 
-# Users install without constraints.txt, so this checks that the ranges in pyproject.toml are true.
-test-latest:  ## the tests that use an extra, with the newest allowed version of every package
+# Users install without constraints.txt, so this checks the version ranges in pyproject.toml.
+test-latest:  ## Test the integrations with the newest allowed dependencies
 	$(PYTHON) -m venv --clear $(LATEST)
 	$(LATEST)/bin/python -m pip --disable-pip-version-check install --quiet \
-	  -e '.[dev,embed,mcp,nats,plot,web]'
+	  -e '.[dev,embed,nats,plot]'
 	$(LATEST)/bin/python -m peer.knowledge.embedding
 	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
-coverage: $(DEV)  ## all tests, held to the coverage this project promises
+coverage: $(DEV)  ## Run all tests and enforce the coverage thresholds
 	$(BIN)/python -m coverage erase
 	$(BIN)/python -m coverage run -m pytest -n $(WORKERS)
 	$(BIN)/python -m coverage combine --quiet
 	$(BIN)/python -m coverage report --include='protocol/*,registry/*' --fail-under=100
 	$(BIN)/python -m coverage report --include='peer/*' --fail-under=90
 
-lint: $(DEV)  ## style, and what may be called where
+lint: $(DEV)  ## Check style and banned APIs with ruff
 	$(BIN)/ruff check .
 
-format: $(DEV)  ## write the format and the fixes that change no meaning
+format: $(DEV)  ## Format the code and apply safe lint fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-format-check: $(DEV)  ## the format is the one `make format` writes
+format-check: $(DEV)  ## Check the formatting
 	$(BIN)/ruff format --check .
 
-types: $(DEV)  ## mypy, strict
+types: $(DEV)  ## Check types with mypy in strict mode
 	$(BIN)/mypy
 
-layers: $(DEV)  ## who may import whom
+layers: $(DEV)  ## Check the import contracts
 	$(BIN)/lint-imports --no-logo
 
-sample: $(RUNTIME)  ## write sample_network/ anew
+sample: $(RUNTIME)  ## Regenerate sample_network/
 	$(BIN)/python -m peer.demo.sample
 
-schemas: $(RUNTIME)  ## write protocol/schemas/ anew, after a change of a wire type
+schemas: $(RUNTIME)  ## Regenerate the JSON schemas after changing a wire type
 	$(BIN)/python -m tests.support.write_schemas
 
-reference: $(DEV)  ## write docs/reference/ anew, and show in all pages what commands print today
+reference: $(DEV)  ## Regenerate docs/reference/ and the command output in the docs
 	$(BIN)/python -m tests.docs --write
 
-sample-is-current: $(RUNTIME)  ## sample_network/ is what `make sample` writes
+sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	@fresh=$$(mktemp -d) && trap 'rm -rf "$$fresh"' EXIT && \
 	  $(BIN)/python -m peer.demo.sample "$$fresh/sample_network" >/dev/null && \
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
-	    { echo 'sample_network/ is not what the code writes: run `make sample`' >&2; exit 1; }; }
+	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }
 
-bench: $(BENCH)  ## each benchmark: ours, theirs, the ratio
+bench: $(BENCH)  ## Run the benchmarks
 	$(BIN)/python -m benchmarks
 
-sim: $(DEV) networks  ## 100 networks, 100 squads and 1,000 worlds of workers; a tenth of each in the check
+sim: $(DEV) networks  ## Simulate 100 networks, 100 squads and 1,000 worker scenarios
 	SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) -m slow \
 	  tests/simulation/test_squads.py tests/simulation/test_workers.py
 
-networks: $(RUNTIME)  ## 100 networks of simulated peers with faults, always the same; SEEDS=2000 for more
+networks: $(RUNTIME)  ## Simulate 100 fixed seeds with faults; SEEDS=2000 for more
 	$(BIN)/python -m tests.simulation soak --seeds $(SEEDS) --from 1 --workers $(WORKERS)
 
-years: $(DEV)  ## two simulated years, after which nothing may have grown
+years: $(DEV)  ## Simulate two years and check that storage stays bounded
 	MONTHS=24 $(BIN)/python -m pytest tests/simulation/test_two_years.py
 
-floods: $(DEV)  ## 200,000 junk files of each form in an inbox, and every form in every place
+floods: $(DEV)  ## Test with 200,000 junk files and every kind of special file
 	JUNK=200000 $(BIN)/python -m pytest tests/delivery/test_special_files.py \
-	  -k "crowd_of_junk or files_place"
+	  -k "thousands_of_junk or in_place_of_a_document"
 
-bugs: $(DEV)  ## the planted bugs, which checker caught each, and after how many seeds
+bugs: $(DEV)  ## Report which checker catches each planted bug
 	$(BIN)/python -m tests.simulation.bugs
 
-fuzz: $(DEV)  ## 100,000 shared files forged, torn, moved: none accepted, nothing lost; minutes
+fuzz: $(DEV)  ## Fuzz 100,000 files in the shared folder (minutes)
 	$(BIN)/python -m tests.fuzz
 
-soak: $(RUNTIME)  ## networks nobody has played yet, on all cores; HOURS=8 for a night
+soak: $(RUNTIME)  ## Simulate new random seeds on all cores; HOURS=8 for a night
 	$(BIN)/python -m tests.simulation soak --hours $(HOURS)
 
-drives: $(DEV)  ## the promises on real drives, all that this machine can mount; as root
+drives: $(DEV)  ## Test on every file system that can be mounted (needs root)
 	DRIVES=all $(BIN)/python -m pytest -v tests/drives
 
-crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; hours, and as root for all of it
+crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
-sandbox: $(RUNTIME)  ## install the pinned srt under build/, so that tests/sandbox runs; needs npm
+sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
-agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on this machine; A2A's own client
+agents: $(DEV)  ## Test with real Claude Code, Codex and A2A clients (needs npm)
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest $(SRT)
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a.py -k official
 
-check: format-check lint types layers sample-is-current networks test-all  ## what every change must pass
+check: format-check lint types layers sample-is-current networks test-all  ## Run every check that a change must pass
 
-constraints:  ## pin what pip installs today
+constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins
 	build/pins/bin/python -m pip --disable-pip-version-check install --quiet '.[dev,bench,plot]'
 	{ sed '/^[^#]/,$$d' constraints.txt; \
 	  build/pins/bin/python -m pip freeze --exclude soma-network; } > build/constraints.txt
 	mv build/constraints.txt constraints.txt && rm -rf build/pins
 
-clean:  ## remove everything made here
+clean:  ## Remove the virtual environment, build output and caches
 	rm -rf $(VENV) build dist htmlcov .coverage .coverage.* .hypothesis
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .import_linter_cache
 
-$(MADE):
+$(CREATED):
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo >&2 \
-	  'Python >= 3.11 is needed and `$(PYTHON)` is none: name one, e.g. make PYTHON=python3.12'; \
+	  'Python >= 3.11 is required; select it with, for example, make PYTHON=python3.12'; \
 	  exit 1; }
 	@$(PYTHON) -c 'import ensurepip' || { echo >&2 \
-	  '`$(PYTHON)` cannot make environments: install its venv package (Debian: python3-venv)'; \
+	  '`$(PYTHON)` cannot create virtual environments; install its venv package (Debian: python3-venv)'; \
 	  exit 1; }
 	$(PYTHON) -m venv --clear $(VENV)
 	@touch $@
 
-$(RUNTIME): $(ASKED)
+$(RUNTIME): $(INPUTS)
 	$(INSTALL) -e .
 	@touch $@
 
-$(DEV): $(ASKED)
+$(DEV): $(INPUTS)
 	$(INSTALL) -e '.[dev]'
 	$(MODEL)
 	@touch $(RUNTIME) $@
 
-$(BENCH): $(ASKED)
+$(BENCH): $(INPUTS)
 	$(INSTALL) -e '.[dev,bench]'
 	$(MODEL)
 	@touch $(RUNTIME) $(DEV) $@
