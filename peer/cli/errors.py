@@ -129,8 +129,8 @@ def print_error(text: str, exit_code: int) -> int:
 
 def _format_usage_error(error: click.UsageError) -> str:
     """Rewrite a click usage error as one line that points to the command's help."""
-    message = _format_range_error(error) or error.format_message().rstrip(".")
-    message = message[:1].lower() + message[1:]
+    message = error.format_message().rstrip(".")
+    message = _format_range_error(error) or message[:1].lower() + message[1:]
     if isinstance(error, click.NoSuchOption):
         message += " (put `--` before a text that starts with a dash)"
     path = error.ctx.command_path if error.ctx is not None else "peer"

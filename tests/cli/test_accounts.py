@@ -1,4 +1,4 @@
-"""Whose home it is: root who works for somebody else, accounts without a home directory."""
+"""Homes that belong to another user, and `~` in paths."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_errors import ordinary, without
+from tests.support.file_modes import remove_mode_bits, run_unprivileged
 from tests.support.peer_cli import PeerCli, make_network
 
-SOMEBODY = 4001
+OTHER_UID = 4001
 
 
 @pytest.fixture
@@ -19,45 +19,45 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can try this")
-def test_root_does_not_work_in_the_home_of_somebody_else(peer: PeerCli) -> None:
-    """HOST-2: what root writes its owner can never change: no receipt would go out."""
+def test_root_refuses_home_owned_by_another_user(peer: PeerCli) -> None:
+    """HOST-2: the owner could not change files written by root, so no receipt would be sent."""
     before = (peer.share / "peers" / "core" / "heartbeat.json").read_bytes()
-    os.chown(peer.home / "peers", SOMEBODY, SOMEBODY)
-    for words in (("tick", "--as", "core"), ("tick", "--all"), ("join", "share", "--name", "new")):
-        said = peer(*words, code=1).stderr
-        assert f"belongs to #{SOMEBODY}" in said
-        assert f"`sudo -u '#{SOMEBODY}'`" in said
+    os.chown(peer.home / "peers", OTHER_UID, OTHER_UID)
+    for args in (("tick", "--as", "core"), ("tick", "--all"), ("join", "share", "--name", "new")):
+        stderr = peer(*args, code=1).stderr
+        assert f"belongs to #{OTHER_UID}" in stderr
+        assert f"`sudo -u '#{OTHER_UID}'`" in stderr
     assert (peer.share / "peers" / "core" / "heartbeat.json").read_bytes() == before
     assert not (peer.share / "peers" / "new").exists()
 
 
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can give files away")
-def test_the_doctor_names_what_belongs_to_somebody_else(peer: PeerCli) -> None:
+def test_doctor_reports_key_owned_by_another_user(peer: PeerCli) -> None:
     key = peer.get_peer_dir("core") / "key"
-    os.chown(key, SOMEBODY, SOMEBODY)
-    said = peer("doctor", "--as", "core", code=1).stdout
-    assert f"{key} belongs to somebody else" in said
-    assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in said
+    os.chown(key, OTHER_UID, OTHER_UID)
+    stdout = peer("doctor", "--as", "core", code=1).stdout
+    assert f"{key} is owned by another user" in stdout
+    assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in stdout
 
 
-def test_the_doctor_names_a_folder_that_takes_nothing(peer: PeerCli) -> None:
+def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
     receipts = peer.share / "peers" / "core" / "receipts"
-    with without(0o222, receipts):
-        said = ordinary(peer, "doctor", "--as", "core")
-    assert said.exit_code == 1
-    assert f"{receipts} takes nothing that I write" in said.stdout
+    with remove_mode_bits(0o222, receipts):
+        result = run_unprivileged(peer, "doctor", "--as", "core")
+    assert result.exit_code == 1
+    assert f"{receipts} is not writable" in result.stdout
 
 
-def test_a_tilde_is_the_home_directory_and_never_a_folder_of_that_name(peer: PeerCli) -> None:
-    """HOST-3: unit files and containers expand nothing; the key would be gone from elsewhere."""
+def test_tilde_in_path_expands_to_home_directory(peer: PeerCli) -> None:
+    """HOST-3: unit files and containers do not expand `~`, so the key would be misplaced."""
     at_home = {"HOME": str(peer.base / "me")}
     peer("join", "share", "--name", "one", env={**at_home, "PEER_HOME": "~/agents"})
     peer("join", "share", "--name", "two", "--home=~/agents", env=at_home)
-    found = sorted(path.name.split(".")[0] for path in (peer.base / "me/agents/peers").iterdir())
-    assert found == ["one", "two"]
+    names = sorted(path.name.split(".")[0] for path in (peer.base / "me/agents/peers").iterdir())
+    assert names == ["one", "two"]
     peer("tick", "--as", "two", "--network=~/../share", "--home", "~/agents", env=at_home, code=6)
-    said = peer(
+    result = peer(
         "join", "share", "--name", "three", env={"PEER_HOME": "~no.such.user/agents"}, code=2
     )
-    assert "PEER_HOME" in said.stderr
+    assert "PEER_HOME" in result.stderr
     assert not [path for path in peer.base.iterdir() if path.name.startswith("~")]

@@ -1,4 +1,4 @@
-"""`peer config` and damaged settings, as a user types it."""
+"""`peer config`, and commands that run with invalid settings."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock, settings, settings_editor
-from tests.health.test_dead_mans_switch import Server, serving, unproxied
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.ping_server import PingServer, bypass_proxy, ping_server
 
-__all__ = ["serving", "unproxied"]  # fixtures
+__all__ = ["bypass_proxy", "ping_server"]  # fixtures
 
 
 @pytest.fixture
-def typed(tmp_path: Path) -> PeerCli:
+def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_show_says_where_each_value_comes_from(typed: PeerCli) -> None:
-    typed("config", "set", "run.poll_s", "9", "--as", "core")
-    rows = typed("config", "show", "--as", "core", "--json", env={"PEER_LOG_LEVEL": "debug"}).json
+def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
+    peer("config", "set", "run.poll_s", "9", "--as", "core")
+    rows = peer("config", "show", "--as", "core", "--json", env={"PEER_LOG_LEVEL": "debug"}).json
     assert [row["name"] for row in rows] == settings.list_setting_names()
     by_name = {row["name"]: row for row in rows}
     assert by_name["run.poll_s"] == {
@@ -29,117 +29,117 @@ def test_show_says_where_each_value_comes_from(typed: PeerCli) -> None:
         "value": 9,
         "origin": "file",
         "default": 2,
-        "means": "seconds between two looks where it polls",
+        "means": "seconds between polls when polling",
         "environment": "PEER_RUN_POLL_S",
     }
     assert by_name["log.level"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
-    said = typed("config", "show", "--as", "core").stdout
-    assert "seconds between two looks" in said
-    assert str(typed.get_peer_dir("core") / "settings.toml") in said
+    stdout = peer("config", "show", "--as", "core").stdout
+    assert "seconds between polls" in stdout
+    assert str(peer.get_peer_dir("core") / "settings.toml") in stdout
 
 
-def test_set_and_default_change_one_line(typed: PeerCli) -> None:
-    file = typed.get_peer_dir("core") / "settings.toml"
-    assert typed("config", "path", "--as", "core").stdout == f"{file}\n"
-    assert typed("config", "path", "--as", "core", "--json").json == {
+def test_config_set_and_reset_preserve_other_lines(peer: PeerCli) -> None:
+    file = peer.get_peer_dir("core") / "settings.toml"
+    assert peer("config", "path", "--as", "core").stdout == f"{file}\n"
+    assert peer("config", "path", "--as", "core", "--json").json == {
         "path": str(file),
         "exists": False,
     }
-    said = typed("config", "set", "schedule.cron", "0 */2 * * *", "--as", "core")
-    assert said.stdout == f"schedule.cron is now 0 */2 * * *, in {file}\n"
-    assert said.stderr == "", "nothing is installed that it would leave as it is"
+    result = peer("config", "set", "schedule.cron", "0 */2 * * *", "--as", "core")
+    assert result.stdout == f"schedule.cron is now 0 */2 * * *, in {file}\n"
+    assert result.stderr == "", "no scheduled job needs reinstalling"
     file.write_text(f"# mine\n{file.read_text()}")
-    row = typed("config", "set", "schedule.cron", "--default", "--as", "core", "--json").json
+    row = peer("config", "set", "schedule.cron", "--default", "--as", "core", "--json").json
     assert (row["value"], row["origin"]) == ("0 */6 * * *", "default")
     assert file.read_text() == "# mine\n"
-    said = typed("config", "set", "run.poll_s", "4", "--as", "core", env={"PEER_RUN_POLL_S": "8"})
-    assert "PEER_RUN_POLL_S is set, and wins" in said.stderr
+    result = peer("config", "set", "run.poll_s", "4", "--as", "core", env={"PEER_RUN_POLL_S": "8"})
+    assert "PEER_RUN_POLL_S overrides" in result.stderr
 
 
-def test_settings_that_are_set_at_once_all_stay(typed: PeerCli) -> None:
-    """HOST-4: here by somebody who has read the file, and writes while another command begins."""
-    folder = str(typed.get_peer_dir("core"))
+def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
+    """HOST-4."""
+    folder = str(peer.get_peer_dir("core"))
     with lock.wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         other = threading.Thread(target=settings_editor.save_setting, args=(folder, "log.files", 7))
         other.start()
-        other.join(0.2)  # it would be done by then, if it did not wait
-        (typed.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
+        other.join(0.2)  # Long enough to finish if it ignored the lock.
+        (peer.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
     other.join()
-    found = settings.load_settings(folder, {})
-    assert (found.run.poll_s, found.log.files) == (9, 7)
+    loaded = settings.load_settings(folder, {})
+    assert (loaded.run.poll_s, loaded.log.files) == (9, 7)
 
 
-def test_a_file_of_another_editor_is_read_and_kept(typed: PeerCli) -> None:
-    """A byte order mark, and lines that end as on Windows."""
-    file = typed.get_peer_dir("core") / "settings.toml"
+def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) -> None:
+
+    file = peer.get_peer_dir("core") / "settings.toml"
     file.write_bytes(b'\xef\xbb\xbf[log]\r\nlevel = "warning"\r\nfiles = 3\r\n')
-    typed("tick", "--as", "core")
-    typed("config", "set", "log.files", "4", "--as", "core")
+    peer("tick", "--as", "core")
+    peer("config", "set", "log.files", "4", "--as", "core")
     assert b'level = "warning"\r\n' in file.read_bytes()
-    found = settings.load_settings(str(typed.get_peer_dir("core")), {})
-    assert (found.log.level, found.log.files) == ("warning", 4)
+    loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
+    assert (loaded.log.level, loaded.log.files) == ("warning", 4)
     file.write_text('[log]\nlevel = "warning"\n', encoding="utf-16")
-    assert "is not UTF-8; save it as that" in typed("tick", "--as", "core", code=2).stderr
+    assert "is not UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
 
-def test_what_cannot_be_meant_is_refused(typed: PeerCli) -> None:
-    for words, why in (
+def test_config_set_rejects_invalid_name_or_value(peer: PeerCli) -> None:
+    for args, expected in (
         (("shedule.cron", "x"), "did you mean schedule.cron?"),
         (("poll", "3"), "did you mean run.poll_s?"),
-        (("run.poll_s", "often"), "no whole number"),
+        (("run.poll_s", "often"), "must be a whole number"),
         (("run.poll_s", "0"), "from 1 to 3600"),
-        (("schedule.cron", "at noon"), "five fields"),
+        (("schedule.cron", "at noon"), "five cron fields"),
         (("run.poll_s",), "--default"),
         (("run.poll_s", "3", "--default"), "--default"),
-        (("schedule.active_hours", "08:00-12:00"), "never comes due within 08:00-12:00"),
-        (("schedule.cron", "0 9 30 2 *"), "never comes due"),
+        (("schedule.active_hours", "08:00-12:00"), "never runs within 08:00-12:00"),
+        (("schedule.cron", "0 9 30 2 *"), "never runs"),
     ):
-        assert why in typed("config", "set", *words, "--as", "core", code=2).stderr
-    assert not (typed.get_peer_dir("core") / "settings.toml").exists()
+        assert expected in peer("config", "set", *args, "--as", "core", code=2).stderr
+    assert not (peer.get_peer_dir("core") / "settings.toml").exists()
 
 
-def test_a_damaged_file_stops_a_tick_and_says_what_to_do(typed: PeerCli) -> None:
-    """A peer must not beat by defaults because of a typing mistake in its schedule."""
-    file = typed.get_peer_dir("core") / "settings.toml"
-    beat = typed.share / "peers" / "core" / "heartbeat.json"
-    before = beat.read_bytes()
-    for text, why in (
-        ("[schedule\n", "is no TOML"),
-        ('[schedule]\ncorn = "x"\n', "line 2: no setting is called schedule.corn; did you mean"),
+def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> None:
+    """A typo in the schedule must not make the peer fall back to the defaults."""
+    file = peer.get_peer_dir("core") / "settings.toml"
+    heartbeat = peer.share / "peers" / "core" / "heartbeat.json"
+    before = heartbeat.read_bytes()
+    for text, expected in (
+        ("[schedule\n", "is not valid TOML"),
+        ('[schedule]\ncorn = "x"\n', "line 2: unknown setting schedule.corn; did you mean"),
     ):
         file.write_text(text)
-        for words in (("tick",), ("tick", "--spread"), ("config", "show"), ("schedule", "print")):
-            said = typed(*words, "--as", "core", code=2)
-            assert f"{file}" in said.stderr
-            assert why in said.stderr
-    said = typed("tick", "--all", "--json", code=2)
-    by_name = {row["peer"]: row for row in said.json}
-    assert "no setting is called" in by_name["core"]["error"]
+        for args in (("tick",), ("tick", "--spread"), ("config", "show"), ("schedule", "print")):
+            result = peer(*args, "--as", "core", code=2)
+            assert f"{file}" in result.stderr
+            assert expected in result.stderr
+    result = peer("tick", "--all", "--json", code=2)
+    by_name = {row["peer"]: row for row in result.json}
+    assert "unknown setting" in by_name["core"]["error"]
     assert by_name["scout"]["state"] == "idle"
     file.unlink()
-    assert beat.read_bytes() == before
-    typed("tick", "--as", "core")
-    assert beat.read_bytes() != before
+    assert heartbeat.read_bytes() == before
+    peer("tick", "--as", "core")
+    assert heartbeat.read_bytes() != before
 
 
-def test_spread_waits_the_peers_own_part(typed: PeerCli) -> None:
-    """The seconds of a wait cannot be told from outside; that there is none with 0 s can."""
-    typed("config", "set", "schedule.spread_s", "0", "--as", "core")
-    assert typed("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"
+def test_tick_with_zero_spread_runs_immediately(peer: PeerCli) -> None:
+
+    peer("config", "set", "schedule.spread_s", "0", "--as", "core")
+    assert peer("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"
 
 
-def test_a_schedule_that_never_beats_stops_ticks_alone(typed: PeerCli, serving: Server) -> None:
-    """And the log, the address that watches and the doctor say so."""
-    file = typed.get_peer_dir("core") / "settings.toml"
+def test_schedule_that_never_fires_stops_only_ticks(peer: PeerCli, ping_server: PingServer) -> None:
+    """The log, the failure ping and the doctor all report it."""
+    file = peer.get_peer_dir("core") / "settings.toml"
     file.write_text(
         '[schedule]\nactive_hours = "08:00-12:00"\nspread_s = 0\n'
-        f'[ping]\nfailure = "{serving.url}/failure"\n'
+        f'[ping]\nfailure = "{ping_server.url}/failure"\n'
     )
-    for beat in ("tick", "tick --spread", "run"):
-        said = typed(*beat.split(), "--as", "core", code=2)
-        assert "never comes due within 08:00-12:00" in said.stderr
-        assert 'schedule.cron "0 8 * * *"' in said.stderr
+    for tick_command in ("tick", "tick --spread", "run"):
+        result = peer(*tick_command.split(), "--as", "core", code=2)
+        assert "never runs within 08:00-12:00" in result.stderr
+        assert 'schedule.cron "0 8 * * *"' in result.stderr
     for command in (
         "send librarian hello",
         "peers",
@@ -152,43 +152,48 @@ def test_a_schedule_that_never_beats_stops_ticks_alone(typed: PeerCli, serving: 
         "schedule remove",
         "config show",
     ):
-        typed(*command.split(), "--as", "core")
-    entries = typed("log", "--as", "core", "--level", "error", "--json").json
-    assert [(one["event"], one["exit"]) for one in entries] == [("fault", 2)] * 3
-    assert "never comes due" in entries[0]["text"]
-    assert [path for _, path, _ in serving.seen] == ["/failure"] * 3
-    said = typed("doctor", "--as", "core", code=1)
-    assert "never comes due within 08:00-12:00" in said.stdout
-    assert "→ `peer config set schedule.cron" in said.stdout
+        peer(*command.split(), "--as", "core")
+    entries = peer("log", "--as", "core", "--level", "error", "--json").json
+    assert [(row["event"], row["exit"]) for row in entries] == [("fault", 2)] * 3
+    assert "never runs" in entries[0]["text"]
+    assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
+    result = peer("doctor", "--as", "core", code=1)
+    assert "never runs within 08:00-12:00" in result.stdout
+    assert any(
+        "→" in line and "`peer config set schedule.cron" in line
+        for line in result.stdout.splitlines()
+    )
 
 
-def test_damaged_settings_are_told_by_what_can_be_read(typed: PeerCli, serving: Server) -> None:
-    file = typed.get_peer_dir("core") / "settings.toml"
-    good = f'[ping]\nfailure = "{serving.url}/failure"\n'
-    for damaged, why in (
-        ("[schedule]\ncron = \n", "is no TOML"),
-        ('[schedule]\ncorn = "x"\n', "no setting is called schedule.corn"),
+def test_invalid_settings_are_reported_by_log_ping_and_doctor(
+    peer: PeerCli, ping_server: PingServer
+) -> None:
+    file = peer.get_peer_dir("core") / "settings.toml"
+    good = f'[ping]\nfailure = "{ping_server.url}/failure"\n'
+    for damaged, expected in (
+        ("[schedule]\ncron = \n", "is not valid TOML"),
+        ('[schedule]\ncorn = "x"\n', "unknown setting schedule.corn"),
         ("[run]\npoll_s = 0\n", "run.poll_s"),
     ):
         file.write_text(good + damaged)
-        typed("tick", "--spread", "--as", "core", code=2)
-        *_, entry = typed("log", "--as", "core", "--json").json
+        peer("tick", "--spread", "--as", "core", code=2)
+        *_, entry = peer("log", "--as", "core", "--json").json
         assert (entry["event"], entry["exit"]) == ("fault", 2)
-        assert why in entry["text"]
-        said = typed("doctor", "--as", "core", "--json", code=1)
-        (check,) = [one for one in said.json["checks"] if one["level"] == "bad"]
+        assert expected in entry["text"]
+        result = peer("doctor", "--as", "core", "--json", code=1)
+        (check,) = [row for row in result.json["checks"] if row["level"] == "bad"]
         assert check["check"] == "core: settings"
-        assert why in check["text"]
+        assert expected in check["text"]
         assert check["mend"]
-    assert len(serving.seen) == 3
+    assert len(ping_server.requests) == 3
 
 
-def test_a_variable_that_is_no_setting_is_told(typed: PeerCli) -> None:
-    """Once, and nothing fails for it."""
-    said = typed(
+def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> None:
+
+    result = peer(
         "peers", "--as", "core", "--json", env={"PEER_LOG_FLIES": "3", "PEER_NAME": "core"}
     )
-    assert said.stderr == (
-        "peer: PEER_LOG_FLIES is no setting, and does nothing; is PEER_LOG_FILES meant?\n"
+    assert result.stderr == (
+        "peer: ignoring unknown variable PEER_LOG_FLIES; did you mean PEER_LOG_FILES?\n"
     )
-    assert said.json
+    assert result.json

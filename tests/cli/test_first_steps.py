@@ -1,4 +1,4 @@
-"""The first steps, typed exactly as they are promised."""
+"""The commands that a new user runs first."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from pathlib import Path
 from tests.support.peer_cli import PeerCli
 
 
-def test_the_first_steps_work_exactly_so(tmp_path: Path) -> None:
+def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)
-    founded = peer(
+    created = peer(
         "network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase"
     )
-    assert "peer join" in founded.stdout, "it says what to do next"
+    assert "peer join" in created.stdout, "it says what to do next"
     joined = peer("join", share, "--name", "core")
-    assert "trusted as it was found" in joined.stderr
+    assert "trusted on first use" in joined.stderr
     fingerprint = joined.stdout.split()[1]
     assert fingerprint.count("-") == 5
-    assert fingerprint in joined.stdout.splitlines()[1], "and what a steward types"
+    assert fingerprint in joined.stdout.splitlines()[1], "it is part of the steward's command"
     root = peer("network", "show", "--json").json["root"]
     pinned = peer("join", share, "--name", "librarian", "--root", root)
     assert "trusted" not in pinned.stderr
@@ -52,7 +52,7 @@ def test_the_first_steps_work_exactly_so(tmp_path: Path) -> None:
     assert "text" in peer("inbox", "--as", "librarian").stdout
 
 
-def test_environment_and_options_name_the_same_things(tmp_path: Path) -> None:
+def test_environment_variables_and_options_select_the_same_peer(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody"), "PEER_NAME": "stranger"})
     home = ("--home", str(tmp_path / "mine"))
     share = str(peer.share)
@@ -60,7 +60,7 @@ def test_environment_and_options_name_the_same_things(tmp_path: Path) -> None:
         "network", "create", share, *home, "--cluster", "lab", "--steward", "kay", "--no-passphrase"
     )
     env = {"PEER_HOME": str(tmp_path / "mine"), "PEER_NETWORK": share, "PEER_NAME": "core"}
-    assert peer("join", "--json", env=env).json["name"] == "core", "what the environment says"
+    assert peer("join", "--json", env=env).json["name"] == "core", "the name comes from PEER_NAME"
     peer("admit", "core", env=env)
     peer("admit", "core", *home, "--network", share)
     peer("tick", env=env)
@@ -69,7 +69,7 @@ def test_environment_and_options_name_the_same_things(tmp_path: Path) -> None:
     assert not (tmp_path / "nobody").exists()
 
 
-def test_one_identity_need_not_be_named_and_several_must(tmp_path: Path) -> None:
+def test_as_option_is_required_only_with_several_peers(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
@@ -77,38 +77,38 @@ def test_one_identity_need_not_be_named_and_several_must(tmp_path: Path) -> None
     assert peer("inbox", "--json").json == []
     peer("join", share, "--name", "scout")
     assert "--as" in peer("inbox", code=2).stderr
-    # The outer place counts where the inner one says nothing.
+    # Common options may also come before the command.
     assert peer("--as", "core", "--json", "outbox").json == []
     assert peer("outbox", "--as", "core", "--json").json == []
 
 
-def test_joining_again_keeps_the_key_and_finds_the_share_at_its_new_place(tmp_path: Path) -> None:
+def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)
     moved = tmp_path / "moved"
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     before = peer("join", share, "--name", "core", "--json").json
     peer.share.rename(moved)
-    # A path that moved is known by its marker, for this once; joining binds it for good.
+    # The marker identifies a moved folder for one command; joining saves the new path.
     assert peer("inbox", "--network", str(moved), "--json").json == []
-    assert "cannot be reached" in peer("inbox").stderr
+    assert "cannot reach" in peer("inbox").stderr
     after = peer("join", str(moved), "--name", "core", "--json").json
     assert after["fingerprint"] == before["fingerprint"]
     assert peer("inbox").stderr == ""
 
 
-def test_the_demo_plays_by_itself(tmp_path: Path) -> None:
+def test_demo_runs_in_own_folder_without_creating_a_home(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
-    said = peer("demo", str(tmp_path / "stage"), "--json")
-    assert said.json == {"ok": True}
-    assert "librarian" in said.stderr
+    result = peer("demo", str(tmp_path / "stage"), "--json")
+    assert result.json == {"ok": True}
+    assert "librarian" in result.stderr
     assert (tmp_path / "stage").is_dir()
     assert not peer.home.exists()
     assert "librarian" in peer("demo", str(tmp_path / "again")).stdout
     assert "not empty" in peer("demo", str(tmp_path / "again"), code=2).stderr
 
 
-def test_json_is_one_document_alone_on_stdout(tmp_path: Path) -> None:
+def test_json_option_prints_only_one_document_on_stdout(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)
     created = peer(
@@ -119,13 +119,13 @@ def test_json_is_one_document_alone_on_stdout(tmp_path: Path) -> None:
     assert created.json["cluster"] == "lab"
     joined = peer("join", share, "--name", "core", "--json")
     assert json.loads(joined.stdout).keys() >= {"name", "fingerprint", "root", "pinned", "admitted"}
-    assert joined.stderr, "what it says aloud goes to stderr"
+    assert joined.stderr, "warnings go to stderr"
 
 
-def test_a_network_in_a_folder_that_is_missing_says_which(tmp_path: Path) -> None:
+def test_network_create_names_missing_parent_folder(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     missing = str(tmp_path / "drive" / "net")
-    said = peer(
+    stderr = peer(
         "network",
         "create",
         missing,
@@ -136,22 +136,22 @@ def test_a_network_in_a_folder_that_is_missing_says_which(tmp_path: Path) -> Non
         "--no-passphrase",
         code=5,
     ).stderr
-    assert f"no folder {tmp_path / 'drive'}," in said
-    assert "mount the drive" in said
-    assert "may appear later" not in said
+    assert f"{tmp_path / 'drive'} does not exist" in stderr
+    assert "mount its drive" in stderr
+    assert "may appear later" not in stderr
 
 
-def test_one_name_on_two_networks_is_told_apart(tmp_path: Path) -> None:
+def test_tick_all_distinguishes_same_name_in_two_networks(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
-    shares = [str(tmp_path / one) for one in ("first", "second")]
+    shares = [str(tmp_path / name) for name in ("first", "second")]
     for share in shares:
         peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
         peer("join", share, "--name", "core")
         peer("admit", "core", "--network", share)
     peer("join", shares[0], "--name", "scout")
     peer("admit", "scout", "--network", shares[0])
-    said = peer("tick", "--all").stdout
-    assert {line.partition("  tick")[0] for line in said.splitlines()} == {
+    stdout = peer("tick", "--all").stdout
+    assert {line.partition("  tick")[0] for line in stdout.splitlines()} == {
         f"core on {shares[0]}",
         f"core on {shares[1]}",
         "scout",

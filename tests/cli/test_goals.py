@@ -1,4 +1,4 @@
-"""Goals and charters as they are typed, what is shown before it is signed, and passphrases."""
+"""`peer goal`, `peer charter`, the preview before signing, and passphrase sources."""
 
 from __future__ import annotations
 
@@ -19,17 +19,14 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def draft(peer: PeerCli, more: str = "", *words: str) -> Path:
-    """The charter in force as a draft, with some more in it."""
+def write_draft(peer: PeerCli, extra_toml: str = "", *args: str) -> Path:
+    """Write the effective charter to a draft file, followed by `extra_toml`."""
     file = peer.base / "charter.toml"
-    file.write_text(peer("charter", "show", "--toml", *words).stdout + more)
+    file.write_text(peer("charter", "show", "--toml", *args).stdout + extra_toml)
     return file
 
 
-# -------------------------------------------------------------------------------- goals
-
-
-def test_a_goal_is_set_shown_everywhere_and_retired(peer: PeerCli) -> None:
+def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     added = peer("goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert added == {
         "goal": "clean-stock",
@@ -54,13 +51,13 @@ def test_a_goal_is_set_shown_everywhere_and_retired(peer: PeerCli) -> None:
         row | {"signed": ""} for row in status["goals"]
     ]
     assert "clean-stock, dry" in peer("status", "--as", "core").stdout
-    shown = peer("network", "show", "--json").json
-    assert shown["goals"] == [wide, narrow]
-    del shown["waiting"]  # only a steward's home looks for who waits
-    assert peer("network", "show", "--as", "scout", "--json").json == shown
+    summary = peer("network", "show", "--json").json
+    assert summary["goals"] == [wide, narrow]
+    del summary["waiting"]  # Only a steward's home lists applicants.
+    assert peer("network", "show", "--as", "scout", "--json").json == summary
     assert "Keep it dry." in peer("network", "show").stdout
-    over = peer("goal", "retire", "clean-stock", "--because", "we know", "--json").json
-    assert (over["state"], over["because"], over["charter"]) == ("retired", "we know", 3)
+    retired = peer("goal", "retire", "clean-stock", "--because", "we know", "--json").json
+    assert (retired["state"], retired["because"], retired["charter"]) == ("retired", "we know", 3)
     assert peer("goal", "list", "--scope", "*", "--json").json == []
     (row,) = peer("goal", "list", "--all", "--scope", "*", "--json").json
     assert row == wide | {"state": "retired", "because": "we know"}
@@ -68,13 +65,13 @@ def test_a_goal_is_set_shown_everywhere_and_retired(peer: PeerCli) -> None:
     assert peer("goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
-def test_without_goals_there_is_a_word_about_how_to_set_one(peer: PeerCli) -> None:
+def test_empty_goal_list_suggests_goal_add(peer: PeerCli) -> None:
     assert "peer goal add" in peer("goal", "list").stdout
     assert "  goals  " not in peer("status", "--as", "core").stdout
     assert peer("status", "--as", "core", "--json").json["goals"] == []
 
 
-def test_what_is_no_goal_is_refused(peer: PeerCli) -> None:
+def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     for id in ("Clean", "", "a b", "x" * 65, "-a"):
         peer("goal", "add", "--", id, "text", code=2)
     for text in ("", "  ", "two\nlines", "x" * 501, b"\xff"):
@@ -86,36 +83,36 @@ def test_what_is_no_goal_is_refused(peer: PeerCli) -> None:
     peer("goal", "retire", "a", "--because", "two\nlines", code=2)
 
 
-def test_a_peer_s_home_lists_goals_and_signs_none(peer: PeerCli) -> None:
+def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> None:
     peer("goal", "add", "a", "A.")
     peer.tick_all()
     (peer.home / "stewards").rename(peer.base / "stewards")
     assert [row["id"] for row in peer("goal", "list", "--as", "core", "--json").json] == ["a"]
     assert "steward's key" in peer("goal", "add", "b", "B.", code=3).stderr
     peer("goal", "retire", "a", code=3)
-    file = draft(peer, RULE, "--as", "core")
+    file = write_draft(peer, RULE, "--as", "core")
     assert peer("charter", "diff", str(file), "--as", "core", "--json").json["changed"] is True
     peer("charter", "sign", str(file), code=3)
     peer("charter", "show", "--as", "core", "--scope", "A B", code=2)
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
-def test_announcements_name_goals_and_are_flagged_where_they_name_none(peer: PeerCli) -> None:
-    """GOAL-1: at the author's command, at readers, in the feed."""
+def test_announcement_without_known_goal_is_flagged(peer: PeerCli) -> None:
+    """GOAL-1: the flag is shown to the author, in the feed and in other peers' notices."""
     free = peer("announce", "--as", "core", "anything", "--json").json
     assert free["flag"] is None
     peer("goal", "add", "clean", "Clean up.")
     peer.tick_all()
     serving = peer("announce", "--as", "core", "I clean", "--goal", "clean", "--json").json
     assert (serving["flag"], serving["state"]) == (None, "delivered")
-    said = peer("announce", "--as", "core", "I draw")
-    assert "serves no goal" in said.stderr
-    assert "clean" in said.stderr
+    result = peer("announce", "--as", "core", "I draw")
+    assert "serves no goal" in result.stderr
+    assert "clean" in result.stderr
     assert peer("announce", "--as", "core", "x", "--goal", "no", "--json").json["flag"] == "no-goal"
     both = ("--goal", "no", "--goal", "clean", "--json")
     assert peer("announce", "--as", "core", "y", *both).json["flag"] == "unknown-goal"
     peer("announce", "--as", "core", "z", "--goal", "No!", code=2)
-    many = [word for n in range(17) for word in ("--goal", f"g{n}")]
+    many = [arg for number in range(17) for arg in ("--goal", f"g{number}")]
     peer("announce", "--as", "core", "z", *many, code=2)
     peer.tick_all()
     rows = {row["text"]: row for row in peer("feed", "--as", "scout", "--json").json}
@@ -126,32 +123,29 @@ def test_announcements_name_goals_and_are_flagged_where_they_name_none(peer: Pee
     assert "for goal clean)" in text
     assert "serves no goal)" in text
     assert "names an unknown goal" in text
-    told = peer("attention", "--as", "scout").stdout
-    assert "core@lab announced what serves no goal: I draw" in told
-    assert "I clean" not in told
+    notices = peer("attention", "--as", "scout").stdout
+    assert "core@lab serves no goal: I draw" in notices
+    assert "I clean" not in notices
 
 
-# ----------------------------------------------------------------------------- charters
-
-
-def test_a_charter_is_edited_compared_and_signed(peer: PeerCli) -> None:
-    file = draft(peer, RULE)
-    found = peer("charter", "diff", str(file), "--json").json
-    assert (found["scope"], found["version"]) == ("*", 2)
-    assert (found["changed"], found["stale"]) == (True, False)
-    assert "new: rule 1: publish insight: needs approval" in found["lines"]
+def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
+    file = write_draft(peer, RULE)
+    diff = peer("charter", "diff", str(file), "--json").json
+    assert (diff["scope"], diff["version"]) == ("*", 2)
+    assert (diff["changed"], diff["stale"]) == (True, False)
+    assert "new: rule 1: publish insight: needs approval" in diff["lines"]
     assert "needs approval" in peer("charter", "diff", str(file)).stdout
     signed = peer("charter", "sign", str(file), "--json")
     assert signed.json == {"scope": "*", "version": 2, "changed": True}
-    assert "publish insight: needs approval" in signed.stderr, "GOAL-3: told before it is signed"
+    assert "publish insight: needs approval" in signed.stderr, "GOAL-3: shown before signing"
     again = peer("charter", "sign", str(file), "--json")
     assert (again.json["changed"], again.stderr) == (False, "")
     assert "rule 1" in peer("charter", "show").stdout
-    shown = peer("charter", "show", "--json").json
-    assert shown["policy"] == [{"effect": "publish", "kind": "insight", "verdict": "approve"}]
-    assert shown["others"] == []
+    charter = peer("charter", "show", "--json").json
+    assert charter["policy"] == [{"effect": "publish", "kind": "insight", "verdict": "approve"}]
+    assert charter["others"] == []
     peer.tick_all()
-    assert peer("charter", "show", "--as", "core", "--json").json == shown
+    assert peer("charter", "show", "--as", "core", "--json").json == charter
     milder = file.read_text().replace('"approve"', '"free"').replace("replaces = 1", "replaces = 2")
     file.write_text(milder)
     assert "WARNING: publish insight: allowed from now on; before: needs approval" in (
@@ -159,20 +153,20 @@ def test_a_charter_is_edited_compared_and_signed(peer: PeerCli) -> None:
     )
 
 
-def test_a_draft_of_an_older_version_takes_nothing_back(peer: PeerCli) -> None:
-    file = draft(peer, RULE)
+def test_stale_charter_draft_is_rejected(peer: PeerCli) -> None:
+    file = write_draft(peer, RULE)
     peer("goal", "add", "a", "A.")
     assert peer("charter", "diff", str(file), "--json").json["stale"] is True
-    assert "not made from the newest version" in peer("charter", "diff", str(file)).stdout
-    said = peer("charter", "sign", str(file), code=2).stderr
-    assert "version 1" in said
-    assert "version 2" in said
+    assert "not based on the latest version" in peer("charter", "diff", str(file)).stdout
+    stderr = peer("charter", "sign", str(file), code=2).stderr
+    assert "version 1" in stderr
+    assert "version 2" in stderr
     assert [row["id"] for row in peer("goal", "list", "--json").json] == ["a"]
 
 
-def test_a_charter_of_a_scope_begins_with_an_empty_draft(peer: PeerCli) -> None:
+def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None:
     peer("charter", "show", "--scope", "lab", code=3)
-    file = draft(peer, RULE, "--scope", "lab")
+    file = write_draft(peer, RULE, "--scope", "lab")
     assert "replaces = 0" in file.read_text()
     assert "is for lab" in peer("charter", "sign", str(file), "--scope", "*", code=2).stderr
     assert peer("charter", "sign", str(file), "--json").json["scope"] == "lab"
@@ -185,7 +179,7 @@ def test_a_charter_of_a_scope_begins_with_an_empty_draft(peer: PeerCli) -> None:
     )
 
 
-def test_what_is_no_draft_is_refused_with_its_name(peer: PeerCli) -> None:
+def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> None:
     file = peer.base / "x.toml"
     for text in ("goals = ", '[[policy]]\neffect = "send"\nverdict = "aprove"\n', "a = 1"):
         file.write_text(text)
@@ -194,55 +188,51 @@ def test_what_is_no_draft_is_refused_with_its_name(peer: PeerCli) -> None:
     file.write_bytes(b"\xff\xfe")
     assert "UTF-8" in peer("charter", "diff", str(file), code=2).stderr
     peer("charter", "diff", "missing.toml", code=2)
-    assert "Nothing waits" in peer("charter", "sign").stdout, "without a draft: what others signed"
+    assert "No documents need" in peer("charter", "sign").stdout, (
+        "without FILE it signs pending documents"
+    )
     peer("charter", "show", "--toml", "--json", code=2)
     file.write_bytes(b"\xef\xbb\xbf" + b'values = ["Honesty."]\r\n')
     assert peer("charter", "diff", str(file), "--json").json["changed"] is True
 
 
-def test_texts_in_a_charter_cannot_act_on_a_terminal(peer: PeerCli) -> None:
+def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     file = peer.base / "x.toml"
     file.write_text('[[goals]]\nid = "a"\ntext = "\\u001b[2J\\u202enot"\n')
-    said = peer("charter", "sign", str(file)).stderr + peer("charter", "show").stdout
-    said += peer("charter", "show", "--toml").stdout + peer("charter", "diff", str(file)).stdout
-    said += peer("goal", "list").stdout + peer("network", "show").stdout
-    assert "\x1b" not in said
-    assert "\u202e" not in said
-    assert "<1b>" in said
+    printed = peer("charter", "sign", str(file)).stderr + peer("charter", "show").stdout
+    printed += peer("charter", "show", "--toml").stdout + peer("charter", "diff", str(file)).stdout
+    printed += peer("goal", "list").stdout + peer("network", "show").stdout
+    assert "\x1b" not in printed
+    assert "\u202e" not in printed
+    assert "<1b>" in printed
 
 
-# --------------------------------------------------------------------- before it is signed
-
-
-def test_every_command_that_signs_says_first_what_it_signs(peer: PeerCli) -> None:
-    """GOAL-3: in plain words, on stderr; JSON stays one document on stdout."""
-    assert "halts core@lab until stewards let it go on: x" in (
+def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
+    """GOAL-3."""
+    assert "halts core@lab until stewards resume it: x" in (
         peer("halt", "core", "--because", "x").stderr
     )
-    said = peer("resume", "--json")
-    assert "lifts the halt of core@lab: x" in said.stderr
-    assert said.json["lifted"] == 1
+    result = peer("resume", "--json")
+    assert "lifts the halt of core@lab: x" in result.stderr
+    assert result.json["lifted"] == 1
     peer("join", str(peer.share), "--name", "new")
     admitted = peer("admit", "new", "--json")
     assert f"new: new with the key {admitted.json['fingerprint']}" in admitted.stderr
-    assert "core" not in admitted.stderr, "who is there already is no news"
+    assert "core" not in admitted.stderr, "existing members are not listed"
     assert peer("admit", "new").stderr == "", "nothing is signed"
 
 
-def test_what_is_signed_is_told_before_the_passphrase_is_wanted(tmp_path: Path) -> None:
+def test_preview_is_printed_before_passphrase_is_needed(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     (tmp_path / "right").write_text("correct horse\n")
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
-    said = peer("goal", "add", "a", "A.", code=6).stderr
-    assert "new: goal a: A." in said
+    stderr = peer("goal", "add", "a", "A.", code=6).stderr
+    assert "new: goal a: A." in stderr
     assert peer("goal", "list", "--json").json == []
 
 
-# ------------------------------------------------------------------------------ passphrases
-
-
-def test_a_passphrase_comes_from_a_descriptor(tmp_path: Path) -> None:
-    """GOAL-4: as from a file; the wrong one is exit 6."""
+def test_passphrase_is_read_from_file_descriptor(tmp_path: Path) -> None:
+    """GOAL-4: a wrong passphrase exits with 6."""
     peer = PeerCli(tmp_path)
     right = "correct horse"
     share = str(peer.share)
@@ -257,26 +247,28 @@ def test_a_passphrase_comes_from_a_descriptor(tmp_path: Path) -> None:
     assert peer("goal", "add", "a", "A.", *fd, "--json", stdin=right).json["changed"] is True
 
 
-def test_another_descriptor_than_stdin_comes_in_pieces(tmp_path: Path) -> None:
+def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     (tmp_path / "right").write_text("correct horse\n")
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
-    near, far = os.pipe()
+    read_fd, write_fd = os.pipe()
     with subprocess.Popen(
-        peer.build_argv("goal", "add", "a", "A.", "--passphrase-fd", str(near)),
+        peer.build_argv("goal", "add", "a", "A.", "--passphrase-fd", str(read_fd)),
         env=peer.environment,
         cwd=peer.base,
-        pass_fds=[near],
+        pass_fds=[read_fd],
         stderr=subprocess.PIPE,
     ) as process:
-        os.close(near)
+        os.close(read_fd)
         for piece in (b"correct ", b"hor", b"se\n"):
-            os.write(far, piece)
-        os.close(far)
+            os.write(write_fd, piece)
+        os.close(write_fd)
         assert process.wait(60) == 0
 
 
-def test_a_descriptor_that_says_nothing_is_a_fault_of_usage(peer: PeerCli, tmp_path: Path) -> None:
+def test_invalid_or_conflicting_passphrase_descriptor_is_usage_error(
+    peer: PeerCli, tmp_path: Path
+) -> None:
     base = tmp_path / "encrypted"
     base.mkdir()
     other = PeerCli(base)
@@ -287,11 +279,11 @@ def test_a_descriptor_that_says_nothing_is_a_fault_of_usage(peer: PeerCli, tmp_p
     assert (
         "1 to 4096 bytes" in other(*create, "--passphrase-fd", "0", stdin=too_long, code=2).stderr
     )
-    for word in ("-1", "x", "99999999999", ""):
-        other(*create, "--passphrase-fd", word, code=2)
+    for value in ("-1", "x", "99999999999", ""):
+        other(*create, "--passphrase-fd", value, code=2)
     for option in (("--passphrase-file", "f"), ("--no-passphrase",)):
-        said = other(*create, "--passphrase-fd", "0", *option, stdin="x", code=2)
-        assert "contradict" in said.stderr
+        result = other(*create, "--passphrase-fd", "0", *option, stdin="x", code=2)
+        assert "cannot be combined" in result.stderr
     assert not other.share.exists()
     both = ("--passphrase-fd", "0", "--passphrase-file", "f")
-    assert "contradict" in peer("halt", *both, stdin="x", code=2).stderr
+    assert "cannot be combined" in peer("halt", *both, stdin="x", code=2).stderr

@@ -1,4 +1,4 @@
-"""Commands that we print can be pasted: they exist, are quoted, and go on where one was at work."""
+"""Suggested commands can be pasted: they exist, are quoted, and keep the user's options."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ COMMAND = re.compile(
 )
 
 
-def printed() -> Iterator[tuple[str, str]]:
-    """(place, command) of every command in our texts; what is filled in is `x`."""
+def find_suggested_commands() -> Iterator[tuple[str, str]]:
+    """Yield the location and text of each backticked command, with `x` for placeholders."""
     for file in sorted((ROOT / "peer").rglob("*.py")):
         tree = ast.parse(file.read_text(encoding="utf-8"))
-        inner = {
+        fstring_parts = {
             id(part)
             for node in ast.walk(tree)
             if isinstance(node, ast.JoinedStr)
@@ -31,9 +31,10 @@ def printed() -> Iterator[tuple[str, str]]:
         for node in ast.walk(tree):
             if isinstance(node, ast.JoinedStr):
                 text = "".join(
-                    str(one.value) if isinstance(one, ast.Constant) else "x" for one in node.values
+                    str(part.value) if isinstance(part, ast.Constant) else "x"
+                    for part in node.values
                 )
-            elif isinstance(node, ast.Constant) and id(node) not in inner:
+            elif isinstance(node, ast.Constant) and id(node) not in fstring_parts:
                 text = node.value if isinstance(node.value, str) else ""
             else:
                 continue
@@ -41,60 +42,60 @@ def printed() -> Iterator[tuple[str, str]]:
                 yield f"{file.name}:{node.lineno}", " ".join(command.split())
 
 
-def check(command: str) -> None:
-    """UsageError where there is no such command, or no such option of it."""
-    words = shlex.split(command)[1:]
+def parse_command(command: str) -> None:
+    """Raise `click.UsageError` if a command or one of its options does not exist."""
+    args = shlex.split(command)[1:]
     context: click.Context = cli.make_context("peer", [], resilient_parsing=True)
-    found: click.Command = cli
-    while isinstance(found, click.Group) and words:
-        name, inner, words = found.resolve_command(context, words)
-        assert inner is not None
-        context = click.Context(inner, info_name=name, parent=context)
-        found = inner
-    found.make_parser(context).parse_args(words)
+    current: click.Command = cli
+    while isinstance(current, click.Group) and args:
+        name, subcommand, args = current.resolve_command(context, args)
+        assert subcommand is not None
+        context = click.Context(subcommand, info_name=name, parent=context)
+        current = subcommand
+    current.make_parser(context).parse_args(args)
 
 
-def test_every_command_in_our_texts_exists_with_its_options() -> None:
-    commands = list(printed())
+def test_every_suggested_command_in_source_parses() -> None:
+    commands = list(find_suggested_commands())
     wrong = []
     assert len(commands) > 150
-    for place, command in commands:
+    for location, command in commands:
         try:
-            check(command)
-        except Exception as error:  # noqa: BLE001 - every one of them is listed
-            wrong.append(f"{place}: {command}: {error!r}")
+            parse_command(command)
+        except Exception as error:  # noqa: BLE001 - all failures are collected
+            wrong.append(f"{location}: {command}: {error!r}")
     assert not wrong, "\n".join(wrong)
 
 
-def hints(said: CliResult) -> list[list[str]]:
-    """The words of every command that was printed."""
-    found = COMMAND.findall(f"{said.stdout}\n{said.stderr}")
-    return [shlex.split(one or other)[1:] for one, other in found]
+def extract_hints(result: CliResult) -> list[list[str]]:
+    """Return the arguments of every command that a result suggests."""
+    matches = COMMAND.findall(f"{result.stdout}\n{result.stderr}")
+    return [shlex.split(quoted or bare)[1:] for quoted, bare in matches]
 
 
-def test_printed_commands_go_on_where_one_was_at_work(tmp_path: Path) -> None:
-    """Two homes and a drive with a blank in its name, all of them named by options alone."""
+def test_suggested_commands_inherit_home_and_peer_options(tmp_path: Path) -> None:
+    """The paths contain spaces and are given only as options."""
     peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody")})
     share = str(tmp_path / "Team Drive")
     home = ("--home", str(tmp_path / "my home"))
-    found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
-    founded = hints(peer("network", "create", share, *found, *home))
-    assert [words[0] for words in founded] == ["inbox", "join", "admit"]
-    for words in founded:
-        said = peer(*words)
-    peer(*hints(said)[0])
+    options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
+    create_hints = extract_hints(peer("network", "create", share, *options, *home))
+    assert [args[0] for args in create_hints] == ["inbox", "join", "admit"]
+    for args in create_hints:
+        result = peer(*args)
+    peer(*extract_hints(result)[0])
     peer("join", share, "--name", "scout", *home)
-    refused = hints(peer("send", "--as", "scout", *home, "core", "hello", code=6))
-    assert [words[0] for words in refused] == ["admit", "tick"]
-    for words in refused:
-        peer(*words)
-    (trace,) = hints(peer("send", "--as", "scout", *home, "core", "hello"))
+    refused = extract_hints(peer("send", "--as", "scout", *home, "core", "hello", code=6))
+    assert [args[0] for args in refused] == ["admit", "tick"]
+    for args in refused:
+        peer(*args)
+    (trace,) = extract_hints(peer("send", "--as", "scout", *home, "core", "hello"))
     assert "scout → core" in peer(*trace).stdout
-    read, reply, mark = hints(peer("inbox", "--as", "core", *home))
+    read, reply, mark = extract_hints(peer("inbox", "--as", "core", *home))
     assert "hello" in peer(*read).stdout
     peer(*reply, stdin="hello yourself")
     peer(*mark)
     peer("halt", "core", *home)
-    for words in hints(peer("halt", *home)):
-        peer(*words)
+    for args in extract_hints(peer("halt", *home)):
+        peer(*args)
     assert not (tmp_path / "nobody").exists()

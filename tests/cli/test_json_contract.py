@@ -1,6 +1,6 @@
-"""What other programs rely on: the JSON of commands, member by member, and their exit codes.
+"""The JSON fields and exit codes that other programs rely on.
 
-More members may be there; none may go, or mean something else, without a new major version.
+Fields may be added. Removing one or changing its meaning needs a new major version.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ from tests.support.peer_cli import PeerCli, make_network
 
 ID = re.compile("[a-z2-7]{26}")
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
-Shape = (
-    Any  # a pattern, a type, a set of words, None, a list of one shape, a dict, or a tuple of any
-)
+# A regular expression, a type, a set of values, None, `[shape]`, a dict or a tuple of alternatives.
+Shape = Any
 
 
 @pytest.fixture
@@ -27,16 +26,16 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def fits(value: object, shape: Shape) -> bool:
-    """Whether a value has a shape; a dict may have more members."""
+def matches_shape(value: object, shape: Shape) -> bool:
+    """Return whether a value matches a shape. A dict may have additional keys."""
     if isinstance(shape, tuple):
-        return any(fits(value, one) for one in shape)
+        return any(matches_shape(value, part) for part in shape)
     if isinstance(shape, dict):
         return isinstance(value, dict) and all(
-            name in value and fits(value[name], one) for name, one in shape.items()
+            name in value and matches_shape(value[name], part) for name, part in shape.items()
         )
     if isinstance(shape, list):
-        return isinstance(value, list) and all(fits(one, shape[0]) for one in value)
+        return isinstance(value, list) and all(matches_shape(part, shape[0]) for part in value)
     if isinstance(shape, set):
         return value in shape
     if isinstance(shape, re.Pattern):
@@ -95,54 +94,54 @@ MEMBER = {
 REFUSED = {"file": str, "author": (str, None), "rule": str, "reason": str, "at": TIME}
 
 
-def test_a_message_on_its_way_has_the_promised_json(peer: PeerCli) -> None:
+def test_send_tick_inbox_and_trace_json_match_contract(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "librarian", "why?", "--kind", "question", "--json").json
-    assert fits(sent, SENT), sent
+    assert matches_shape(sent, SENT), sent
     assert (sent["to"], sent["state"]) == (["librarian"], "delivered")
     (item,) = sent["ids"]
     tick = peer("tick", "--as", "librarian", "--json").json
-    assert fits(tick, TICK), tick
+    assert matches_shape(tick, TICK), tick
     assert (tick["peer"], tick["received"], tick["processed"]) == ("librarian", 1, 1)
-    assert {one["name"] for one in tick["peers"]} == {"core", "scout"}
+    assert {row["name"] for row in tick["peers"]} == {"core", "scout"}
     (message,) = peer("inbox", "--as", "librarian", "--json").json
-    assert fits(message, MESSAGE), message
+    assert matches_shape(message, MESSAGE), message
     assert (message["id"], message["from"], message["read"]) == (item, "core", False)
     peer("reply", "--as", "librarian", item, "because")
     for command in ("tick", "tick"):
         peer(command, "--as", "core")
     trace = peer("trace", "--as", "core", item, "--json").json
-    assert fits(trace, TRACE), trace
-    told = {event["what"] for event in trace["events"]}
-    assert told == {"queued", "delivered", "acknowledged", "processed", "answered"}
-    theirs = peer("trace", "--as", "librarian", item, "--json").json
-    assert fits(theirs, TRACE), theirs
-    assert [one["what"] for one in theirs["events"][:2]] == ["received", "processed"]
-    assert {"read", "answered"} <= {one["what"] for one in theirs["events"]}
+    assert matches_shape(trace, TRACE), trace
+    stages = {event["what"] for event in trace["events"]}
+    assert stages == {"queued", "delivered", "acknowledged", "processed", "answered"}
+    recipient_trace = peer("trace", "--as", "librarian", item, "--json").json
+    assert matches_shape(recipient_trace, TRACE), recipient_trace
+    assert [row["what"] for row in recipient_trace["events"][:2]] == ["received", "processed"]
+    assert {"read", "answered"} <= {row["what"] for row in recipient_trace["events"]}
 
 
-def test_what_cannot_be_delivered_is_queued(peer: PeerCli) -> None:
+def test_send_json_reports_queued_when_shared_folder_is_missing(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     sent = peer("send", "--as", "core", "librarian", "hello", "--json").json
-    assert fits(sent, SENT), sent
+    assert matches_shape(sent, SENT), sent
     assert sent["state"] == "queued"
 
 
-def test_members_and_refused_files_have_the_promised_json(peer: PeerCli) -> None:
+def test_peers_and_quarantine_json_match_contract(peer: PeerCli) -> None:
     members = peer("peers", "--as", "core", "--json").json
-    assert fits(members, [MEMBER]), members
-    assert [one["name"] for one in members] == ["librarian", "scout"]
+    assert matches_shape(members, [MEMBER]), members
+    assert [row["name"] for row in members] == ["librarian", "scout"]
     peer("send", "--as", "scout", "core", "hello")
     for page in (peer.share / "peers" / "core" / "inbox").glob("scout.*"):
         page.write_bytes(b"nonsense")
-    for _ in range(2):  # what may be half of a file gets a second look
+    for _ in range(2):  # A possibly incomplete file is checked twice.
         peer("tick", "--as", "core")
     refused = peer("quarantine", "list", "--as", "core", "--json").json
     assert refused
-    assert fits(refused, [REFUSED]), refused
+    assert matches_shape(refused, [REFUSED]), refused
 
 
-def test_exit_codes_say_what_is_wrong(peer: PeerCli) -> None:
-    """0 done, 1 failed, 2 usage, 3 no such thing, 4 timed out, 5 the folder, 6 a person first."""
+def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
+    """0 success, 1 failure, 2 usage, 3 not found, 4 timeout, 5 shared folder, 6 human needed."""
     peer("status", "--as", "core")
     sent = peer("send", "--as", "core", "scout", "hello").stdout.strip()
     peer("outbox", "cancel", sent, "--as", "core", code=1)
@@ -156,12 +155,12 @@ def test_exit_codes_say_what_is_wrong(peer: PeerCli) -> None:
     peer("tick", "--as", "late", code=6)
     peer("send", "--as", "late", "core", "hello", code=6)
     (peer.share / "NETWORK.json").unlink()
-    peer("inbox", "--as", "core")  # whoever misses the marker puts it back
+    peer("inbox", "--as", "core")  # Any peer restores a missing marker.
     peer.share.rename(peer.base / "away")
     peer("tick", "--as", "core", code=5)
 
 
-def test_an_answer_can_be_waited_for(peer: PeerCli) -> None:
+def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     peer("share", "--as", "librarian", "copper conducts", "--topic", "metal")
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
     with subprocess.Popen(
@@ -174,20 +173,22 @@ def test_an_answer_can_be_waited_for(peer: PeerCli) -> None:
         assert waiting.stdout is not None
         item = waiting.stdout.readline().strip()
         peer("tick", "--as", "librarian")
-        _, said = waiting.communicate(timeout=60)
-    assert (waiting.returncode, "answered by librarian" in said) == (0, True), said
+        _, stderr = waiting.communicate(timeout=60)
+    assert (waiting.returncode, "answered by librarian" in stderr) == (0, True), stderr
     (answer,) = peer("inbox", "--as", "core", "--json").json
     assert (answer["re"], answer["auto"]) == (item, True)
 
 
-def test_the_inbox_takes_in_what_has_arrived_and_a_tick_acts_on_it(peer: PeerCli) -> None:
+def test_inbox_receives_new_messages_and_tick_processes_them(peer: PeerCli) -> None:
     """TICK-8."""
-    asked = peer("send", "--as", "core", "librarian", "why?", "--kind", "question").stdout.strip()
-    told = peer("send", "--as", "core", "all", "to everybody").stdout.strip()
+    question = peer(
+        "send", "--as", "core", "librarian", "why?", "--kind", "question"
+    ).stdout.strip()
+    broadcast = peer("send", "--as", "core", "all", "to everybody").stdout.strip()
     assert peer("inbox", "--as", "librarian", "--offline", "--json").json == []
     for _ in range(2):  # listing marks nothing as read
         listed = peer("inbox", "--as", "librarian", "--json").json
-        assert {one["id"] for one in listed} == {asked, told}
+        assert {row["id"] for row in listed} == {question, broadcast}
     peer("join", str(peer.share), "--name", "late")
     peer("admit", "late")
     peer("send", "--as", "late", "all", "from somebody new")
@@ -196,86 +197,89 @@ def test_the_inbox_takes_in_what_has_arrived_and_a_tick_acts_on_it(peer: PeerCli
     assert not list((peer.share / "peers" / "librarian" / "inbox").iterdir())
 
 
-def test_the_inbox_shows_the_newest_and_how_many_more_there_are(peer: PeerCli) -> None:
+def test_inbox_limit_shows_newest_and_counts_the_rest(peer: PeerCli) -> None:
     for text in ("one", "two", "three"):
         peer("send", "--as", "core", "librarian", text)
     few = ("inbox", "--as", "librarian", "--limit", "2")
-    said = peer(*few, "--json")
-    assert [one["text"] for one in said.json] == ["two", "three"]
-    assert "1 older message" in said.stderr
+    result = peer(*few, "--json")
+    assert [row["text"] for row in result.json] == ["two", "three"]
+    assert "1 older message" in result.stderr
     assert "3 unread messages for librarian; the 2 newest" in peer(*few, "--mark-read").stdout
-    assert [one["text"] for one in peer("inbox", "--as", "librarian", "--json").json] == ["one"]
+    assert [row["text"] for row in peer("inbox", "--as", "librarian", "--json").json] == ["one"]
 
 
-def test_an_inbox_without_its_folder_shows_the_home_and_of_another_network_nothing(
+def test_inbox_warns_on_missing_folder_but_fails_on_foreign_folder(
     peer: PeerCli,
 ) -> None:
     peer("send", "--as", "core", "librarian", "hello")
     peer("inbox", "--as", "librarian")
     peer.share.rename(peer.base / "away")
-    said = peer("inbox", "--as", "librarian")
-    assert "cannot be reached" in said.stderr
-    assert "hello" in said.stdout
+    result = peer("inbox", "--as", "librarian")
+    assert "cannot reach" in result.stderr
+    assert "hello" in result.stdout
     peer.share.mkdir()
     (peer.share / "holiday.jpg").touch()
     peer("inbox", "--as", "librarian", code=5)
     peer("inbox", "--as", "librarian", "--network", str(peer.base), code=5)
 
 
-def test_every_text_can_come_from_a_file_or_from_stdin(peer: PeerCli) -> None:
-    (peer.base / "said").write_text("said\n")
-    me = ("--as", "core")
-    note = peer("send", *me, "librarian", "a note").stdout.strip()
+def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
+    (peer.base / "body").write_text("body\n")
+    as_core = ("--as", "core")
+    note = peer("send", *as_core, "librarian", "a note").stdout.strip()
     peer("inbox", "--as", "librarian")
     claim = peer("share", "--as", "librarian", "a claim").stdout.strip()
-    peer("tick", *me)
-    for words in (
-        ("send", *me, "librarian"),
-        ("ask", *me),
-        ("share", *me),
-        ("announce", *me),
-        ("alert", *me),
+    peer("tick", *as_core)
+    for args in (
+        ("send", *as_core, "librarian"),
+        ("ask", *as_core),
+        ("share", *as_core),
+        ("announce", *as_core),
+        ("alert", *as_core),
         ("reply", "--as", "librarian", note),
     ):
-        for how in (("-",), ("--file", "-"), ("--file", "said")):
-            (item,) = peer(*words, *how, "--json", stdin="said\n").json["ids"]
-            who = words[words.index("--as") + 1]
-            assert peer("read", item, "--as", who, "--json").json["text"] == "said\n", words
-    peer("knowledge", "dispute", *me, claim, "--because", "-", stdin="said\n")
-    for how in (("--because", "-"), ("--file", "-"), ("--file", "said")):
-        assert peer("halt", *how, "--json", stdin="said\n").json["because"] == "said"
-    peer("send", *me, "librarian", "text", "--file", "said", code=2)
-    peer("send", *me, "librarian", code=2)
+        for source in (("-",), ("--file", "-"), ("--file", "body")):
+            (item,) = peer(*args, *source, "--json", stdin="body\n").json["ids"]
+            name = args[args.index("--as") + 1]
+            assert peer("read", item, "--as", name, "--json").json["text"] == "body\n", args
+    peer("knowledge", "dispute", *as_core, claim, "--because", "-", stdin="body\n")
+    for source in (("--because", "-"), ("--file", "-"), ("--file", "body")):
+        assert peer("halt", *source, "--json", stdin="body\n").json["because"] == "body"
+    peer("send", *as_core, "librarian", "text", "--file", "body", code=2)
+    peer("send", *as_core, "librarian", code=2)
 
 
-def test_a_person_at_a_terminal_is_the_own_mailbox_and_a_program_is_not(tmp_path: Path) -> None:
+def test_terminal_user_defaults_to_steward_mailbox_but_script_does_not(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     for name in ("core", "scout"):
         peer("join", share, "--name", name)
         peer("admit", name)
-    near, far = os.openpty()
-    done = subprocess.run(
-        peer.build_argv("send", "core", "hi"), env=peer.environment, stdin=far, capture_output=True
+    leader, follower = os.openpty()
+    process = subprocess.run(
+        peer.build_argv("send", "core", "hi"),
+        env=peer.environment,
+        stdin=follower,
+        capture_output=True,
     )
-    os.close(near)
-    os.close(far)
-    assert done.returncode == 0, done.stderr
+    os.close(leader)
+    os.close(follower)
+    assert process.returncode == 0, process.stderr
     (message,) = peer("inbox", "--as", "core", "--json").json
     assert (message["from"], message["steward"]) == ("kay", True)
     assert "core, kay, scout" in peer("send", "core", "hello", code=2).stderr
-    near, far = os.openpty()
+    leader, follower = os.openpty()
     piped = subprocess.run(
-        peer.build_argv("send", "core", "-"), env=peer.environment, input=b"piped", stderr=far
+        peer.build_argv("send", "core", "-"), env=peer.environment, input=b"piped", stderr=follower
     )
-    os.close(near)
-    os.close(far)
-    assert piped.returncode == 0, "what is piped in a terminal comes from the same person"
-    assert {one["from"] for one in peer("inbox", "--as", "core", "--json").json} == {"kay"}
+    os.close(leader)
+    os.close(follower)
+    assert piped.returncode == 0, "piped text at a terminal is from the user"
+    assert {row["from"] for row in peer("inbox", "--as", "core", "--json").json} == {"kay"}
 
 
-def test_who_waits_to_be_admitted_is_told_to_the_steward_and_told_so(tmp_path: Path) -> None:
+def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
@@ -285,34 +289,34 @@ def test_who_waits_to_be_admitted_is_told_to_the_steward_and_told_so(tmp_path: P
     assert (row["name"], row["fingerprint"]) == ("late", late)
     for command in ("status", "attention"):
         assert f"peer admit late --fingerprint {late}" in peer(command, "--as", "kay").stdout
-    assert "needs you" in peer("status", "--as", "kay").stdout.splitlines()[0]
-    mine = peer("status", "--as", "late").stdout
-    assert "not admitted" in mine.splitlines()[0]
-    assert "Nothing needs you" not in mine + peer("attention", "--as", "late").stdout
+    assert "needs your attention" in peer("status", "--as", "kay").stdout.splitlines()[0]
+    screen = peer("status", "--as", "late").stdout
+    assert "not admitted" in screen.splitlines()[0]
+    assert "Nothing needs you" not in screen + peer("attention", "--as", "late").stdout
     command = re.findall("peer admit .*", peer("admit").stdout)[0]
     peer(*command.split()[1:])
-    assert "Nobody waits" in peer("admit").stdout
+    assert "No peers are waiting" in peer("admit").stdout
     assert peer("attention", "--as", "kay", "--json").json == []
 
 
-def test_status_looks_whether_its_folder_is_there(peer: PeerCli) -> None:
+def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
     assert peer("status", "--as", "core", "--json").json["peers"] == {"alive": 2}
     peer.share.rename(peer.base / "away")
     assert "folder unreachable" in peer("status", "--as", "core").stdout.splitlines()[0]
-    found = peer("status", "--as", "core", "--json").json
-    assert found["away_since"]
-    assert found["peers"] == {"unknown": 2}, "nobody knows whether they live"
+    status = peer("status", "--as", "core", "--json").json
+    assert status["away_since"]
+    assert status["peers"] == {"unknown": 2}, "liveness cannot be determined"
 
 
-def test_what_is_known_without_a_topic_is_counted(peer: PeerCli) -> None:
+def test_knowledge_counts_insights_without_topic(peer: PeerCli) -> None:
     peer("share", "--as", "core", "copper conducts")
     peer("tick", "--as", "scout")
     assert "1 insight without a topic" in peer("knowledge", "--as", "scout").stdout
-    assert "Nothing known" in peer("knowledge", "--as", "librarian").stdout
+    assert "No knowledge" in peer("knowledge", "--as", "librarian").stdout
 
 
-def test_a_command_that_people_guess_leads_to_the_right_one(peer: PeerCli) -> None:
-    for word, command in {
+def test_guessed_command_name_suggests_real_command(peer: PeerCli) -> None:
+    for guess, command in {
         "create": "init",
         "setup": "init",
         "ls": "inbox",
@@ -322,36 +326,36 @@ def test_a_command_that_people_guess_leads_to_the_right_one(peer: PeerCli) -> No
         "remove": "leave",
         "stop": "halt",
     }.items():
-        assert f"`peer {command}" in peer(word, code=2).stderr
+        assert f"`peer {command}" in peer(guess, code=2).stderr
 
 
-def test_who_is_at_the_wrong_place_is_not_told_to_found_a_network(peer: PeerCli) -> None:
-    found = ("network", "create", str(peer.share), "--cluster", "lab", "--steward", "ann")
-    said = peer(*found, "--no-passphrase", code=2).stderr
-    assert f"`peer join {peer.share} --name NAME`" in said
-    said = peer("admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
-    assert "peer network create" not in said
-    assert "peer steward create" in said
+def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) -> None:
+    create = ("network", "create", str(peer.share), "--cluster", "lab", "--steward", "ann")
+    stderr = peer(*create, "--no-passphrase", code=2).stderr
+    assert f"`peer join {peer.share} --name NAME`" in stderr
+    stderr = peer("admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
+    assert "peer network create" not in stderr
+    assert "peer steward create" in stderr
 
 
-def test_a_steward_follows_the_drive_with_the_own_mailbox(tmp_path: Path) -> None:
+def test_rejoining_mailbox_updates_stewards_shared_folder_path(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = tmp_path / "share"
-    found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
-    peer("network", "create", str(share), *found)
+    options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
+    peer("network", "create", str(share), *options)
     share.rename(tmp_path / "moved")
     peer("admit", code=5)
     peer("join", str(tmp_path / "moved"), "--name", "kay")
     peer("admit")
 
 
-def test_ticks_are_counted_alike_everywhere(peer: PeerCli) -> None:
+def test_tick_and_status_report_same_tick_count(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "which takes a number of its own")
-    said = peer("tick", "--as", "core").stdout
-    count = re.findall(r"tick (\d+):", said)[0]
-    assert f"{count} ticks in all" in peer("status", "--as", "core").stdout
+    stdout = peer("tick", "--as", "core").stdout
+    count = re.findall(r"tick (\d+):", stdout)[0]
+    assert f"{count} ticks total" in peer("status", "--as", "core").stdout
 
 
-def test_settings_fit_a_small_terminal(peer: PeerCli) -> None:
+def test_config_show_fits_80_columns(peer: PeerCli) -> None:
     lines = peer("config", "show", "--as", "core").stdout.splitlines()
     assert max(map(len, lines[:-1])) <= 80

@@ -1,4 +1,4 @@
-"""Log, numbers and screens as they are typed."""
+"""`peer log` and `peer metrics`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_a_log_is_shown_readably_and_as_it_is(peer: PeerCli) -> None:
+def test_log_prints_entries_as_text_and_as_json(peer: PeerCli) -> None:
     assert "No log entries" in peer("log", "--as", "core").stdout
     peer("send", "--as", "core", "librarian", "hello")
     peer("tick", "--all")
@@ -26,26 +26,28 @@ def test_a_log_is_shown_readably_and_as_it_is(peer: PeerCli) -> None:
     (line,) = peer("log", "--as", "librarian").stdout.splitlines()
     assert "info" in line
     assert "received=1" in line
-    assert "published" not in line  # what is 0 is left out
+    assert "published" not in line  # Zero counters are omitted.
     raw = (peer.get_peer_dir("librarian") / "log" / "peer.jsonl").read_text()
     assert json.loads(raw) == entry
 
 
-def test_a_log_is_asked_by_number_level_and_time(peer: PeerCli) -> None:
+def test_log_filters_by_count_level_and_age(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     peer("tick", "--as", "core", code=5)
     (peer.base / "away").rename(peer.share)
     peer("tick", "--as", "core")
     assert len(peer("log", "--as", "core", "--json").json) == 3
     assert len(peer("log", "--as", "core", "-n", "1", "--json").json) == 1
-    (fault,) = peer("log", "--as", "core", "--level", "warning", "--since", "1h", "--json").json
-    assert (fault["level"], fault["exit"]) == ("error", 5)
+    (error_entry,) = peer(
+        "log", "--as", "core", "--level", "warning", "--since", "1h", "--json"
+    ).json
+    assert (error_entry["level"], error_entry["exit"]) == ("error", 5)
     assert "fault" in peer("log", "--as", "core", "--level", "error").stdout
     assert peer("log", "--as", "core", "--since", "0s", "--json").json == []
     assert "2d" in peer("log", "--as", "core", "--since", "soon", code=2).stderr
 
 
-def test_what_others_wrote_cannot_act_on_the_terminal_that_shows_a_log(peer: PeerCli) -> None:
+def test_log_escapes_control_characters(peer: PeerCli) -> None:
     name = "peers/librarian/inbox/core.aaaaaaaa.1.page"
     (peer.share / name).write_bytes(b"\x1b[2Jnonsense")
     peer("tick", "--as", "librarian")
@@ -56,7 +58,7 @@ def test_what_others_wrote_cannot_act_on_the_terminal_that_shows_a_log(peer: Pee
     assert "\x1b" not in peer("log", "--as", "librarian").stdout
 
 
-def test_numbers_are_printed_and_written_where_a_setting_says(peer: PeerCli) -> None:
+def test_metrics_are_printed_and_written_to_textfile(peer: PeerCli) -> None:
     target = peer.base / "collected"
     target.mkdir()
     peer("tick", "--all", env={"PEER_METRICS_TEXTFILE": str(target)})
@@ -70,12 +72,12 @@ def test_numbers_are_printed_and_written_where_a_setting_says(peer: PeerCli) -> 
     ]
     assert ticks == [1]
     rows = peer("metrics", "--as", "core", "--json").json
-    found = {(row["name"], *row["labels"].values()): row["value"] for row in rows}
-    assert found["soma_peer_neighbours", "alive"] == 2
+    values = {(row["name"], *row["labels"].values()): row["value"] for row in rows}
+    assert values["soma_peer_neighbours", "alive"] == 2
     peer("metrics", code=2)
 
 
-def test_a_log_needs_no_key_and_no_share(peer: PeerCli) -> None:
+def test_log_and_metrics_work_without_shared_folder(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     os.rename(peer.share, f"{peer.share}.away")
     assert peer("log", "--as", "core").stdout

@@ -1,4 +1,4 @@
-"""Ticks and neighbours as they are typed: reports, exit codes, the health table, one screen."""
+"""Tick reports, their exit codes, and the liveness shown by `peer peers` and `peer status`."""
 
 from __future__ import annotations
 
@@ -29,44 +29,44 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_a_tick_reports_as_promised(peer: PeerCli) -> None:
+def test_tick_report_has_documented_fields(peer: PeerCli) -> None:
     peer("send", "--as", "core", "librarian", "hello")
     report = peer("tick", "--as", "librarian", "--json").json
     assert report.keys() >= TICK
     assert (report["state"], report["received"], report["problems"]) == ("idle", 1, [])
     assert [row["name"] for row in report["peers"]] == ["core", "scout"]
     assert all(row.keys() >= PEER and row["state"] == "alive" for row in report["peers"])
-    said = peer("tick", "--as", "librarian").stdout
-    assert "nothing new" in said
-    assert "2 alive" in said
+    stdout = peer("tick", "--as", "librarian").stdout
+    assert "nothing new" in stdout
+    assert "2 alive" in stdout
 
 
-def test_a_tick_beside_another_is_busy_and_that_is_no_fault(peer: PeerCli) -> None:
+def test_concurrent_tick_reports_busy_and_succeeds(peer: PeerCli) -> None:
     with lock.try_acquire(str(peer.get_peer_dir("core"))):
         assert peer("tick", "--as", "core", "--json").json["state"] == "busy"
         assert "another tick" in peer("tick", "--as", "core").stdout
 
 
-def test_ticks_of_everybody_exit_with_the_worst(peer: PeerCli) -> None:
+def test_tick_all_exits_with_highest_code(peer: PeerCli) -> None:
     reports = peer("tick", "--all", "--json").json
     assert [report["peer"] for report in reports] == list(NAMES)
     assert [r["peer"] for r in peer("tick", "--all", "--as", "core", "--json").json] == ["core"]
     (peer.get_peer_dir("librarian") / "key").unlink()
-    said = peer("tick", "--all", "--json", code=1)
-    assert [bool(report.get("error")) for report in said.json] == [False, True, False]
-    assert "key is gone" in said.stderr
+    result = peer("tick", "--all", "--json", code=1)
+    assert [bool(report.get("error")) for report in result.json] == [False, True, False]
+    assert "is missing" in result.stderr
     peer("join", str(peer.share), "--name", "newcomer")
-    said = peer("tick", "--all", "--json", code=6)
-    assert {r["peer"]: r.get("state") for r in said.json}["newcomer"] == "paused"
+    result = peer("tick", "--all", "--json", code=6)
+    assert {r["peer"]: r.get("state") for r in result.json}["newcomer"] == "paused"
     peer("tick", "--all", "--as", "nobody", code=3)
 
 
-def test_who_is_not_admitted_pauses_with_exit_6_and_its_report(peer: PeerCli) -> None:
+def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     peer("join", str(peer.share), "--name", "newcomer")
-    said = peer("tick", "--as", "newcomer", "--json", code=6)
-    assert said.json["state"] == "paused"
-    assert "peer admit newcomer --fingerprint" in said.json["human"]
-    assert "peer admit newcomer" in said.stderr
+    result = peer("tick", "--as", "newcomer", "--json", code=6)
+    assert result.json["state"] == "paused"
+    assert "peer admit newcomer --fingerprint" in result.json["human"]
+    assert "peer admit newcomer" in result.stderr
     assert "not admitted" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
     assert "not admitted" in peer("status", "--as", "newcomer").stdout
     rows = peer("peers", "--as", "newcomer", "--json").json
@@ -74,7 +74,7 @@ def test_who_is_not_admitted_pauses_with_exit_6_and_its_report(peer: PeerCli) ->
     assert "never" in peer("peers", "--as", "newcomer").stdout
 
 
-def test_peers_and_status_tell_how_everybody_is(peer: PeerCli) -> None:
+def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
     rows = peer("peers", "--as", "core", "--json").json
     assert [(row["name"], row["state"]) for row in rows] == [
         ("librarian", "alive"),
@@ -102,7 +102,7 @@ def test_peers_and_status_tell_how_everybody_is(peer: PeerCli) -> None:
     assert "Nothing needs you" in peer("attention", "--as", "core").stdout
 
 
-def test_who_leaves_says_so_and_may_come_back(peer: PeerCli) -> None:
+def test_peer_that_left_is_paused_until_it_rejoins(peer: PeerCli) -> None:
     assert peer("leave", "--as", "scout", "--json").json["state"] == "left"
     peer("tick", "--as", "core")
     row = peer("peers", "--as", "core", "--json").json[1]

@@ -1,4 +1,4 @@
-"""A long tick shows how far it is, on a terminal and nowhere else."""
+"""The progress line of a tick, which appears only on a terminal."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tests.support.peer_cli import make_network
 pty = pytest.importorskip("pty")
 
 
-def test_a_tick_shows_its_progress_on_a_terminal(tmp_path: Path) -> None:
-    typist = make_network(tmp_path)
-    typist("send", "--as", "core", "scout", "message")
+def test_tick_shows_and_clears_progress_on_terminal(tmp_path: Path) -> None:
+    peer = make_network(tmp_path)
+    peer("send", "--as", "core", "scout", "message")
     terminal, side = pty.openpty()
     with subprocess.Popen(
-        [os.fsdecode(word) for word in typist.build_argv("tick", "--as", "scout", "--json")],
+        [os.fsdecode(arg) for arg in peer.build_argv("tick", "--as", "scout", "--json")],
         stdout=subprocess.PIPE,
         stderr=side,
-        env={**typist.environment, "TERM": "xterm"},
+        env={**peer.environment, "TERM": "xterm"},
     ) as running:
         out, _ = running.communicate(timeout=100)
     os.close(side)
@@ -33,9 +33,9 @@ def test_a_tick_shows_its_progress_on_a_terminal(tmp_path: Path) -> None:
     assert json.loads(out)["processed"] == 1
 
 
-def test_elsewhere_a_tick_says_nothing_besides(tmp_path: Path) -> None:
-    typist = make_network(tmp_path)
-    typist("send", "--as", "core", "scout", "message")
-    said = typist("tick", "--as", "scout")
-    assert "1 processed" in said.stdout
-    assert said.stderr == ""
+def test_tick_prints_no_progress_without_terminal(tmp_path: Path) -> None:
+    peer = make_network(tmp_path)
+    peer("send", "--as", "core", "scout", "message")
+    result = peer("tick", "--as", "scout")
+    assert "1 processed" in result.stdout
+    assert result.stderr == ""

@@ -1,4 +1,4 @@
-"""`peer simulate` as somebody types it: verdicts, figures, repeatability."""
+"""`peer simulate`: verdicts, statistics and reproducibility."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import pytest
 from tests.support.peer_cli import PeerCli
 
 SMALL = ("simulate", "--peers", "3", "--ticks", "6", "--seed", "4")
-# Messages of the last round are never processed where no quiet round follows.
-RESTLESS = """
+# With too few quiet rounds, the last messages are never processed.
+UNSETTLED_SCENARIO = """
 about = "No time to settle."
 peers = 3
 ticks = 4
@@ -28,21 +28,21 @@ note = 400
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """Somebody without a home, a network or a share."""
+    """Return a CLI without a home or a network."""
     return PeerCli(tmp_path)
 
 
-def test_it_needs_no_home_and_makes_none(peer: PeerCli) -> None:
-    said = peer(*SMALL)
-    assert said.stdout.startswith("every promise was kept: five-at-home, seed 4\n")
-    assert "3 peers, 18 rounds of 6 hours" in said.stdout
-    assert "again     peer simulate five-at-home --seed 4 --peers 3 --ticks 6\n" in said.stdout
-    assert said.stderr == ""
+def test_simulate_needs_and_creates_no_home(peer: PeerCli) -> None:
+    result = peer(*SMALL)
+    assert result.stdout.startswith("every guarantee held: five-at-home, seed 4\n")
+    assert "3 peers, 18 rounds of 6 hours" in result.stdout
+    assert "replay    peer simulate five-at-home --seed 4 --peers 3 --ticks 6\n" in result.stdout
+    assert result.stderr == ""
     assert not list(peer.base.iterdir())
 
 
 @pytest.mark.slow
-def test_json_is_one_document_and_the_same_each_time(peer: PeerCli) -> None:
+def test_simulate_json_is_reproducible_from_replay_command(peer: PeerCli) -> None:
     first = peer(*SMALL, "--faults", "all=30", "--json")
     assert first.stderr == ""
     value = first.json
@@ -50,49 +50,49 @@ def test_json_is_one_document_and_the_same_each_time(peer: PeerCli) -> None:
     assert len(value["names"]) >= 3
     assert len(value["rounds"]) == 18
     assert not [key for key in value if "elapsed" in key or "seconds" in key]
-    words = value["replay"].split()
-    assert words[0] == "peer"
-    assert peer(*words[1:], "--json").stdout == first.stdout
+    args = value["replay"].split()
+    assert args[0] == "peer"
+    assert peer(*args[1:], "--json").stdout == first.stdout
     other = peer("simulate", "--peers", "3", "--ticks", "6", "--seed", "5", "--json")
     assert other.json["digest"] != value["digest"]
 
 
 @pytest.mark.slow
-def test_only_what_is_named_strikes(peer: PeerCli) -> None:
-    some = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
-    assert {strike["fault"] for strike in some["strikes"]} == {"kill", "torn"}
+def test_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
+    outcome = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
+    assert {injection["fault"] for injection in outcome["strikes"]} == {"kill", "torn"}
     off = peer("simulate", "steward-on-holiday", "--ticks=12", "--faults", "none", "--json")
-    assert off.json["strikes"] == [], "not even what the scenario has in store"
+    assert off.json["strikes"] == [], "scripted faults are disabled too"
     assert off.json["replay"].endswith("--faults none")
 
 
-def test_everything_there_is_can_be_listed(peer: PeerCli) -> None:
+def test_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
     value = peer("simulate", "--list", "--json").json
     assert {"any-weather", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
     assert {"kill", "torn"} <= {row["name"] for row in value["faults"]}
     assert value["checkers"]
     assert all(row["about"] for rows in value.values() for row in rows)
-    said = peer("simulate", "--list").stdout
-    assert all(row["name"] in said for rows in value.values() for row in rows)
+    stdout = peer("simulate", "--list").stdout
+    assert all(row["name"] in stdout for rows in value.values() for row in rows)
 
 
-def test_a_broken_promise_is_exit_1_and_says_what_to_type(peer: PeerCli) -> None:
-    (peer.base / "restless.toml").write_text(RESTLESS)
-    said = peer("simulate", "restless.toml", "--seed", "3", code=1)
-    head, found, *_ = said.stdout.splitlines()
-    assert head == "A PROMISE WAS BROKEN: restless.toml, seed 3"
-    assert "round 4" in found
-    assert "again     peer simulate restless.toml --seed 3\n" in said.stdout
+def test_violated_guarantee_exits_1_with_replay_command(peer: PeerCli) -> None:
+    (peer.base / "restless.toml").write_text(UNSETTLED_SCENARIO)
+    result = peer("simulate", "restless.toml", "--seed", "3", code=1)
+    verdict, violation, *_ = result.stdout.splitlines()
+    assert verdict == "A GUARANTEE WAS VIOLATED: restless.toml, seed 3"
+    assert "round 4" in violation
+    assert "replay    peer simulate restless.toml --seed 3\n" in result.stdout
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("args", "expected"),
     [
         (("--faults", "kil"), "did you mean 'kill'"),
         (("--faults", "kill=many"), "0 to 1000"),
         (("--faults", "kill=1001"), "0 to 1000"),
-        (("--faults", "none,kill"), "no fault 'none'"),
-        (("--faults", ""), "no fault ''"),
+        (("--faults", "none,kill"), "unknown fault 'none'"),
+        (("--faults", ""), "unknown fault ''"),
         (("--peers", "0"), "from 1 to 1000"),
         (("--peers", "many"), "peer simulate run --help"),
         (("--ticks", "0"), "from 1 to"),
@@ -105,33 +105,33 @@ def test_a_broken_promise_is_exit_1_and_says_what_to_type(peer: PeerCli) -> None
         (("levels", "--bridges", "0"), "from 1 to 20"),
     ],
 )
-def test_a_slip_is_told_with_what_would_be_right(
-    peer: PeerCli, words: tuple[str, ...], said: str
+def test_invalid_simulate_argument_error_shows_valid_values(
+    peer: PeerCli, args: tuple[str, ...], expected: str
 ) -> None:
-    assert said in peer("simulate", *words, code=2).stderr
+    assert expected in peer("simulate", *args, code=2).stderr
 
 
-def test_ten_billion_peers_are_reckoned_with_and_each_size_on_the_way(peer: PeerCli) -> None:
-    """The times are those of a program that drew a million ways (ticks; 50 and 99.99 %)."""
+def test_scale_model_matches_monte_carlo_reference(peer: PeerCli) -> None:
+    """The expected ticks (50 % and 99.99 %) come from sampling a million routes."""
     for bridges, half, nearly_all, lost in ((2, 3.2, 9.2, 0.22), (3, 2.5, 8.1, 0.047)):
-        words = ("simulate", "levels", "--peers", "1e10", "--bridges", str(bridges), "--json")
-        found = peer(*words).json["networks"]
-        assert [one["peers"] for one in found] == [10**power for power in range(3, 11)]
-        last = found[-1]
+        args = ("simulate", "levels", "--peers", "1e10", "--bridges", str(bridges), "--json")
+        networks = peer(*args).json["networks"]
+        assert [row["peers"] for row in networks] == [10**power for power in range(3, 11)]
+        last = networks[-1]
         assert last["half_ticks"] == pytest.approx(half, abs=0.1)
         assert last["nearly_all_ticks"] == pytest.approx(nearly_all, abs=0.1)
         assert last["out_of_reach"]["20%"] == pytest.approx(lost, rel=0.03)
         assert last["out_of_reach"]["0%"] == 0
-    shown = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
-    assert [line.split()[0] for line in shown] == ["PEERS", "5"]
+    lines = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
+    assert [line.split()[0] for line in lines] == ["PEERS", "5"]
 
 
-def test_playing_is_what_simulate_does_where_no_command_is_named(peer: PeerCli) -> None:
+def test_simulate_defaults_to_run_subcommand(peer: PeerCli) -> None:
     assert peer("simulate", "run", *SMALL[1:]).stdout == peer(*SMALL).stdout
     assert "\n  levels " in peer("simulate", "--help").stdout
 
 
-def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: PeerCli) -> None:
+def test_simulate_shows_and_clears_progress_on_terminal(peer: PeerCli) -> None:
     leader, follower = pty.openpty()
     process = subprocess.Popen(
         peer.build_argv(*SMALL),
@@ -143,18 +143,18 @@ def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: PeerCli) -> None
     )
     os.close(follower)
     out, _ = process.communicate(timeout=60)
-    said = ""
-    with suppress(OSError):  # the end of a terminal is an error
-        while part := os.read(leader, 1_000_000):  # which gives it in pieces
-            said += part.decode()
+    captured = ""
+    with suppress(OSError):  # Reading a closed terminal raises EIO.
+        while chunk := os.read(leader, 1_000_000):
+            captured += chunk.decode()
     os.close(leader)
-    assert "round 18 of 18" in said
-    assert said.endswith("\r"), "the line is empty again"
-    assert said.split("\r")[-2].strip() == ""
+    assert "round 18 of 18" in captured
+    assert captured.endswith("\r"), "the line is empty again"
+    assert captured.split("\r")[-2].strip() == ""
     assert b"round 18" not in out
 
 
-def test_a_run_is_drawn_or_the_extra_is_named(peer: PeerCli) -> None:
+def test_plot_option_writes_file_or_names_missing_extra(peer: PeerCli) -> None:
     if find_spec("matplotlib"):
         peer(*SMALL, "--plot", "run.svg")
         assert "<svg" in (peer.base / "run.svg").read_text()

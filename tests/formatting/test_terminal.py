@@ -1,4 +1,4 @@
-"""Text of others on a terminal: nothing acts or hides there, and every row fits."""
+"""Untrusted text cannot control a terminal or hide content, and wrapped rows fit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from peer.formatting.terminal import (
     wrap_line,
 )
 
-NASTY = (
+HOSTILE_TEXTS = (
     "\x1b[2J\x1b]0;title\x07",
     "a\rb",
     "a\x08b",
@@ -46,25 +46,25 @@ NASTY = (
     "\u2800",
 )
 texts = st.text(
-    st.characters() | st.sampled_from([c for text in NASTY for c in text if c != "\ud800"])
+    st.characters() | st.sampled_from([c for text in HOSTILE_TEXTS for c in text if c != "\ud800"])
 )
 
 
-@pytest.mark.parametrize("text", NASTY)
-def test_what_acts_or_hides_is_shown_as_a_code(text: str) -> None:
-    shown = sanitize_text(text)
-    assert "<" in shown or text == "a\tb"
-    check(shown)
+@pytest.mark.parametrize("text", HOSTILE_TEXTS)
+def test_control_and_invisible_characters_become_visible_codes(text: str) -> None:
+    sanitized = sanitize_text(text)
+    assert "<" in sanitized or text == "a\tb"
+    assert_terminal_safe(sanitized)
 
 
 @given(texts)
-def test_nothing_that_reaches_a_terminal_acts_there(text: str) -> None:
-    check(sanitize_text(text))
+def test_sanitized_text_never_contains_control_characters(text: str) -> None:
+    assert_terminal_safe(sanitize_text(text))
 
 
-def check(shown: str) -> None:
-    shown.encode()  # no surrogates
-    for before, char in zip(" " + shown, shown, strict=False):
+def assert_terminal_safe(sanitized: str) -> None:
+    sanitized.encode()  # This raises for surrogates.
+    for before, char in zip(" " + sanitized, sanitized, strict=False):
         assert char == "\n" or ord(char) >= 0x20, repr(char)
         assert not 0x7F <= ord(char) < 0xA0
         assert unicodedata.bidirectional(char) not in (
@@ -84,7 +84,7 @@ def check(shown: str) -> None:
         assert not 0xE0000 <= ord(char) < 0xE1000
 
 
-def test_writing_of_people_stays_as_it_is() -> None:
+def test_ordinary_text_in_any_script_is_unchanged() -> None:
     for text in (
         "plain",
         "Grüße",
@@ -104,17 +104,17 @@ def test_tabs_become_spaces() -> None:
 
 
 @given(texts)
-def test_json_says_exactly_the_text(text: str) -> None:
+def test_escaped_json_decodes_to_original_text(text: str) -> None:
     try:
         document = orjson.dumps({"text": text}).decode()
     except TypeError:
         return
-    told = escape_json(document)
-    assert json.loads(told) == {"text": text}
-    check(told)
+    escaped = escape_json(document)
+    assert json.loads(escaped) == {"text": text}
+    assert_terminal_safe(escaped)
 
 
-def test_widths() -> None:
+def test_display_width_counts_wide_and_combining_characters() -> None:
     assert [display_width(t) for t in ("abc", "日本", "é", "e\u0301", "🙂", "ｱ", "")] == [
         3,
         4,
@@ -128,15 +128,15 @@ def test_widths() -> None:
 
 
 @given(texts, st.integers(1, 120))
-def test_every_row_fits_and_nothing_is_lost(text: str, columns: int) -> None:
-    shown = sanitize_text(text.replace("\n", " "))
-    rows = wrap_line(shown, columns)
+def test_wrapped_rows_fit_and_keep_all_text(text: str, columns: int) -> None:
+    sanitized = sanitize_text(text.replace("\n", " "))
+    rows = wrap_line(sanitized, columns)
     assert rows
     assert all(display_width(row) <= max(columns, MIN_COLUMNS) for row in rows)
-    assert "".join(rows).replace(" ", "") == shown.replace(" ", "")
+    assert "".join(rows).replace(" ", "") == sanitized.replace(" ", "")
 
 
-def test_rows_are_broken_at_spaces_where_there_are_some() -> None:
+def test_wrap_line_prefers_breaking_at_spaces() -> None:
     assert wrap_line("the quick brown fox jumps over it", 20) == [
         "the quick brown fox",
         "jumps over it",

@@ -1,10 +1,11 @@
-"""Processes of `peer` that are forked from one which has imported everything already.
+"""Run `peer` commands quickly by forking them from a process that has imported everything.
 
-`python -m peer status` takes 0.3 s, of which nearly all is importing; a test that types thirty
-commands waits for that and nothing else. A command that is forked is a process like any other, with
-descriptors, environment and directory of its own; only its modules were imported before, and what
-is made at first use, such as pydantic's validators, is made. Run as a program, this is the process
-that forks: for each connection to the socket one command.
+`python -m peer status` takes 0.3 s, nearly all of it for imports. A forked command has its own
+descriptors, environment and working directory, but its modules and lazily built objects, such as
+pydantic validators, already exist.
+
+Run as a program, this module is the server. It runs one command per connection to its socket. Short
+commands share a reusable worker process, and long-running ones get a process of their own.
 """
 
 from __future__ import annotations
@@ -35,22 +36,21 @@ from typing import Any, NoReturn
 from soma_protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
-# What an interpreter reads of its environment when it starts; and who measures wants all of it.
+# Python reads these at start-up, so a different value needs a new interpreter.
 _STARTUP_VARIABLES = ("PYTHON", "COVERAGE", "LC_", "LANG")
 _MAX_REQUEST_BYTES = 1 << 20
-_LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))  # who stays
-_MAX_COMMANDS_PER_WORKER = (
-    100  # of one process, which keeps a sleeping thread for each share it has opened
-)
+_LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))
+# A worker keeps an idle thread for each shared folder that it has opened.
+_MAX_COMMANDS_PER_WORKER = 100
 _IDLE_THREADS = ("MainThread", "share-deadline")
 
 
 def can_fork(env: Mapping[str, str]) -> bool:
-    """Whether a process in this environment may be a forked one."""
-    ours = get_environment()
+    """Return whether a command with this environment can be run by the fork server."""
+    server_env = get_environment()
     return all(
-        env.get(name) == ours.get(name)
-        for name in env.keys() | ours.keys()
+        env.get(name) == server_env.get(name)
+        for name in env.keys() | server_env.keys()
         if name.startswith(_STARTUP_VARIABLES)
     ) and not any(name.startswith("COVERAGE") for name in env)
 
@@ -63,37 +63,49 @@ def run_command(
     timeout_s: float,
     full_disk_fds: Collection[int] = (),
 ) -> tuple[int, bytes, bytes]:
-    """Exit code, output and errors of `peer words…`; TimeoutError after so many seconds.
+    """Run a `peer` command through the fork server.
 
-    The streams of the numbers in `full` lie on a full disk.
+    Args:
+        args: The command's arguments.
+        stdin: Its standard input.
+        env: Its environment.
+        cwd: Its working directory.
+        timeout_s: The time after which it is killed.
+        full_disk_fds: The standard descriptors to redirect to /dev/full.
+
+    Returns:
+        The exit code, stdout and stderr.
+
+    Raises:
+        TimeoutError: The command did not finish in time.
     """
     with (
-        tempfile.TemporaryFile() as given,
+        tempfile.TemporaryFile() as stdin_file,
         tempfile.TemporaryFile() as out,
         tempfile.TemporaryFile() as err,
         open("/dev/full" if full_disk_fds else os.devnull, "wb") as disk,
-        socket.socket(socket.AF_UNIX) as line,
+        socket.socket(socket.AF_UNIX) as connection,
     ):
-        given.write(stdin)
-        given.seek(0)
-        line.connect(start_server())
-        line.settimeout(timeout_s)
-        asked = {
-            "words": list(map(os.fsdecode, args)),
+        stdin_file.write(stdin)
+        stdin_file.seek(0)
+        connection.connect(start_server())
+        connection.settimeout(timeout_s)
+        request = {
+            "args": list(map(os.fsdecode, args)),
             "env": dict(env),
             "cwd": str(cwd),
             "umask": _get_umask(),
         }
-        streams = enumerate((given, out, err))
+        streams = enumerate((stdin_file, out, err))
         files = [(disk if number in full_disk_fds else file).fileno() for number, file in streams]
-        socket.send_fds(line, [json.dumps(asked).encode()], files)
-        line.shutdown(socket.SHUT_WR)
-        said = line.makefile("rb")
-        process = int(said.readline())
+        socket.send_fds(connection, [json.dumps(request).encode()], files)
+        connection.shutdown(socket.SHUT_WR)
+        replies = connection.makefile("rb")
+        pid = int(replies.readline())
         try:
-            code = int(said.readline())
+            code = int(replies.readline())
         except TimeoutError:
-            os.kill(process, signal.SIGKILL)
+            os.kill(pid, signal.SIGKILL)
             raise
         out.seek(0)
         err.seek(0)
@@ -104,27 +116,27 @@ _umask_lock = threading.Lock()
 
 
 def _get_umask() -> int:
-    with _umask_lock:  # two threads at once would see the 0 of each other
+    with _umask_lock:  # Reading the umask briefly sets it to 0, which another thread could see.
         os.umask(mask := os.umask(0))
     return mask
 
 
 @lru_cache
 def get_environment() -> dict[str, str]:
-    """What makes an interpreter start as where peer is installed."""
-    mine = {"PYTHONPATH": str(ROOT)}
-    if os.environ.get("PYTHONDONTWRITEBYTECODE"):  # as where it is installed: compiled once
+    """Return an environment in which `peer` starts as it would when installed."""
+    overrides = {"PYTHONPATH": str(ROOT)}
+    if os.environ.get("PYTHONDONTWRITEBYTECODE"):  # Cache bytecode, as an installation does.
         folder = tempfile.mkdtemp(prefix="warm-bytecode-")
         atexit.register(shutil.rmtree, folder, ignore_errors=True)
-        mine |= {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": folder}
-    return {**os.environ, **mine}
+        overrides |= {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": folder}
+    return {**os.environ, **overrides}
 
 
 @lru_cache
 def start_server() -> str:
-    """The socket of the process that forks; that ends when this one does.
+    """Start the fork server once and return its socket path. It exits with this process.
 
-    Who runs commands in threads asks for it before.
+    Call this before running commands from several threads.
     """
     path = os.path.join(tempfile.mkdtemp(prefix="warm-"), "socket")
     process = subprocess.Popen(
@@ -141,7 +153,7 @@ def start_server() -> str:
 
 
 def import_all() -> None:
-    """Every module of ours that this system can import."""
+    """Import every module of the project that this platform supports."""
     import peer
     import soma_protocol
     import soma_registry
@@ -149,7 +161,7 @@ def import_all() -> None:
     for package in (soma_protocol, soma_registry, peer):
         for module in walk_packages(package.__path__, f"{package.__name__}."):
             if not module.name.endswith("__main__"):
-                with suppress(ImportError):  # what belongs to another system
+                with suppress(ImportError):  # Skip modules for other platforms.
                     import_module(module.name)
 
 
@@ -173,105 +185,105 @@ _WARM_UP_COMMANDS = """
 
 
 def _warm_up() -> None:
-    """Type common commands once, so that no forked one has to build what they build."""
+    """Run common commands once, so that forked processes inherit their lazily built objects."""
     from peer.cli import main
 
     before = dict(os.environ)
-    with tempfile.TemporaryDirectory() as base, open(os.devnull, "w") as nowhere:
+    with tempfile.TemporaryDirectory() as base, open(os.devnull, "w") as devnull:
         os.environ["PEER_HOME"] = os.path.join(base, "home")
         for line in _WARM_UP_COMMANDS.strip().splitlines():
-            words = [os.path.join(base, "share") if w == "SHARE" else w for w in line.split()]
-            with redirect_stdout(nowhere), redirect_stderr(nowhere):
-                code = main(words)
+            args = [os.path.join(base, "share") if arg == "SHARE" else arg for arg in line.split()]
+            with redirect_stdout(devnull), redirect_stderr(devnull):
+                code = main(args)
             assert code == 0, line
     os.environ.clear()
     os.environ.update(before)
 
 
 def _serve_requests(path: str) -> list[str]:
-    """Have a process run what each connection asks for; in a fresh one, gives the words for it."""
+    """Serve requests. This returns only in a forked child, with the arguments to run."""
     server = socket.socket(socket.AF_UNIX)
     server.bind(path)
     server.listen()
     os.write(1, b"ready\n")
-    running: dict[int, tuple[int, socket.socket]] = {}  # by what tells that a process ended
-    typist: _Worker | None = None
+    running: dict[int, tuple[int, socket.socket]] = {}  # Keyed by pidfd.
+    worker: _Worker | None = None
     while True:
-        busy = [typist.control] if typist and typist.client else []
+        busy = [worker.control] if worker and worker.client else []
         ready, _, _ = select.select([server, sys.stdin, *running, *busy], [], [])
         if sys.stdin in ready:
-            os._exit(0)  # whoever asked is gone
-        if typist and typist.control in ready and not typist.relay_exit_code():
-            typist = None
-        for ended in running.keys() & ready:
-            process, line = running.pop(ended)
-            os.close(ended)
-            status = os.waitpid(process, 0)[1]
-            line.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
-            line.close()
+            os._exit(0)  # The test process has exited.
+        if worker and worker.control in ready and not worker.relay_exit_code():
+            worker = None
+        for pidfd in running.keys() & ready:
+            pid, client = running.pop(pidfd)
+            os.close(pidfd)
+            status = os.waitpid(pid, 0)[1]
+            client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
+            client.close()
         if server not in ready:
             continue
-        lines = [server, *(one for _, one in running.values())]
-        typist = typist or _Worker(lines)
-        line, _ = server.accept()
-        data, files, _, _ = socket.recv_fds(line, _MAX_REQUEST_BYTES, 3)
-        while part := line.recv(_MAX_REQUEST_BYTES):
+        sockets = [server, *(connection for _, connection in running.values())]
+        worker = worker or _Worker(sockets)
+        client, _ = server.accept()
+        data, files, _, _ = socket.recv_fds(client, _MAX_REQUEST_BYTES, 3)
+        while part := client.recv(_MAX_REQUEST_BYTES):
             data += part
-        asked = json.loads(data)
-        if typist.client is None and _LONG_RUNNING_ARGS.isdisjoint(asked["words"]):
-            typist.submit(line, data, files)
-        elif process := os.fork():
-            line.sendall(b"%d\n" % process)
-            running[os.pidfd_open(process)] = process, line
+        request = json.loads(data)
+        if worker.client is None and _LONG_RUNNING_ARGS.isdisjoint(request["args"]):
+            worker.submit(client, data, files)
+        elif pid := os.fork():
+            client.sendall(b"%d\n" % pid)
+            running[os.pidfd_open(pid)] = pid, client
         else:
-            for mine in filter(None, (line, typist.client, typist.control, *lines)):
-                mine.close()
-            return _adopt_request(asked, files)
+            for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
+                inherited.close()
+            return _adopt_request(request, files)
         for file in files:
             os.close(file)
 
 
 class _Worker:
-    """The process in which short commands run, one after the other, as its parent sees it."""
+    """The server's handle on the process that runs short commands one after another."""
 
     def __init__(self, sockets: Sequence[socket.socket]) -> None:
-        self.control, far = socket.socketpair()
-        self.client: socket.socket | None = None  # of whoever waits for the command under way
+        self.control, child_end = socket.socketpair()
+        self.client: socket.socket | None = None  # The client of the running command.
         self.pid = os.fork()
         if self.pid == 0:
-            for mine in (self.control, *sockets):
-                mine.close()
-            _run_worker(far)
-        far.close()
+            for inherited in (self.control, *sockets):
+                inherited.close()
+            _run_worker(child_end)
+        child_end.close()
 
     def submit(self, client: socket.socket, data: bytes, files: Sequence[int]) -> None:
-        """Have it run a command."""
+        """Send a command and its standard descriptors to the worker."""
         self.client = client
         client.sendall(b"%d\n" % self.pid)
         socket.send_fds(self.control, [len(data).to_bytes(4, "big")], files)
         self.control.sendall(data)
 
     def relay_exit_code(self) -> bool:
-        """Pass on how the command ended; False if the process ended with it."""
+        """Send the command's exit code to the client; return whether the worker is still alive."""
         assert self.client is not None
-        said = self.control.recv(16)
-        if not said:
+        reply = self.control.recv(16)
+        if not reply:
             self.control.close()
             status = os.waitpid(self.pid, 0)[1]
             self.client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
         else:
-            self.client.sendall(said)
+            self.client.sendall(reply)
         self.client.close()
         self.client = None
-        return bool(said)
+        return bool(reply)
 
 
 def _run_worker(control: socket.socket) -> NoReturn:
-    """Run what is asked for, until a command leaves something going on: then end as it would."""
+    """Run commands until one leaves a thread or child behind, then exit with its code."""
     gc.freeze()
-    gc.freeze = lambda: None  # what a command leaves is to be found
+    gc.freeze = lambda: None  # Keep each command's garbage collectable.
     with enable_cache(4_000):
-        for left in reversed(range(_MAX_COMMANDS_PER_WORKER)):
+        for remaining in reversed(range(_MAX_COMMANDS_PER_WORKER)):
             size, files, _, _ = socket.recv_fds(control, 4, 3)
             if not size:
                 os._exit(0)
@@ -279,17 +291,17 @@ def _run_worker(control: socket.socket) -> NoReturn:
             while len(data) < int.from_bytes(size, "big"):
                 data += control.recv(_MAX_REQUEST_BYTES)
             code = _run_in_process(_adopt_request(json.loads(data), files))
-            if not left or _has_background_work():
+            if not remaining or _has_background_work():
                 os._exit(code)
-            for number in range(3):  # a pipe ends when nobody holds it any more
+            for number in range(3):  # Release the pipes, so that their readers see the end of file.
                 os.dup2(_open_devnull(), number)
             control.sendall(b"%d\n" % code)
     raise AssertionError
 
 
 def _has_background_work() -> bool:
-    """Whether a command has left a thread that works, or a process."""
-    if any(one.name not in _IDLE_THREADS for one in threading.enumerate()):
+    """Return whether a command left an active thread or a child process."""
+    if any(thread.name not in _IDLE_THREADS for thread in threading.enumerate()):
         return True
     with suppress(ChildProcessError):
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
@@ -303,18 +315,19 @@ def _open_devnull() -> int:
 
 
 def _run_in_process(args: Sequence[str]) -> int:
-    """Run a command in this process; its exit code."""
+    """Run a command in this process and return its exit code."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
-        first = getattr(sys, f"__{name}__")
-        how = {"encoding": first.encoding, "errors": first.errors, "closefd": False}
-        setattr(sys, name, open(number, first.mode, **how))  # noqa: SIM115 - until the next command
+        original = getattr(sys, f"__{name}__")
+        options = {"encoding": original.encoding, "errors": original.errors, "closefd": False}
+
+        setattr(sys, name, open(number, original.mode, **options))  # noqa: SIM115
     sys.argv = ["peer", *args]
     try:
         runpy.run_module("peer", run_name="__main__", alter_sys=True)
         code: object = 0
-    except SystemExit as end:
-        code = end.code or 0
-    except BaseException:  # noqa: BLE001 - as the interpreter does at its end
+    except SystemExit as exit_request:
+        code = exit_request.code or 0
+    except BaseException:  # noqa: BLE001 - mimics the interpreter's top level
         traceback.print_exc()
         code = 1
     if not isinstance(code, int):
@@ -322,36 +335,37 @@ def _run_in_process(args: Sequence[str]) -> int:
         code = 1
     sys.stdout.flush()
     sys.stderr.flush()
-    gc.collect()  # what it held open is let go, as when a process ends
+    gc.collect()  # Close what the command left open, as a process exit would.
     return code
 
 
 def _adopt_request(request: dict[str, Any], files: Sequence[int]) -> list[str]:
+    """Take over a request's descriptors, environment and directory; return its arguments."""
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
     os.environ.clear()
     os.environ.update(request["env"])
-    tempfile.tempdir = None  # is found again, by this environment
+    tempfile.tempdir = None  # Recompute it from the new environment.
     time.tzset()
     os.umask(request["umask"])
     os.chdir(request["cwd"])
-    return list(request["words"])
+    return list(request["args"])
 
 
-def _exit_quickly(end: SystemExit) -> None:
-    """Leave at once, because taking all the modules down again takes longer than most commands."""
-    awaited = [one for one in threading.enumerate() if not one.daemon]
-    if not isinstance(end.code, int | None) or len(awaited) > 1:
-        raise end
+def _exit_quickly(exit_request: SystemExit) -> None:
+    """Exit without interpreter teardown, which takes longer than most commands."""
+    active_threads = [thread for thread in threading.enumerate() if not thread.daemon]
+    if not isinstance(exit_request.code, int | None) or len(active_threads) > 1:
+        raise exit_request
     atexit._run_exitfuncs()
     sys.stdout.flush()
     sys.stderr.flush()
-    os._exit(end.code or 0)
+    os._exit(exit_request.code or 0)
 
 
 def _cheapen_passphrases() -> None:
-    """What a guess costs stands in each key file; `unit/test_keys.py` holds it to its price."""
+    """Lower the Argon2 cost for tests. The key tests check the real parameters."""
     from peer.core import keys
 
     keys._ARGON2.update(iterations=1, lanes=1, memory_kib=64)
@@ -362,7 +376,7 @@ if __name__ == "__main__":
     _cheapen_passphrases()
     _warm_up()
     gc.collect()
-    gc.freeze()  # pages that nobody touches are never copied
+    gc.freeze()  # Untouched memory pages stay shared after a fork.
     sys.argv = ["peer", *_serve_requests(sys.argv[1])]
     try:
         runpy.run_module("peer", run_name="__main__", alter_sys=True)

@@ -1,7 +1,7 @@
-"""Somebody who types commands: whole processes with a home and a share of their own.
+"""Run `peer` commands as real processes, with a temporary home and shared folder.
 
-`Typist` runs `python -m peer …` and says what came back; `settled` makes it a network of three
-admitted peers that have heard of each other, copied from one that is made once.
+`PeerCli` runs a command and returns its result. `make_network` also sets up three admitted peers
+that have seen each other's heartbeats, by copying a template that is built once.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Argument = str | bytes
 
 @dataclass(frozen=True)
 class CliResult:
-    """What a command came back with."""
+    """The exit code and output of a command."""
 
     exit_code: int
     stdout: str
@@ -48,15 +48,18 @@ class CliResult:
 
     @property
     def json(self) -> Any:
-        """Its one JSON document."""
+        """The JSON document on stdout."""
         return json.loads(self.stdout)
 
 
 @dataclass
 class PeerCli:
-    """`base/home` and `base/share` unless `env` says otherwise.
+    """A callable that runs `peer` commands and checks their exit codes.
 
-    `warm`: each command is forked from a process that has imported everything (`warm.py`).
+    Attributes:
+        base: The working directory. It contains `home` and `share`.
+        env: Extra environment variables, which may override PEER_HOME.
+        warm: Run commands through `fork_server`, which skips the import time.
     """
 
     base: Path
@@ -73,49 +76,49 @@ class PeerCli:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a process of this person sees."""
-        mine = {
+        """The environment of the commands."""
+        defaults = {
             "PEER_HOME": str(self.home),
             "COLUMNS": "100",
         }
-        return {**os.environ, **fork_server.get_environment(), **mine, **self.env}
+        return {**os.environ, **fork_server.get_environment(), **defaults, **self.env}
 
     def __call__(
         self, *args: Argument, code: int = 0, stdin: str = "", env: dict[str, str] | None = None
     ) -> CliResult:
-        """Run `peer words…`; it must exit with `code`, without a trace, and say so in one line."""
-        said = self.run(args, stdin=stdin, env=env)
-        assert "Traceback" not in said.stderr, said.stderr
-        assert said.exit_code == code, said
+        """Run a command and assert its exit code, no traceback, and a one-line error."""
+        result = self.run(args, stdin=stdin, env=env)
+        assert "Traceback" not in result.stderr, result.stderr
+        assert result.exit_code == code, result
         if code in (2, 3, 4, 5) and "doctor" not in args:
-            assert said.stderr.startswith("peer: "), said.stderr
-            assert said.stderr.count("\n") == 1 or "--all" in args, said.stderr
-        return said
+            assert result.stderr.startswith("peer: "), result.stderr
+            assert result.stderr.count("\n") == 1 or "--all" in args, result.stderr
+        return result
 
     def run(
         self, args: Sequence[Argument], stdin: str = "", env: dict[str, str] | None = None
     ) -> CliResult:
-        """The same without any expectation."""
-        all_ = {**self.environment, **(env or {})}
-        if self.warm and fork_server.can_fork(all_):
-            code, out, err = fork_server.run_command(args, stdin.encode(), all_, self.base, 100)
+        """Run a command without checking its result."""
+        full_env = {**self.environment, **(env or {})}
+        if self.warm and fork_server.can_fork(full_env):
+            code, out, err = fork_server.run_command(args, stdin.encode(), full_env, self.base, 100)
             return CliResult(code, out.decode(), err.decode())
-        done = subprocess.run(
+        process = subprocess.run(
             self.build_argv(*args),
             input=stdin.encode(),
             capture_output=True,
-            env=all_,
+            env=full_env,
             cwd=self.base,
             timeout=100,
         )
-        return CliResult(done.returncode, done.stdout.decode(), done.stderr.decode())
+        return CliResult(process.returncode, process.stdout.decode(), process.stderr.decode())
 
     def build_argv(self, *args: Argument) -> list[Argument]:
-        """The command line of a process."""
+        """Return the argument vector that runs `peer` with `args`."""
         return [sys.executable, "-m", "peer", *args]
 
     def tick_all(self, times: int = 1) -> None:
-        """Everybody ticks, in this process: what `tick` prints is tested elsewhere."""
+        """Tick every peer in `NAMES` in this process, `times` times over."""
         for _ in range(times):
             for name in NAMES:
                 peer = open_peer(*select_identity(str(self.home), "peers", name, None))
@@ -123,44 +126,44 @@ class PeerCli:
                 peer.home.close()
 
     def add_steward_mailbox(self) -> None:
-        """The steward kay gets one."""
+        """Create and admit a mailbox for the steward kay."""
         self("join", str(self.share), "--name", "kay")
         self("admit", "kay", "--steward")
         self("tick", "--as", "kay")
 
     def get_peer_dir(self, name: str) -> Path:
-        """The directory of an identity."""
+        """Return the directory of the named peer in the home."""
         return Path(select_identity(str(self.home), "peers", name, None)[0])
 
 
 def run_on_terminal(peer: PeerCli, args: list[str], columns: int) -> str:
-    """What a command writes to a terminal of so many columns, without its own colours."""
-    near, far = os.openpty()
+    """Run a command on a pseudo-terminal of the given width and return its uncoloured output."""
+    leader, follower = os.openpty()
     with subprocess.Popen(
         peer.build_argv(*args),
-        stdout=far,
+        stdout=follower,
         stderr=subprocess.PIPE,
         cwd=peer.base,
         env={**peer.environment, "COLUMNS": str(columns), "NO_COLOR": "1"},
     ) as process:
-        os.close(far)
-        said = b""
-        while part := _read_terminal(near):
-            said += part
+        os.close(follower)
+        captured = b""
+        while chunk := _read_terminal(leader):
+            captured += chunk
         assert process.wait(60) == 0
-    os.close(near)
-    return said.decode().replace("\r\n", "\n")
+    os.close(leader)
+    return captured.decode().replace("\r\n", "\n")
 
 
 def _read_terminal(terminal: int) -> bytes:
     try:
         return os.read(terminal, 65_536)
-    except OSError:  # Linux says so where the other end is closed
+    except OSError:  # Linux raises EIO once the other end is closed.
         return b""
 
 
 def make_network(base: Path) -> PeerCli:
-    """A typist with the network of `NAMES`, its steward's key unencrypted in the same home."""
+    """Create a network of the peers in `NAMES` and an unencrypted steward key in one home."""
     template = _build_template()
     for part in ("home", "share"):
         shutil.copytree(template / part, base / part)
@@ -172,7 +175,7 @@ def make_network(base: Path) -> PeerCli:
 
 
 def _make_temp_dir(prefix: str) -> Path:
-    """A temporary folder for as long as this process lives."""
+    """Create a temporary directory that is removed when the process exits."""
     folder = tempfile.mkdtemp(prefix=prefix)
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return Path(folder)
@@ -180,7 +183,8 @@ def _make_temp_dir(prefix: str) -> Path:
 
 @lru_cache
 def _build_template() -> Path:
-    base = _make_temp_dir("typist-")
+    """Build the network that `make_network` copies."""
+    base = _make_temp_dir("peer-cli-")
     home = str(base / "home")
     share = str(base / "share")
     clock = SystemClock()
@@ -199,6 +203,6 @@ def _build_template() -> Path:
     back_up_steward(folder, identity, None)
     for name in NAMES:
         join_network(home, share, name, None, clock, entropy)
-        admit_peer(signing, name, None, reuse=False, confirm=lambda shown: False)
+        admit_peer(signing, name, None, reuse=False, confirm=lambda fingerprint: False)
     PeerCli(base).tick_all(2)
     return base

@@ -176,8 +176,7 @@ def command(
         output.print_note(blocker)
     if wait:
         task = _wait_with_progress(peer, task, assignee, timeout_s)
-        if options.is_remote:
-            _report_remote_sandbox(peer, task)
+        _report_remote_sandbox(peer, task, options)
         _print_result(invocation, task)
     else:
         _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
@@ -207,8 +206,10 @@ def _wait_with_progress(peer: Peer, task: Task, assignee: str | None, timeout_s:
             ) from None
 
 
-def _report_remote_sandbox(peer: Peer, task: Task) -> None:
+def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None:
     """Tell the submitter if another peer ran the task without a sandbox."""
+    if not options.is_remote:
+        return
     mode = peer.task(task.id).more["made"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(

@@ -122,7 +122,7 @@ def print_job(
 
 def _warn_about_fallback(scheduler: str, problem: str) -> None:
     """Explain why a preferred scheduler was skipped."""
-    output.print_note(f"peer: using {scheduler} because {output.sanitize_line(problem)}")
+    output.print_note(f"peer: falling back to {scheduler}: {output.sanitize_line(problem)}")
 
 
 def _run_for_peers(

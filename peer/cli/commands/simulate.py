@@ -42,7 +42,7 @@ MAX_SYMPTOMS = 3
 
 
 class _SimulateGroup(click.Group):
-    """A group that treats `peer simulate SCENARIO` as `peer simulate run SCENARIO`."""
+    """A click group whose default subcommand is `run`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, inserting `run` if they name no subcommand."""

@@ -1,0 +1,69 @@
+"""A network whose steward and agent are in separate homes, for testing approvals."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from peer.core import keys
+from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.shared_folder import open_share
+from peer.stewards.signing import SigningSession
+from peer.stewards.store import FolderArchive
+from peer.storage.paths import select_identity
+from soma_protocol.governance.documents import CHARTER, Charter, Rule
+from tests.support.peer_cli import PeerCli
+
+CREATE = ("--cluster", "lab", "--steward", "kay")
+RULES = (
+    Rule(effect="publish", kind="insight", verdict="approve"),
+    Rule(effect="publish", kind="announcement", verdict="forbidden"),
+    Rule(effect="publish", kind="alert", verdict="notice"),
+)
+
+
+class TwoHomeNetwork:
+    """The steward kay and the admitted peer core, each with its own home and CLI."""
+
+    def __init__(self, base: Path, passphrase_file: Path | None = None) -> None:
+        self.share = base / "share"
+        key_options = (
+            ("--no-passphrase",)
+            if passphrase_file is None
+            else ("--passphrase-file", str(passphrase_file))
+        )
+        self.kay = PeerCli(base, {"PEER_HOME": str(base / "kays")})
+        self.core = PeerCli(base, {"PEER_HOME": str(base / "cores")})
+        self.created = self.kay(
+            "network", "create", str(self.share), *CREATE, *key_options, "--json"
+        ).json
+        self.core("join", str(self.share), "--name", "core")
+        fingerprint = self.core("status", "--json").json["fingerprint"]
+        self.passphrase_args = (
+            () if passphrase_file is None else ("--passphrase-file", str(passphrase_file))
+        )
+        self.kay("admit", "core", "--fingerprint", fingerprint, *self.passphrase_args)
+        self.core("tick")
+
+    def sign_test_policy(self, base: Path) -> None:
+        """Sign a charter with `RULES` as its policy and let both homes receive it."""
+        folder, identity = select_identity(str(base / "kays"), "stewards", None, None)
+        signing = SigningSession(
+            home=str(base / "kays"),
+            identity=identity,
+            archive=FolderArchive(folder),
+            share=open_share(identity.share, "kay"),
+            clock=SystemClock(),
+            unlock=lambda: (
+                keys.load_encrypted_key(folder, b"right")
+                if keys.is_key_encrypted(folder)
+                else keys.load_key(folder)
+            ),
+            entropy=SystemEntropy(),
+        )
+        newest = max(signing.list_documents(CHARTER), key=lambda document: document.number)
+        assert isinstance(newest.body, Charter)
+        body = replace(newest.body, version=newest.number + 1, prev=newest.digest, policy=RULES)
+        signing.sign(body)
+        self.core("tick")
+        self.kay("tick")
