@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.knowledge import embedding
+from peer.knowledge.embedding import nearest
 from soma_protocol.errors import SomaError
 
 requires_model = pytest.mark.skipif(
@@ -158,7 +159,6 @@ def test_paraphrase_has_higher_cosine_than_unrelated_text() -> None:
 
 def test_hamming_ranking_yields_every_position_once_nearest_first() -> None:
     np = pytest.importorskip("numpy")
-    from peer.knowledge.embedding import nearest
 
     vectors = np.random.default_rng(1).standard_normal((300, 384)).astype(np.float32)
     stored = b"".join(nearest.encode_sign_bits(vectors))
@@ -174,7 +174,6 @@ def test_hamming_ranking_yields_every_position_once_nearest_first() -> None:
 
 def test_float16_encoding_preserves_cosine_similarity() -> None:
     np = pytest.importorskip("numpy")
-    from peer.knowledge.embedding import nearest
 
     vectors = np.random.default_rng(2).standard_normal((50, 384)).astype(np.float32)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)

@@ -17,7 +17,7 @@ from peer.mail.send import send_items
 from peer.membership.join import join_network, request_new_key
 from peer.stewards.admission import admit_peer
 from peer.storage.blobs import MemoryBlobStore
-from soma_protocol import canonical
+from soma_protocol import canonical, peer_documents
 from soma_protocol.effect import Effect, Send
 from soma_protocol.encryption import derive_decryption_key, encrypt_item
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
@@ -31,7 +31,7 @@ from soma_protocol.messages import (
     Question,
     load_stored_item,
 )
-from soma_protocol.peer_documents import verify_card
+from soma_protocol.peer_documents import Card, verify_card
 from soma_protocol.signing import Signer
 from tests.support import homes
 from tests.support.network import (
@@ -180,9 +180,6 @@ class TestKeys:
         )
         assert not changed
 
-        from soma_protocol import peer_documents
-        from soma_protocol.peer_documents import Card
-
         old = {name: body[name] for name in ("network", "name", "cluster", "key", "at")}
         card.write_bytes(peer_documents.sign_peer_document(Card(**old), peer.signer))
         assert (
@@ -219,9 +216,6 @@ class TestKeys:
         card = tmp_path / "share/peers/late/card.json"
         new = card.read_bytes()
         peer = open_folder_peer(tmp_path, "late")
-
-        from soma_protocol import peer_documents
-        from soma_protocol.peer_documents import Card
 
         body = canonical.decode(new)["signed"]
         old = {name: body[name] for name in ("network", "name", "cluster", "key", "at")}

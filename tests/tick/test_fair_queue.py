@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.storage.received import UnprocessedItem
+from peer.tick import process
 from peer.tick.fair_queue import ITEMS_PER_TURN, iter_fair_order
 from peer.tick.routing import get_handlers
 from tests.support import homes
@@ -121,8 +122,6 @@ def list_processed_in_order(network: Network, name: str) -> list[str]:
 
 def test_tick_processes_higher_priority_message_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """ACT-4."""
-    from peer.tick import process
-
     monkeypatch.setattr(process, "MAX_ITEMS_PER_TICK", 1)
     monkeypatch.setattr(process, "MAX_BATCH_ITEMS", 1)
     network = make_network("core", "scout", "smith")

@@ -18,8 +18,9 @@ from peer.storage.database import Database
 from peer.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.limits import stream_pages_unreceipted_max
+from soma_protocol.messages import Question
 from tests.support import homes
-from tests.support.network import Network, fail_always, make_network
+from tests.support.network import Network, fail_always, make_insight, make_network
 
 ONLINE_PEERS = ["core", "smith"]
 
@@ -219,9 +220,6 @@ def test_expiry_is_postponed_if_page_cannot_be_removed_from_shared_folder() -> N
 
 def test_automatic_answer_uses_ttl_from_settings() -> None:
     """AGE-8."""
-    from soma_protocol.messages import Question
-    from tests.support.network import make_insight
-
     network = make_network()
     core = network.peers["core"]
     core.settings = replace(core.settings, messages=MessageSettings(expires_days=2))
