@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from anyio import create_task_group, move_on_after
 
 from peer import Peer
 from peer.core.untrusted import UNTRUSTED_NOTICE
@@ -108,7 +109,6 @@ def test_halt_ends_read_inbox_wait_and_names_its_signer(peer: PeerCli) -> None:
     """MCP-1."""
 
     async def scenario() -> None:
-        from anyio import create_task_group
 
         async def wait_for_mail() -> None:
             results.append(await core("read_inbox", wait_s=300))
@@ -249,7 +249,6 @@ def test_concurrent_clients_neither_lose_nor_duplicate_messages(
         peer("tick", "--as", name)
 
     async def scenario() -> None:
-        from anyio import create_task_group
 
         async def send_messages(client: McpClient, name: str, number: int) -> None:
             others = [other for other in names if other != name]
@@ -292,7 +291,6 @@ def test_concurrent_clients_neither_lose_nor_duplicate_messages(
 
 def test_stdio_server_exits_when_client_leaves_during_wait(peer: PeerCli) -> None:
     async def scenario() -> None:
-        from anyio import move_on_after
         from mcp import Client
         from mcp.client.stdio import StdioServerParameters, stdio_client
 
