@@ -38,7 +38,7 @@ def stop_workers(home: Path) -> None:
 
 @pytest.fixture
 def unconfined() -> Iterator[PeerCli]:
-    """A user with default settings and three peers, on a machine without a sandbox."""
+    """Return a user with default settings and three peers, on a machine without a sandbox."""
     # Other tests live in /dev/shm, which a sandbox replaces with its own.
     with tempfile.TemporaryDirectory(
         prefix="sandbox-", dir="/var/tmp", ignore_cleanup_errors=True
@@ -60,7 +60,7 @@ def unconfined() -> Iterator[PeerCli]:
 
 @pytest.fixture
 def account(unconfined: PeerCli) -> PeerCli:
-    """The same user on a machine with a sandbox."""
+    """Return the same user on a machine with a sandbox."""
     programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg", "curl")
     if not all(map(find_program, programs)):
         reason = "install bubblewrap, socat, ripgrep and curl, and run `make sandbox`"

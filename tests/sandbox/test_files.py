@@ -17,7 +17,7 @@ from soma_protocol.errors import UsageError
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """An agent's directory with one honest file and several traps."""
+    """Return an agent's directory with one honest file and several traps."""
     root = tmp_path / "work"
     (root / "out").mkdir(parents=True)
     (root / "out/report").write_text("report")

@@ -122,7 +122,7 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
     assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
     assert "merged" not in metadata
     run_git(repo, "merge", "-q", "fixed")
-    assert "merged     main" in core.cli("task", "show", task["id"]).stdout
+    assert "merged     fixed, main" in core.cli("task", "show", task["id"]).stdout
 
 
 @pytest.mark.slow

@@ -278,7 +278,7 @@ def test_lifecycle_state_follows_engine_events_and_idle_time(
 ) -> None:
     """The test controls the engine's output and its timing."""
     task = harness.add_task(review=True)
-    states = list[str]()
+    states = list[str | None]()
     inputs = list[str]()
     tool = '{"type": "assistant", "message": {"content": [{"type": "tool_use"}]}}'
     result = '{"type": "user", "message": {"content": [{"type": "tool_result"}]}}'
