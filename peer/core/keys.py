@@ -84,7 +84,7 @@ def list_key_files(folder: str) -> list[str]:
         names = os.listdir(folder)
     except OSError as error:
         raise HomeError(
-            f"cannot list {folder}: {error.strerror}; check the disk and the directory's owner"
+            f"cannot list {folder}: {error.strerror}", "check the disk and the directory's owner"
         ) from error
     retired_numbers = sorted(
         (int(match[1]) for match in map(_match_retired_key_file, names) if match), reverse=True
@@ -131,7 +131,7 @@ def _find_seed(folder: str, key: str) -> bytes:
                 continue
             if Signer(seed).key == key:
                 return seed
-    raise HomeError(f"this peer's signing key is missing from {folder}; restore it from a backup")
+    raise HomeError(f"this peer's signing key is missing from {folder}", "restore it from a backup")
 
 
 def complete_key_rotation(folder: str, key: str) -> None:
@@ -233,7 +233,8 @@ def load_encrypted_key(folder: str, passphrase: bytes, name: str = KEY_FILE) -> 
         )
     except InvalidTag as error:
         raise HumanNeededError(
-            "wrong passphrase for the steward key; try again, or use a different --passphrase-file"
+            "wrong passphrase for the steward key",
+            "try again, or use a different --passphrase-file",
         ) from error
     return Signer(seed)
 
@@ -298,4 +299,4 @@ def _decode_field(folder: str, fields: dict[str, Any], name: str, size: int) -> 
 
 
 def _damaged_key_error(folder: str) -> HomeError:
-    return HomeError(f"the key in {folder} is damaged; restore it from a backup")
+    return HomeError(f"the key in {folder} is damaged", "restore it from a backup")

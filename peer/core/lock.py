@@ -111,7 +111,7 @@ def wait_for_lock(folder: str, name: str, on_wait: Callable[[], None]) -> Iterat
             on_wait()
         sleep_ms(_RETRY_INTERVAL_MS)
     raise SomaError(
-        f"another command still holds the lock {os.path.join(folder, name)}; stop it first"
+        f"another command still holds the lock {os.path.join(folder, name)}", "stop it first"
     )
 
 

@@ -229,7 +229,7 @@ class ScheduleSettings:
         except ValueError as error:
             hour, minute = divmod((parse_active_hours(self.active_hours) or (6 * 60,))[0], 60)
             suggestion = f'try `peer config set schedule.cron "{minute} {hour} * * *"`'
-            raise UsageError(f"{error}; {suggestion}") from error
+            raise UsageError(str(error), suggestion) from error
         return timetable
 
     def announced_interval_ms(self, address: str, now_ms: int) -> int:
@@ -681,7 +681,7 @@ def get_definition(name: str) -> Any:
         return CUSTOM_SECTIONS[name.partition(".")[0]]
     definition = dict(_iter_definitions()).get(name)
     if definition is None:
-        raise UsageError(_describe_unknown_setting(name))
+        raise UsageError(f"unknown setting {name}", _suggest_setting(name))
     return definition
 
 
@@ -698,9 +698,9 @@ def read_settings_text(path: str) -> str:
     except FileNotFoundError:
         return ""
     except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8; save it as UTF-8 or remove it") from error
+        raise UsageError(f"{path} is not UTF-8", "save it as UTF-8 or remove it") from error
     except OSError as error:
-        raise UsageError(f"cannot read {path} ({error}); fix or remove it") from error
+        raise UsageError(f"cannot read {path} ({error})", "fix or remove it") from error
 
 
 def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
@@ -717,20 +717,20 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     try:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path} is not valid TOML: {error}; fix or remove it") from error
+        raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove it") from error
     definitions = dict(_iter_definitions())
     parsed = dict[str, SettingValue]()
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
-                f"{path}{_describe_line(text, '', section)}: {section} is outside any section; "
-                "move it below a header such as [schedule], or remove it"
+                f"{path}{_describe_line(text, '', section)}: {section} is outside any section",
+                "move it below a header such as [schedule], or remove it",
             )
         for key, value in values.items():
             name = f"{section}.{key}"
             location = f"{path}{_describe_line(text, section, key)}"
             if name not in definitions and not _is_custom_setting(name):
-                raise UsageError(f"{location}: {_describe_unknown_setting(name)}")
+                raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
             parsed[name] = validate_setting(name, value, f"{location}: {name}")
     return parsed
 
@@ -775,7 +775,8 @@ def _describe_line(text: str, section: str, key: str) -> str:
     return ""
 
 
-def _describe_unknown_setting(name: str) -> str:
+def _suggest_setting(name: str) -> str:
+    """Return the remedy for an unknown setting, which names a similar setting if there is one."""
     from difflib import get_close_matches
 
     by_key = {known_name.partition(".")[2]: known_name for known_name in list_setting_names()}
@@ -783,9 +784,6 @@ def _describe_unknown_setting(name: str) -> str:
     similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [
         by_key[key] for key in get_close_matches(name.rpartition(".")[2], by_key, 1, 0.65)
     ]
-    advice = (
-        f"; did you mean {similar[0]}?"
-        if similar
-        else "; run `peer config show` to list all settings"
-    )
-    return f"unknown setting {name}{advice}"
+    if similar:
+        return f"did you mean {similar[0]}?"
+    return "run `peer config show` to list all settings"

@@ -111,7 +111,7 @@ def _import_nats_backend() -> type[NatsShare]:
     from soma_registry.nats import NatsShare
 
     if find_spec("nats") is None:
-        raise UsageError(f"NATS support is not installed; run `{format_install_command('nats')}`")
+        raise UsageError("NATS support is not installed", f"run `{format_install_command('nats')}`")
     return NatsShare
 
 

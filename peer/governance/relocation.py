@@ -46,14 +46,15 @@ def find_new_location(
         marker = call_with_timeout(partial(steward_documents.fetch_marker, share))
         open_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
-        reason, _, remedy = str(error).partition("; ")
+        remedy = error.remedy
         if not (is_nats_url(destination) and remedy):
             remedy = (
                 f"run `peer join DIR --name {identity.name}` with the folder's path on this machine"
             )
         raise ShareUnavailableError(
             f"the shared folder was moved to {destination}, which this machine cannot use "
-            f"({reason}); {remedy}"
+            f"({error.problem})",
+            remedy,
         ) from error
     return NewLocation(identity.with_share(destination, destination), share)
 

@@ -40,8 +40,8 @@ def open_marker(
         return marker
     except RuleError as error:
         raise WrongShareError(
-            f"NETWORK.json does not belong to this network ({error}); check the path, and ask a "
-            "steward for the root fingerprint"
+            f"NETWORK.json does not belong to this network ({error})",
+            "check the path, and ask a steward for the root fingerprint",
         ) from error
 
 

@@ -32,9 +32,10 @@ def follow_relocation(peer: Context) -> bool:
     try:
         location = find_new_location(previous, get_authorization(peer).roster, peer.entropy)
     except ShareUnavailableError as error:
-        problem, _, remedy = str(error).rpartition("; ")
         with peer.home.transaction():
-            peer.home.notices.open_or_update(UNREACHABLE_NOTICE_KEY, "human", problem, remedy, now)
+            peer.home.notices.open_or_update(
+                UNREACHABLE_NOTICE_KEY, "human", error.problem, error.remedy, now
+            )
         return False
     with peer.home.transaction(durable=False):
         peer.home.notices.resolve(UNREACHABLE_NOTICE_KEY, now)

@@ -236,11 +236,11 @@ class DriveView:
         elif isinstance(stale.node, bytes):
             data = stale.node
             if len(data) > bytes_max:
-                raise OversizedError(f"{path}: more than {bytes_max} bytes")
+                raise OversizedError(f"more than {bytes_max} bytes", path=path)
         elif stale.node is None:
-            raise MissingError(f"{path}: no such name; it may appear later")
+            raise MissingError("no such name", "it may appear later", path=path)
         else:
-            raise SpecialFileError(f"{path}: not a regular file")
+            raise SpecialFileError("not a regular file", path=path)
         self.read_bytes += len(data)
         return data
 
@@ -474,7 +474,7 @@ def ensure_folder(store: MemoryShare, folder: str) -> dict[str, Node]:
     for name in folder.split("/") if folder else ():
         child = nodes.setdefault(name, {})
         if not isinstance(child, dict):
-            raise SpecialFileError(f"{folder}: not a folder")
+            raise SpecialFileError("not a folder", path=folder)
         nodes = child
     return nodes
 

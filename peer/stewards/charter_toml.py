@@ -234,13 +234,15 @@ def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) 
 
 def _explain_validation_error(value: Any, error: RuleError) -> UsageError:
     """Convert a protocol validation error to one that names the key and the expected value."""
-    path = error.reason.partition(": ")[0].split(".")
-    if error.rule != _RULE or path[0] not in value:
+    path = [str(step) for step in error.field_path]
+    if not path or path[0] not in value:
         return UsageError(_sanitize_excerpt(error.reason))
     location = f"{path[0]}, entry {int(path[1]) + 1}: " if len(path) > 1 else ""
+    if path[-1] == "ms":  # Report the duration as it was typed.
+        path[-1] = "per"
     for step in path:
         value = value[int(step)] if isinstance(value, list) else value.get(step, _MISSING)
-    key = "per" if path[-1] == "ms" else path[-1]
+    key = path[-1]
     return _make_value_error(location, key if key in _EXPECTED_VALUES else path[0], value)
 
 

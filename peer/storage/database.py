@@ -90,7 +90,7 @@ class Database:
         self._writes: dict[str, int] = defaultdict(int)  # Write counts by table.
         self._query_cache: dict[tuple[object, ...], tuple[ChangeStamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
-            raise DamagedHomeError(f"{path} is missing; run `peer repair` to start a new epoch")
+            raise DamagedHomeError(f"{path} is missing", "run `peer repair` to start a new epoch")
         if path != _MEMORY and create:
             make_private_file(path)  # SQLite gives the WAL and its index the same mode.
         self._inode = None if path == _MEMORY else _get_inode(path)
@@ -114,15 +114,15 @@ class Database:
             self._durable = True
             (version,) = self._connection.execute("PRAGMA user_version").fetchone()
             if version == 0 and not create and path != _MEMORY:
-                raise _classify_error(path, "it is empty")
+                raise _make_damage_error(path, "it is empty")
             self._migrate(version)
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
         except OSError as error:
             # From reading the migration scripts; SQLite raises its own errors.
             raise HomeError(
-                f"cannot read {error.filename or _MIGRATIONS} ({error.strerror}); try again or "
-                "reinstall soma-network; no data is lost"
+                f"cannot read {error.filename or _MIGRATIONS} ({error.strerror})",
+                "try again or reinstall soma-network; no data is lost",
             ) from error
 
     def copy_to(self, path: str) -> None:
@@ -153,7 +153,7 @@ class Database:
         row = self.read_one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
         if row is None or not row[0]:
             raise SomaError(
-                "full-text search is unavailable; use a Python whose SQLite includes FTS5"
+                "full-text search is unavailable", "use a Python whose SQLite includes FTS5"
             )
 
     def read_cached(self, sql: str, *values: object) -> list[Row]:
@@ -247,7 +247,7 @@ class Database:
         """
         execute = self._connection.execute
         if durable and self._read_only:
-            raise _classify_error(self.path, "readonly")
+            raise _classify_error(self.path, "readonly", sqlite3.SQLITE_READONLY)
         try:
             if durable != self._durable and self.path != _MEMORY:
                 execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
@@ -345,7 +345,7 @@ class Database:
         """Run SQLite's quick check, and raise `HomeError` if the file is damaged."""
         (verdict,) = self.read("PRAGMA quick_check(1)")[0]
         if verdict != "ok":
-            raise _classify_error(self.path, str(verdict))
+            raise _make_damage_error(self.path, str(verdict))
 
     def merge_wal(self) -> None:
         """Merge the write-ahead log into the main file, so that the file can be moved alone.
@@ -355,7 +355,7 @@ class Database:
         """
         (mode,) = self.read("PRAGMA journal_mode = DELETE")[0]
         if mode != "delete":
-            raise HomeError(f"{self.path} is still in use ({mode}); try again in a moment")
+            raise HomeError(f"{self.path} is still in use ({mode})", "try again in a moment")
 
     def close(self) -> None:
         """Close the connection."""
@@ -373,14 +373,17 @@ class Database:
         """Convert a disk or file error to `HomeError`, and leave programming errors alone."""
         if isinstance(error, _PROGRAMMING_ERRORS):
             return error
-        return _classify_error(self.path, str(error), getattr(error, "sqlite_errorcode", 0))
+        # Errors that Python detects in the data returned by SQLite have no error code.
+        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)
+        return _classify_error(self.path, str(error), code)
 
     def _migrate(self, version: int) -> None:
         """Apply the pending migrations, each in its own transaction."""
         scripts = _list_migrations()
         if version > len(scripts):
             raise HomeError(
-                f"{self.path} was written by a newer version; upgrade soma-network on this machine"
+                f"{self.path} was written by a newer version",
+                "upgrade soma-network on this machine",
             )
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
@@ -443,28 +446,35 @@ def _split_statements(lines: Iterable[str]) -> Iterator[str]:
             statement = ""
 
 
-def _classify_error(path: str, message: str, code: int = 0) -> HomeError:
-    """Convert a SQLite error to a `HomeError` that suggests a fix.
+def _classify_error(path: str, message: str, code: int) -> HomeError:
+    """Convert a SQLite result code to a `HomeError` that suggests a fix.
 
     Damage is the last resort, because `peer repair` replaces the database.
     """
-    if "locked" in message:
-        return HomeError(f"{path} is locked by another process; try again in a moment")
-    if "full" in message:
+    primary_code = code & 0xFF  # The higher bits hold the extended result code.
+    is_unwritable = primary_code in (sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN)
+    if primary_code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+        return HomeError(f"{path} is locked by another process", "try again in a moment")
+    if primary_code == sqlite3.SQLITE_FULL:
         return HomeError(
-            f"the disk that holds {path} is full; free up space and try again; no data is lost"
+            f"the disk that holds {path} is full", "free up space and try again; no data is lost"
         )
-    if "readonly" in message or "unable to open" in message or code & 0xFF == sqlite3.SQLITE_IOERR:
+    if is_unwritable or primary_code == sqlite3.SQLITE_IOERR:
         fix = diagnose_unwritable_disk(path)
         if fix is not None:
-            return HomeError(f"cannot write {path}; {fix}; no data is lost")
-    if "readonly" in message or "unable to open" in message:
-        return HomeError(f"cannot write {path} ({message}); run `peer doctor` to check its owner")
-    if code & 0xFF == sqlite3.SQLITE_IOERR and code not in _UNREADABLE_CODES:
+            return HomeError(f"cannot write {path}", f"{fix}; no data is lost")
+    if is_unwritable:
+        return HomeError(f"cannot write {path} ({message})", "run `peer doctor` to check its owner")
+    if primary_code == sqlite3.SQLITE_IOERR and code not in _UNREADABLE_CODES:
         return HomeError(
-            f"the disk that holds {path} reported an error ({message}); fix the disk and try again"
+            f"the disk that holds {path} reported an error ({message})",
+            "fix the disk and try again",
         )
+    return _make_damage_error(path, message)
+
+
+def _make_damage_error(path: str, message: str) -> DamagedHomeError:
     return DamagedHomeError(
-        f"{path} is damaged ({message}); run `peer repair` to recover the data that is still "
-        "readable"
+        f"{path} is damaged ({message})",
+        "run `peer repair` to recover the data that is still readable",
     )

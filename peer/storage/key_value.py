@@ -32,7 +32,7 @@ class KeyValueStore:
         """The current epoch of this home."""
         epoch = self.get_text("epoch")
         if epoch is None:
-            raise HomeError("this home's database has no epoch; run `peer repair`")
+            raise HomeError("this home's database has no epoch", "run `peer repair`")
         return epoch
 
     @property

@@ -31,13 +31,16 @@ def check_home_location(home: str, share: str) -> str | None:
     """
     if is_inside(home, share):
         raise UsageError(
-            f"the home {home} is inside the shared folder, where everyone could read its keys; "
-            "choose a local directory with --home or PEER_HOME"
+            f"the home {home} is inside the shared folder, where everyone could read its keys",
+            "choose a local directory with --home or PEER_HOME",
         )
+    problem = diagnose_network_drive(home)
+    return None if problem is None else f"{problem}; move it to a local disk"
+
+
+def diagnose_network_drive(home: str) -> str | None:
+    """Describe the risk if the home directory is on a network drive, and return None otherwise."""
     kind = get_network_drive_type(home)
     if kind is None:
         return None
-    return (
-        f"the home {home} is on a network drive ({kind}), which can corrupt its database; move it "
-        "to a local disk"
-    )
+    return f"the home {home} is on a network drive ({kind}), which can corrupt its database"

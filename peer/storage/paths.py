@@ -105,17 +105,18 @@ def read_private(path: str) -> bytes:
             data = file.read()
     except FileNotFoundError as error:
         raise HomeError(
-            f"{path} is missing; restore it from a backup, or move its folder away, join again "
-            "with a new key and ask a steward to run `peer admit NAME --reuse`"
+            f"{path} is missing",
+            "restore it from a backup, or move its folder away, join again with a new key and "
+            "ask a steward to run `peer admit NAME --reuse`",
         ) from error
     except OSError as error:
         raise HomeError(
-            f"cannot read {path} ({error.strerror}); check its owner and permissions"
+            f"cannot read {path} ({error.strerror})", "check its owner and permissions"
         ) from error
     if os.name == "posix" and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
-            f"other users can read {path}; run `chmod 600 {path}`, and replace the key if it may "
-            "have been copied"
+            f"other users can read {path}",
+            f"run `chmod 600 {path}`, and replace the key if it may have been copied",
         )
     return data
 
@@ -176,7 +177,7 @@ def _unlink_if_exists(path: str) -> None:
 def make_write_error(path: str, error: OSError) -> HomeError:
     """Convert a failed write in the home to a `HomeError` that suggests a fix."""
     fix = _FIXES_BY_ERRNO.get(error.errno or 0, "free up disk space or check its owner")
-    return HomeError(f"cannot write {path} ({error.strerror}); {fix}")
+    return HomeError(f"cannot write {path} ({error.strerror})", fix)
 
 
 def diagnose_unwritable_disk(path: str) -> str | None:
@@ -247,8 +248,8 @@ def expand_user_path(path: str) -> str:
     expanded = os.path.expanduser(path)
     if expanded.startswith("~"):
         raise UsageError(
-            f"cannot expand {path} because HOME is not set or the user does not exist; use full "
-            "paths, including for PEER_HOME or --home"
+            f"cannot expand {path} because HOME is not set or the user does not exist",
+            "use full paths, including for PEER_HOME or --home",
         )
     return expanded
 
@@ -292,9 +293,9 @@ def check_owner(home: str) -> None:
 
             user = _get_user_name(owner)
             raise HomeError(
-                f"{home} belongs to {user}, who could not modify files written by root; put `sudo "
-                f"-u {quote_argument(user)}` before the command and "
-                f"`--home {quote_argument(home)}` after it"
+                f"{home} belongs to {user}, who could not modify files written by root",
+                f"put `sudo -u {quote_argument(user)}` before the command and `--home "
+                f"{quote_argument(home)}` after it",
             )
 
 
@@ -368,7 +369,7 @@ def list_identities(
         return []
     except OSError as error:
         raise HomeError(
-            f"cannot read {home} ({error.strerror}); check its owner and permissions"
+            f"cannot read {home} ({error.strerror})", "check its owner and permissions"
         ) from error
     identities = []
     for name in folders:
@@ -398,8 +399,9 @@ def read_identity(folder: str) -> Identity:
         names.Address.parse(identity.address)
     except (RuleError, TypeError) as error:
         raise HomeError(
-            f"{path} is damaged ({error}); restore it, or join again with the same name, which "
-            "keeps the existing key and database"
+            f"{path} is damaged ({error})",
+            "restore it, or join again with the same name, which keeps the existing key and "
+            "database",
         ) from error
     return identity
 
@@ -490,10 +492,11 @@ def select_identity(
         name_clause = f" {name}" if name else ""
         share_clause = f" for {share}" if share else ""
         raise NotFoundError(
-            f"no {noun}{name_clause}{share_clause} in {home}; run `peer join DIR --name NAME` first"
+            f"no {noun}{name_clause}{share_clause} in {home}",
+            "run `peer join DIR --name NAME` first",
         )
     if len(matches) > 1:
         choices = ", ".join(f"{identity.name} ({identity.share})" for _, identity in matches)
         option = "--network" if len({identity.name for _, identity in matches}) == 1 else "--as"
-        raise UsageError(f"more than one {noun} matches: {choices}; choose one with {option}")
+        raise UsageError(f"more than one {noun} matches: {choices}", f"choose one with {option}")
     return matches[0]

@@ -67,11 +67,9 @@ _COLUMNS = "n, file, author, rule, reason, size, data, item, at, times"
 
 def to_rule_violation(error: ShareError) -> RuleError | None:
     """Return the rule that an oversized or special file breaks, or None for a drive error."""
-    path, separator, reason = str(error).partition(": ")
-    reason = reason if separator else path
     if isinstance(error, OversizedError):
-        return RuleError("ENV-1", reason)
-    return RuleError("LAYOUT-9", reason) if isinstance(error, SpecialFileError) else None
+        return RuleError("ENV-1", error.reason)
+    return RuleError("LAYOUT-9", error.reason) if isinstance(error, SpecialFileError) else None
 
 
 class QuarantineStore:

@@ -18,17 +18,34 @@
     └── HomeError                   1   the local home is unusable
         └── DamagedHomeError            its database is missing, empty or unreadable
 
-`str(error)` is one line that states the problem and the fix. Programming errors are not part of
-this hierarchy: they raise `ValueError`, `TypeError` or `AssertionError` and end the program.
+`str(error)` is one line that states the problem and the fix. It is meant for display only: code
+that needs a part of it reads the error's attributes. Programming errors are not part of this
+hierarchy: they raise `ValueError`, `TypeError` or `AssertionError` and end the program.
 """
 
 from __future__ import annotations
 
 
+def _format_message(problem: str, remedy: str) -> str:
+    return f"{problem}; {remedy}" if remedy else problem
+
+
 class SomaError(Exception):
-    """Base class of all expected errors. `exit_code` is the command's exit status."""
+    """Base class of all expected errors.
+
+    Attributes:
+        problem: A description of the failure.
+        remedy: Advice for the user, or "" if none was given separately. `peer doctor` and notices
+            show it apart from the problem.
+        exit_code: The command's exit status.
+    """
 
     exit_code = 1
+
+    def __init__(self, problem: str, remedy: str = "") -> None:
+        super().__init__(_format_message(problem, remedy))
+        self.problem = problem
+        self.remedy = remedy
 
 
 class RuleError(SomaError):
@@ -37,15 +54,18 @@ class RuleError(SomaError):
     Attributes:
         rule: The id of the rule in SPEC.md, such as "PAGE-3".
         reason: A description of the violation.
+        field_path: The keys and list indexes that lead to the invalid field, if there is one.
     """
 
-    def __init__(self, rule: str, reason: str) -> None:
-        super().__init__(rule, reason)
+    def __init__(self, rule: str, reason: str, field_path: tuple[str | int, ...] = ()) -> None:
+        super().__init__(f"{rule}: {reason}")
+        self.args = (rule, reason)  # Copying and pickling call the constructor with `args`.
         self.rule = rule
         self.reason = reason
+        self.field_path = field_path
 
     def __str__(self) -> str:
-        return f"{self.rule}: {self.reason}"
+        return self.problem
 
     @property
     def may_be_incomplete(self) -> bool:
@@ -75,9 +95,19 @@ class TimedOutError(SomaError):
 
 
 class ShareError(SomaError):
-    """An operation on the shared folder, or on a file in it, failed."""
+    """An operation on the shared folder, or on a file in it, failed.
+
+    Attributes:
+        path: The affected path, if one was given. The message then starts with it.
+        reason: The message without that path.
+    """
 
     exit_code = 5
+
+    def __init__(self, problem: str, remedy: str = "", *, path: str | None = None) -> None:
+        super().__init__(problem if path is None else f"{path}: {problem}", remedy)
+        self.path = path
+        self.reason = _format_message(problem, remedy)
 
 
 class ShareUnavailableError(ShareError):

@@ -151,7 +151,7 @@ def _to_rule_error(cls: type[Any], rule: str, error: ValueError) -> RuleError:
     assert isinstance(error, ValidationError)  # pydantic wraps a validator's ValueError too.
     first = error.errors(include_url=False, include_context=False, include_input=False)[0]
     location = ascii(".".join(map(str, first["loc"])))[1:-1][:80]
-    return RuleError(rule, f"{location or cls.__name__}: {first['msg']}")
+    return RuleError(rule, f"{location or cls.__name__}: {first['msg']}", first["loc"])
 
 
 def json_schema(cls: type[Any]) -> dict[str, Any]:

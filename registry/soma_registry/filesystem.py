@@ -44,20 +44,25 @@ _SHARING_WINERRORS = (5, *_IN_USE_WINERRORS)  # Error 5 can also mean a lack of 
 def translate_os_error(error: OSError, path: str) -> ShareError:
     """Convert an OSError on a shared-folder path ("" for the root) to the matching ShareError."""
     code = error.errno
-    problem = f"{path or 'the root'}: {error.strerror or error}"
+    path = path or "the root"
+    problem = error.strerror or str(error)
     if code == errno.ENOENT:
-        return MissingError(f"{problem}; it may appear later")
+        return MissingError(problem, "it may appear later", path=path)
     if code in SPECIAL_FILE_ERRNOS:
-        return SpecialFileError(f"{problem}; ask the folder's owner to remove that entry")
+        return SpecialFileError(problem, "ask the folder's owner to remove that entry", path=path)
     if code in DISK_FULL_ERRNOS:
         return ShareFullError(
-            f"{problem}; free up space on the drive, and the next tick will retry"
+            problem, "free up space on the drive, and the next tick will retry", path=path
         )
     if code in DENIED_ERRNOS and getattr(error, "winerror", None) not in _IN_USE_WINERRORS:
         return ShareDeniedError(
-            f"{problem}; ask the folder's owner for access, or close the program that has it open"
+            problem,
+            "ask the folder's owner for access, or close the program that has it open",
+            path=path,
         )
-    return ShareUnavailableError(f"{problem}; check the drive, and the next tick will retry")
+    return ShareUnavailableError(
+        problem, "check the drive, and the next tick will retry", path=path
+    )
 
 
 @contextmanager
@@ -269,12 +274,12 @@ def start_writeback(fd: int, size: int) -> None:
 
 
 def _not_regular_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a regular file; ask the folder's owner to remove it")
+    return SpecialFileError("not a regular file", "ask the folder's owner to remove it", path=path)
 
 
 def _oversized_error(path: str, bytes_max: int) -> OversizedError:
     return OversizedError(
-        f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+        f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
     )
 
 
@@ -338,12 +343,12 @@ class PathResolver:
                 raise NotADirectoryError(errno.ENOTDIR, "not a folder")
         except PermissionError as error:
             raise ShareDeniedError(
-                f"{self._root}: {error.strerror}; ask the drive's owner for access"
+                f"{self._root}: {error.strerror}", "ask the drive's owner for access"
             ) from error
         except OSError as error:
             raise ShareUnavailableError(
-                f"{self._root}: {error.strerror}; check that the drive is mounted and the path is "
-                "correct"
+                f"{self._root}: {error.strerror}",
+                "check that the drive is mounted and the path is correct",
             ) from error
         return self
 

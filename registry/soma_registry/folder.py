@@ -219,7 +219,7 @@ class FolderShare:
                 # The folder exists, so another process removed the file.
                 if isinstance(error, FileNotFoundError):
                     raise ShareUnavailableError(
-                        f"{path}: the temporary file disappeared; the next tick will retry"
+                        f"{path}: the temporary file disappeared", "the next tick will retry"
                     ) from error
                 raise
             self._sync_renamed_file(directory, name)
@@ -431,7 +431,7 @@ class FolderShare:
                     os.rmdir(entry_path, dir_fd=directory.fd)
         if too_many:
             raise OversizedError(
-                f"{'/'.join(parts)}: too many entries to remove at once; try again"
+                "too many entries to remove at once", "try again", path="/".join(parts)
             )
         return entry_budget
 

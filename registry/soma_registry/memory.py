@@ -47,11 +47,11 @@ class MemoryShare:
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(
-                f"{path}: not a regular file; ask the folder's owner to remove it"
+                "not a regular file", "ask the folder's owner to remove it", path=path
             )
         if len(node) > bytes_max:
             raise OversizedError(
-                f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+                f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
             )
         return node
 
@@ -60,7 +60,7 @@ class MemoryShare:
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(
-                f"{path}: not a regular file; ask the folder's owner to remove it"
+                "not a regular file", "ask the folder's owner to remove it", path=path
             )
         return node[offset : offset + bytes_max]
 
@@ -89,7 +89,7 @@ class MemoryShare:
         """Create or replace a file; see `Share.write`."""
         folder, name = self._resolve_parent(path)
         if isinstance(folder.get(name), dict):
-            raise SpecialFileError(f"{path}: is a folder; ask its owner to remove it")
+            raise SpecialFileError("is a folder", "ask its owner to remove it", path=path)
         folder[name] = bytes(data)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
@@ -144,7 +144,7 @@ class MemoryShare:
     def _resolve_node(self, parts: Sequence[str], path: str) -> Node:
         if self.gone:
             raise ShareUnavailableError(
-                "the shared folder is missing; check that the drive is mounted"
+                "the shared folder is missing", "check that the drive is mounted"
             )
         node: Node = self._root
         for name in parts:
@@ -158,11 +158,11 @@ class MemoryShare:
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a folder; ask its owner to remove it")
+    return SpecialFileError("not a folder", "ask its owner to remove it", path=path)
 
 
 def _missing_error(path: str) -> MissingError:
-    return MissingError(f"{path}: no such file or folder; it may appear later")
+    return MissingError("no such file or folder", "it may appear later", path=path)
 
 
 def _list_visible_names(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:

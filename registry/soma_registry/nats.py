@@ -73,8 +73,8 @@ def _rejecting_malformed_responses() -> Iterator[None]:
         yield
     except (AttributeError, KeyError, TypeError, binascii.Error) as error:
         raise ShareUnavailableError(
-            "received a malformed NATS response; ask the server's administrator to check for "
-            "other subscribers"
+            "received a malformed NATS response",
+            "ask the server's administrator to check for other subscribers",
         ) from error
 
 
@@ -233,7 +233,7 @@ class NatsShare:
                 break
             if node.kind != "folder":
                 raise _not_a_folder_error(path)
-        raise MissingError(f"{path}: no such file or folder; it may appear later")
+        raise MissingError("no such file or folder", "it may appear later", path=path)
 
     def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
         """Check that a path can be written, and return the parts of the file that it holds now."""
@@ -242,13 +242,13 @@ class NatsShare:
         if folder and (nodes[1] is None or nodes[1].kind != "folder"):
             self._raise_missing(path)
         if nodes[0] is not None and nodes[0].kind == "folder":
-            raise SpecialFileError(f"{path}: is a folder; ask its owner to remove it")
+            raise SpecialFileError("is a folder", "ask its owner to remove it", path=path)
         return nodes[0].parts if nodes[0] else ()
 
     def _read_content(self, path: str, node: _Node, bytes_max: int) -> bytes:
         if node.size is not None and node.size > bytes_max:
             raise OversizedError(
-                f"{path}: larger than {bytes_max} bytes; it is ignored until it is replaced"
+                f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
             )
         return self._read_node_range(path, node, 0, bytes_max)
 
@@ -256,7 +256,7 @@ class NatsShare:
         for _ in range(_MAX_READ_ATTEMPTS):
             if node.size is None:
                 raise SpecialFileError(
-                    f"{path}: not a regular file; ask the folder's owner to remove it"
+                    "not a regular file", "ask the folder's owner to remove it", path=path
                 )
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
@@ -271,7 +271,7 @@ class NatsShare:
                 return data[offset - first * PART_BYTES :][:bytes_max]
             node = self._fetch_node(path)  # The file was replaced in the meantime.
         raise SpecialFileError(
-            f"{path}: parts of the file are missing; ask its owner to write it again"
+            "parts of the file are missing", "ask its owner to write it again", path=path
         )
 
     def _fetch_nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
@@ -402,17 +402,17 @@ def _check_response(response: dict[str, Any]) -> dict[str, Any]:
     description = error.get("description", "")
     if _error_code(response) in _STREAM_FULL_CODES:
         raise ShareFullError(
-            f"the NATS stream is full ({description}); ask its administrator to free up space"
+            f"the NATS stream is full ({description})", "ask its administrator to free up space"
         )
     if _error_code(response) == _NO_STREAM_CODE:
         raise ShareUnavailableError(
-            "the NATS stream does not exist; check the stream name in the URL"
+            "the NATS stream does not exist", "check the stream name in the URL"
         )
     raise ShareUnavailableError(f"the NATS server reported an error: {description}")
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError(f"{path}: not a folder; ask its owner to remove it")
+    return SpecialFileError("not a folder", "ask its owner to remove it", path=path)
 
 
 def _rechunk_parts(parts: Iterable[bytes]) -> Iterator[bytes]:

@@ -51,8 +51,8 @@ class NatsConnection:
         self.servers = _parse_servers(match[1]) if match else []
         if match is None or not self.servers:
             raise UsageError(
-                f"invalid NATS URL {url.rpartition('@')[2]}; use nats://HOST:PORT/NAME without a "
-                "password (see the NATS guide)"
+                f"invalid NATS URL {url.rpartition('@')[2]}",
+                "use nats://HOST:PORT/NAME without a password (see the NATS guide)",
             )
         self.hosts = match[1]
         self.stream = match[2]
@@ -108,15 +108,17 @@ class NatsConnection:
             except asyncio.CancelledError:
                 raise ShareDeniedError(
                     "the NATS server does not allow these credentials to publish to "
-                    f"{request.subject}; ask its administrator for permission"
+                    f"{request.subject}",
+                    "ask its administrator for permission",
                 ) from None
             except (errors.Error, OSError, ValueError, AttributeError) as error:
                 # This includes malformed responses.
                 if now() > deadline:
                     raise ShareUnavailableError(
                         f"no response from the NATS stream {self.stream} at {self.hosts} "
-                        f"({str(error) or type(error).__name__}); check that JetStream is enabled "
-                        "and that a majority of its servers are running"
+                        f"({str(error) or type(error).__name__})",
+                        "check that JetStream is enabled and that a majority of its servers are "
+                        "running",
                     ) from error
                 await asyncio.sleep(0.1)
             else:
@@ -139,8 +141,8 @@ class NatsConnection:
         self._last_errors.clear()
         if context and not {*self.servers} <= {*_parse_servers(context.get("url", ""))}:
             raise ShareDeniedError(
-                f"the credentials in {_context_path(self.stream)} are not for {self.hosts}; "
-                f'if you trust these servers, set "url": "nats://{self.hosts}" in that file'
+                f"the credentials in {_context_path(self.stream)} are not for {self.hosts}",
+                f'if you trust these servers, set "url": "nats://{self.hosts}" in that file',
             )
         hosts = [
             f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in self.servers
@@ -162,24 +164,25 @@ class NatsConnection:
             detail = " ".join((str(cause) or type(cause).__name__).split())
             if re.search("ssl|tls|secure", detail, re.IGNORECASE):
                 raise ShareDeniedError(
-                    f"cannot establish a trusted TLS connection to {self.hosts} ({detail}); check "
-                    f"`ca`, `cert` and `key` in {_context_path(self.stream)}"
+                    f"cannot establish a trusted TLS connection to {self.hosts} ({detail})",
+                    f"check `ca`, `cert` and `key` in {_context_path(self.stream)}",
                 ) from error
             if "auth" in detail.lower():
                 raise ShareDeniedError(
-                    f"the NATS server {self.hosts} rejected the credentials ({detail}); check "
-                    f"{_context_path(self.stream)}"
+                    f"the NATS server {self.hosts} rejected the credentials ({detail})",
+                    f"check {_context_path(self.stream)}",
                 ) from error
             if isinstance(cause, ConnectionResetError | BrokenPipeError):
                 # A server that rejects a client disconnects at once, and the reset can arrive
                 # before its error message.
                 raise ShareDeniedError(
                     f"{self.hosts} closed the connection, probably because it rejected the "
-                    f"credentials; check {_context_path(self.stream)}"
+                    "credentials",
+                    f"check {_context_path(self.stream)}",
                 ) from error
             raise ShareUnavailableError(
-                f"cannot reach a NATS server at {self.hosts} ({detail}); check the address and "
-                "that the server is running"
+                f"cannot reach a NATS server at {self.hosts} ({detail})",
+                "check the address and that the server is running",
             ) from error
         return client
 
@@ -257,7 +260,7 @@ def _load_context(stream: str) -> dict[str, str]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, TypeError) as error:
-        raise ShareDeniedError(f"cannot read {path} ({error}); fix or remove it") from error
+        raise ShareDeniedError(f"cannot read {path} ({error})", "fix or remove it") from error
 
 
 def _build_auth_options(context: dict[str, str]) -> dict[str, Any]:

@@ -40,12 +40,12 @@ def fetch_marker(share: Share) -> bytes:
     except MissingError as error:
         if not share.list_names("", 1):
             raise ShareUnavailableError(
-                "the shared folder is empty, so its drive may be unmounted; mount the drive and "
-                "try again"
+                "the shared folder is empty, so its drive may be unmounted",
+                "mount the drive and try again",
             ) from error
         raise WrongShareError(
-            "this folder has no NETWORK.json, so it is not a network; use the shared folder that "
-            "was passed to `peer init`"
+            "this folder has no NETWORK.json, so it is not a network",
+            "use the shared folder that was passed to `peer init`",
         ) from error
 
 
@@ -118,8 +118,8 @@ def _list_folder_paths(
             names = []
     except ShareError as error:
         raise ShareUnavailableError(
-            f"cannot list {folder}/, so a halt order could be hidden ({error}); restore the "
-            "folder, even if empty"
+            f"cannot list {folder}/, so a halt order could be hidden ({error})",
+            "restore the folder, even if empty",
         ) from error
     return [f"{folder}/{name}" for name in names]
 

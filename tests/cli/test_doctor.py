@@ -18,7 +18,7 @@ from peer.core.clock import SystemClock
 from peer.health.doctor import checks, fixes
 from peer.health.doctor.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from peer.storage import open_home
-from peer.storage.paths import DATABASE_FILE, select_identity
+from peer.storage.paths import DATABASE_FILE, Identity, select_identity
 from soma_registry import peer_folder
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
@@ -333,9 +333,7 @@ def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
     _, identity = select_identity(str(cli.home), "peers", "core", None)
     (text,) = list_finding_texts(checks._check_home_drive(str(cli.share / "home"), identity), "bad")
     assert "shared folder" in text
-    monkeypatch.setattr(
-        checks, "check_home_location", lambda home, share: "the home is on nfs; move it"
-    )
+    monkeypatch.setattr(checks, "diagnose_network_drive", lambda home: "the home is on nfs")
     assert list_finding_texts(checks._check_home_drive(str(cli.home), identity), "warn") == [
         "the home is on nfs"
     ]
@@ -427,3 +425,14 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
     result = cli("quarantine", "retry", str(row["n"]), "--as", "core")
     assert "processed again" in result.stdout
     assert cli("tick", "--as", "core", "--json").json["processed"] == 1
+
+
+def test_finding_separates_problem_and_remedy_when_path_contains_semicolon(tmp_path: Path) -> None:
+    folder = tmp_path / "a; b"
+    folder.mkdir()
+    (folder / "home.db").write_bytes(b"not a database" * 100)
+    identity = Identity(name="core", cluster="lab", network="0" * 64, share="", key="")
+    (finding,) = checks._check_database(str(folder), identity, SystemClock())
+    assert str(folder) in finding.text
+    assert "`peer repair`" in finding.mend
+    assert "`peer repair`" not in finding.text

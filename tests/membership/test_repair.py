@@ -1016,7 +1016,9 @@ def test_full_disk_during_repair_leaves_corrupt_database_for_retry(
     before = path.read_bytes()
 
     def fail_with_full_disk(*arguments: object) -> int:
-        raise sqlite3.OperationalError("database or disk is full")
+        error = sqlite3.OperationalError("database or disk is full")
+        error.sqlite_errorcode = sqlite3.SQLITE_FULL
+        raise error
 
     with monkeypatch.context() as patch:
         patch.setattr("peer.membership.repair._insert_row", fail_with_full_disk)

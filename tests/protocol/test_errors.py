@@ -42,3 +42,23 @@ def test_rule_error_shows_rule_id_and_survives_pickling() -> None:
     restored = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own bytes
     assert (restored.rule, restored.reason, restored.exit_code) == ("PAGE-3", "seq is 0", 1)
     assert not isinstance(error, ValueError)
+
+
+def test_error_keeps_problem_and_remedy_apart_when_both_contain_semicolons() -> None:
+    original = errors.HomeError("cannot write a; b", "free up space; no data is lost")
+    for error in (original, pickle.loads(pickle.dumps(original))):  # noqa: S301
+        assert error.problem == "cannot write a; b"
+        assert error.remedy == "free up space; no data is lost"
+        assert str(error) == "cannot write a; b; free up space; no data is lost"
+
+
+def test_error_without_remedy_shows_only_the_problem() -> None:
+    error = errors.UsageError("unknown option")
+    assert (str(error), error.remedy) == ("unknown option", "")
+
+
+def test_share_error_reason_omits_a_path_that_contains_a_colon() -> None:
+    error = errors.SpecialFileError("not a regular file", "remove it", path="peers/a: b")
+    assert str(error) == "peers/a: b: not a regular file; remove it"
+    assert error.problem == "peers/a: b: not a regular file"
+    assert error.reason == "not a regular file; remove it"

@@ -441,7 +441,7 @@ def test_crashed_command_is_retried_immediately_later_or_never(worlds: list[Worl
         membership.maybe_retry_command(world, core, SeededRng(seed), lambda: tries.append(""))
         for seed in range(9)
     }
-    assert descriptions == {f"tried again {when}" for when in ("at once", "in a while", "never")}
+    assert descriptions == {f"tried again {when}" for when in ("immediately", "later", "never")}
     at_once = len(tries)
     while world.next_event_ms() is not None:
         world.run_next_event()

@@ -101,6 +101,12 @@ def test_archive_moves_a_write_ahead_log_that_has_no_database(tmp_path: Path) ->
         (sqlite3.SQLITE_IOERR_SHORT_READ, True),
         (sqlite3.SQLITE_IOERR_WRITE, False),
         (sqlite3.SQLITE_IOERR_SHMSIZE, False),
+        (sqlite3.SQLITE_NOTADB, True),
+        (sqlite3.SQLITE_BUSY_RECOVERY, False),
+        (sqlite3.SQLITE_LOCKED, False),
+        (sqlite3.SQLITE_FULL, False),
+        (sqlite3.SQLITE_READONLY_DIRECTORY, False),
+        (sqlite3.SQLITE_CANTOPEN, False),
     ],
 )
 def test_only_corruption_and_read_errors_count_as_database_damage(
@@ -108,7 +114,9 @@ def test_only_corruption_and_read_errors_count_as_database_damage(
 ) -> None:
     class Failing:
         def execute(self, *arguments: object) -> None:
-            error = sqlite3.OperationalError("disk I/O error")
+            error = sqlite3.OperationalError(
+                "the text is irrelevant, even if it says locked or full"
+            )
             error.sqlite_errorcode = code
             raise error
 

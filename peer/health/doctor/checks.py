@@ -30,7 +30,12 @@ from peer.health.doctor.findings import (
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
 from peer.storage import Home, open_home_in
-from peer.storage.location import check_home_location, get_network_drive_type, get_storage_type
+from peer.storage.location import (
+    check_home_location,
+    diagnose_network_drive,
+    get_network_drive_type,
+    get_storage_type,
+)
 from peer.storage.paths import Identity, diagnose_unwritable_disk, is_nats_url, list_identities
 from soma_protocol.errors import (
     HomeError,
@@ -147,17 +152,17 @@ def _check_home_folder(home: str) -> Findings:
 
 def _check_home_drive(home: str, identity: Identity) -> Findings:
     try:
-        warning = check_home_location(home, identity.share)
+        check_home_location(home, identity.share)
     except UsageError as error:
         remedy = (
             "move the home, join again with a new key, and ask a steward to run `peer admit "
             "--reuse`"
         )
-        yield finding_bad("home", str(error).partition(";")[0], remedy)
+        yield finding_bad("home", error.problem, remedy)
         return
-    if warning is not None:
+    if (problem := diagnose_network_drive(home)) is not None:
         remedy = "move the home to a local disk and set PEER_HOME to its path"
-        yield finding_warn("home", warning.partition(";")[0], remedy)
+        yield finding_warn("home", problem, remedy)
 
 
 def _check_steward_keys(home: str, clock: Clock) -> Findings:

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 from soma_protocol.errors import SomaError
 
+MAX_FIX_ROUNDS = 3
+
 
 class Finding(NamedTuple):
     """The result of one doctor check.
@@ -74,9 +76,8 @@ def finding_bad(
 
 
 def finding_from_error(check: str, error: SomaError) -> Finding:
-    """Convert an error to a failed finding; the text after its last semicolon is the remedy."""
-    text, _, remedy = str(error).rpartition("; ")
-    return Finding(check, "bad", text or remedy, remedy if text else "", error.exit_code)
+    """Convert an error to a failed finding with the same problem, remedy and exit code."""
+    return Finding(check, "bad", error.problem, error.remedy, error.exit_code)
 
 
 def apply_fixes(findings: list[Finding]) -> list[FixResult]:
@@ -92,3 +93,22 @@ def apply_fixes(findings: list[Finding]) -> list[FixResult]:
             error = str(failure)
         results.append(FixResult(finding.check, finding.text, error))
     return results
+
+
+def fix_and_recheck(
+    run_checks: Callable[[], list[Finding]],
+) -> tuple[list[Finding], list[FixResult]]:
+    """Apply the automatic fixes in rounds, because one fix can make further checks possible.
+
+    Returns:
+        The findings after the last fix, and the outcome of each fix.
+    """
+    findings = run_checks()
+    results: list[FixResult] = []
+    for _ in range(MAX_FIX_ROUNDS):
+        new_results = [result for result in apply_fixes(findings) if result not in results]
+        if not new_results:
+            break
+        results += new_results
+        findings = run_checks()
+    return findings, results

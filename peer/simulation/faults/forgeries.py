@@ -237,12 +237,11 @@ def forge_steward_document(
         )
     )(world, instance, rng, signer)
     value = canonical.decode(verify.sign_document(body, world.steward.network, signer))
-    signing_mode = rng.choice(
-        ("a key of no steward", "a key of no steward", "a steward's key, not by it", "both keys")
-    )
-    if signing_mode != "a key of no steward":
-        value = _attach_stolen_signatures(world, value, keep=signing_mode == "both keys")
-    description = f"a {body.type.split('/')[1]} signed with {signing_mode}"
+    signature = rng.choice(("own", "own", "stolen", "both"))
+    if signature != "own":
+        value = _attach_stolen_signatures(world, value, keep=signature == "both")
+    labels = {"own": "a non-steward's key", "stolen": "a copied signature", "both": "both keys"}
+    description = f"a {body.type.split('/')[1]} signed with {labels[signature]}"
     return _encode_document_or_part(value, signer, rng, description)
 
 

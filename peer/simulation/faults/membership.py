@@ -7,12 +7,11 @@ from contextlib import contextmanager
 
 from peer.membership import join as join_module
 from peer.simulation.drive import DRIVE_LAGS
-from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
+from peer.simulation.faults import MIN_HONEST_PEERS, NEWCOMERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms
 from peer.simulation.faults.machines import make_kill_action, make_power_cut_action, run_during_send
 from peer.simulation.instance import Instance, StepAction
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import NEWCOMERS
 from peer.simulation.world import World
 from soma_protocol import canonical, wire
 from soma_protocol.effect import Effect, Publish, Send
@@ -150,7 +149,7 @@ def maybe_retry_command(
     Returns:
         A description of the choice.
     """
-    timing = rng.choice(("at once", "in a while", "never"))
+    timing = rng.choice(("immediately", "later", "never"))
 
     def try_again() -> None:
         if (
@@ -160,10 +159,10 @@ def maybe_retry_command(
         ):
             command()
 
-    if timing == "at once":
+    if timing == "immediately":
         with instance.suspend_armed_actions():
             try_again()
-    elif timing == "in a while":
+    elif timing == "later":
         world.schedule(draw_duration_ms(world, rng, 3), try_again)
     return f"tried again {timing}"
 
