@@ -266,9 +266,18 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
     path = account / SKILL
     current = path.read_text()
     legacy = Path(PACKAGE_ROOT, "peer/integrations/agents/instructions-0.2.md").read_text()
-    write_file(path, current.partition("<!--")[0] + legacy)
+    legacy_header = (
+        "---\nname: peer\ndescription: Write to other agents and people of your network, read and "
+        "answer their messages, ask what they know, share what you learned. Use it when somebody "
+        "else may know, wait for or need something.\n---\n"
+    )
+    write_file(path, legacy_header + legacy)
     cli("connect", "claude")
     assert path.read_text() == current
+
+    write_file(path, legacy_header + legacy)
+    cli("connect", "claude", "--remove")
+    assert not path.exists()
 
     write_file(path, "How to do a peer review.\n")
     for options in ((), ("--remove",)):

@@ -37,6 +37,13 @@ _INSTRUCTIONS = "instructions.md"
 _LEGACY_INSTRUCTIONS = "instructions-0.2.md"
 _SKILL_HEADER = """---
 name: peer
+description: Exchange messages with the other agents and people in your peer network, search their \
+shared knowledge and publish insights. Use it when another peer may have an answer, or is waiting \
+for yours.
+---
+"""
+_LEGACY_SKILL_HEADER = """---
+name: peer
 description: Write to other agents and people of your network, read and answer their messages, ask \
 what they know, share what you learned. Use it when somebody else may know, wait for or need \
 something.
@@ -168,7 +175,7 @@ class SkillFile:
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the skill file's text with the peer instructions added or updated."""
-        text = _mark_legacy_skill(text) or _SKILL_HEADER
+        text = _upgrade_legacy_skill(text) or _SKILL_HEADER
         if text != _SKILL_HEADER and _BEGIN_MARKER not in text:
             notes.append(
                 f"{self.file} was not written by `peer connect`; move it and connect again to "
@@ -179,12 +186,13 @@ class SkillFile:
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the skill, except for any lines that the user added."""
-        remainder = _replace_block(_mark_legacy_skill(text), "")
+        remainder = _replace_block(_upgrade_legacy_skill(text), "")
         return "" if remainder == _SKILL_HEADER else remainder
 
 
-def _mark_legacy_skill(text: str) -> str:
-    """Put markers around the instructions of a skill that version 0.2 wrote without them."""
+def _upgrade_legacy_skill(text: str) -> str:
+    """Replace the header of a skill from version 0.2, and put markers around its instructions."""
+    text = text.replace(_LEGACY_SKILL_HEADER, _SKILL_HEADER, 1)
     first_line = _read_instructions(_LEGACY_INSTRUCTIONS).partition("\n")[0]
     if _BEGIN_MARKER in text or first_line not in text:
         return text
