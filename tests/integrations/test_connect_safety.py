@@ -269,7 +269,7 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
     legacy_header = (
         "---\nname: peer\ndescription: Write to other agents and people of your network, read and "
         "answer their messages, ask what they know, share what you learned. Use it when somebody "
-        "else may know, wait for or need something.\n---\n"
+        "else may know, wait for or need something.\n---\n\n"
     )
     write_file(path, legacy_header + legacy)
     cli("connect", "claude")
