@@ -1,5 +1,6 @@
-"""Each target of an issue as a program that prints ours, theirs and the ratio, from one run.
+"""Benchmarks that compare this project with baselines and check its performance targets.
 
-`python -m benchmarks --list` names them, `python -m benchmarks [NAME…]` runs them. They measure on
-the machine at hand, so they are no tests: a missed target is printed, never an exit code.
+`python -m benchmarks --list` lists them and `python -m benchmarks [NAME…]` runs them. Each module
+defines `TARGETS`, `ROUNDS` and `run(rounds)`. Results depend on the machine, so a missed target is
+printed but does not change the exit code.
 """

@@ -1,4 +1,4 @@
-"""The command: `python -m benchmarks [--list] [--rounds N] [NAME…]`; without names, all of them."""
+"""Run the named benchmarks, or all of them."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import argparse
 import importlib
 import sys
 
-# The order in which they run: what people ask for first comes first.
-PROGRAMS = (
+# In the order in which they run, most important first.
+BENCHMARKS = (
     "delivery",
     "message",
     "receiving",
     "recall",
     "retrieval",
     "attachments",
-    "waiting",
-    "waking",
+    "backlog",
+    "daemon",
     "halting",
     "commands",
     "mcp",
@@ -26,29 +26,29 @@ PROGRAMS = (
     "history",
     "neighbours",
     "links",
-    "carrying",
-    "shares",
+    "forwarding",
+    "backends",
     "simulation",
 )
 
 
 def main() -> int:
-    """Run what was asked for; 0 also where a target was missed, 2 for a name nobody knows."""
+    """Run or list the benchmarks. The exit code is 0 even if a target is missed."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help="which ones; default: all")
-    parser.add_argument("--list", action="store_true", help="what there is, with its targets")
-    parser.add_argument("--rounds", type=int, metavar="N", help="how often everybody takes a turn")
-    asked = parser.parse_args()
-    if unknown := [name for name in asked.names if name not in PROGRAMS]:
-        parser.error(f"no benchmark {', '.join(unknown)}; there are {', '.join(PROGRAMS)}")
-    for name in asked.names or PROGRAMS:
-        program = importlib.import_module(f"benchmarks.{name}")
-        if asked.list:
-            print(f"{name}: {str(program.__doc__).splitlines()[0]}")
-            for target in program.TARGETS:
+    parser.add_argument("names", nargs="*", metavar="NAME", help="benchmarks to run (default: all)")
+    parser.add_argument("--list", action="store_true", help="list the benchmarks and their targets")
+    parser.add_argument("--rounds", type=int, metavar="N", help="number of measured rounds")
+    args = parser.parse_args()
+    if unknown := [name for name in args.names if name not in BENCHMARKS]:
+        parser.error(f"unknown benchmark {', '.join(unknown)}; choose from {', '.join(BENCHMARKS)}")
+    for name in args.names or BENCHMARKS:
+        benchmark = importlib.import_module(f"benchmarks.{name}")
+        if args.list:
+            print(f"{name}: {str(benchmark.__doc__).splitlines()[0]}")
+            for target in benchmark.TARGETS:
                 print(f"    {target}")
         else:
-            program.run(asked.rounds or program.ROUNDS)
+            benchmark.run(args.rounds or benchmark.ROUNDS)
     return 0
 
 

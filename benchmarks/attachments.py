@@ -1,4 +1,4 @@
-"""A file of 64 MiB sent and received, against `cp` and `fsync` of it to the same places."""
+"""Sending and receiving a 64 MiB attachment, compared with `cp` and `fsync`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from benchmarks.measure import Target, Turn, contest, timed, verdict
-from benchmarks.network import Network, network
+from benchmarks.measure import Target, Trial, compare, measure, print_verdict
+from benchmarks.network import Network, temporary_network
 from peer.core.context import Context
 from peer.mail.attachments import make_file_source
 from peer.mail.save_attachments import save_attachments
@@ -20,71 +20,76 @@ from peer.mail.send import send_items
 from peer.tick.phases import run_tick
 from soma_protocol.messages import Note
 
-BYTES = 64 * 1024 * 1024
-SMALL = 1024 * 1024
+FILE_BYTES = 64 * 1024 * 1024
+SMALL_FILE_BYTES = 1024 * 1024
 ROUNDS = 5
-MORE_MEMORY_MAX = 32 * 1024 * 1024
-TO_SHARE = "cp + fsync, once"
-TO_BOTH = "cp + fsync, to home and share"
-SEND = "send: durable at home and on the share"
-RECEIVE = "receive: durable in the reader's home"
+MAX_EXTRA_MEMORY_BYTES = 32 * 1024 * 1024
+COPY_ONCE = "one synced copy"
+COPY_TWICE = "two synced copies"
+SEND = "sending"
+RECEIVE = "receiving"
 TARGETS = (
-    f"{SEND}: at most 2 times {TO_BOTH}",
-    f"{RECEIVE}: at most 2 times {TO_SHARE}",
-    f"peak memory: at most {MORE_MEMORY_MAX >> 20} MiB above that with {SMALL >> 20} MiB",
+    f"{SEND}: at most twice as long as {COPY_TWICE}",
+    f"{RECEIVE}: at most twice as long as {COPY_ONCE}",
+    (
+        f"peak memory: at most {MAX_EXTRA_MEMORY_BYTES >> 20} MiB more than for a "
+        f"{SMALL_FILE_BYTES >> 20} MiB file"
+    ),
 )
 
 
 def run(rounds: int) -> None:
-    """Print two tables and the peak memory of a process that sends, receives and saves a file."""
+    """Print the send and receive times and the peak memory use."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="soma-benchmark-"))
-        ours = _Ours(stack.enter_context(network(("core", "librarian"), within=folder)), folder)
-        size = f"a file of {BYTES >> 20} MiB"
-        turns: dict[str, Turn] = {TO_BOTH: ours.copy_twice, SEND: ours.send}
-        contest(f"{size}, sent", TO_BOTH, turns, [Target(SEND, at_most=2)], rounds)
-        turns = {TO_SHARE: ours.copy_once, RECEIVE: ours.receive}
-        contest(f"{size}, received", TO_SHARE, turns, [Target(RECEIVE, at_most=2)], rounds)
-    small = peak(SMALL)
-    large = peak(BYTES)
-    print(f"\n  peak memory: {small >> 20} MiB with 1 MiB, {large >> 20} MiB with the file")
-    more = large - small
-    found = f"{max(more, 0) >> 20} MiB more"
-    bound = f"at most {MORE_MEMORY_MAX >> 20} MiB more"
-    verdict("peak memory", bound, found, more <= MORE_MEMORY_MAX)
+        transfer = _FileTransfer(
+            stack.enter_context(temporary_network(("core", "librarian"), parent=folder)), folder
+        )
+        size = f"a file of {FILE_BYTES >> 20} MiB"
+        trials: dict[str, Trial] = {COPY_TWICE: transfer.copy_twice, SEND: transfer.send}
+        compare(f"{size}, sent", COPY_TWICE, trials, [Target(SEND, at_most=2)], rounds)
+        trials = {COPY_ONCE: transfer.copy_once, RECEIVE: transfer.receive}
+        compare(f"{size}, received", COPY_ONCE, trials, [Target(RECEIVE, at_most=2)], rounds)
+    small = measure_peak_memory(SMALL_FILE_BYTES)
+    large = measure_peak_memory(FILE_BYTES)
+    print(f"\n  peak memory: {small >> 20} MiB for 1 MiB, {large >> 20} MiB for {size}")
+    extra_bytes = large - small
+    measured = f"{max(extra_bytes, 0) >> 20} MiB more"
+    bound = f"at most {MAX_EXTRA_MEMORY_BYTES >> 20} MiB more"
+    print_verdict("peak memory", bound, measured, extra_bytes <= MAX_EXTRA_MEMORY_BYTES)
 
 
-class _Ours:
-    """Core sends, the librarian receives; every turn leaves nothing behind."""
+class _FileTransfer:
+    """Trials that copy or send the file; each one cleans up after itself."""
 
-    def __init__(self, made: Network, folder: str) -> None:
-        self._core = made.peers["core"]
-        self._librarian = made.peers["librarian"]
+    def __init__(self, network: Network, folder: str) -> None:
+        self._core = network.peers["core"]
+        self._librarian = network.peers["librarian"]
         self._folder = folder
         self.path = os.path.join(folder, "file")
-        _fill(self.path, BYTES)
+        _write_random_file(self.path, FILE_BYTES)
 
     def copy_once(self) -> float:
-        return timed(lambda: self._copy("copy")) + self._forget("copy")
+        return measure(lambda: self._copy("copy")) + self._delete_copies("copy")
 
     def copy_twice(self) -> float:
-        seconds = timed(lambda: self._copy("one")) + timed(lambda: self._copy("two"))
-        return seconds + self._forget("one", "two")
+        seconds = measure(lambda: self._copy("one")) + measure(lambda: self._copy("two"))
+        return seconds + self._delete_copies("one", "two")
 
     def send(self) -> float:
-        seconds = timed(lambda: _send(self._core, self.path))
-        self._clear()
+        seconds = measure(lambda: _send(self._core, self.path))
+        self._clean_up()
         return seconds
 
     def receive(self) -> float:
         _send(self._core, self.path)
         os.sync()
-        seconds = timed(lambda: _receive(self._librarian))
-        self._clear()
+        seconds = measure(lambda: _receive(self._librarian))
+        self._clean_up()
         return seconds
 
-    def _clear(self) -> None:
-        _receive(self._librarian, again=True)
+    def _clean_up(self) -> None:
+        _receive(self._librarian, allow_empty=True)
         run_tick(self._core)
         for peer in (self._core, self._librarian):
             for name in peer.blobs.list_sizes():
@@ -99,15 +104,15 @@ class _Ours:
         finally:
             os.close(descriptor)
 
-    def _forget(self, *names: str) -> float:
+    def _delete_copies(self, *names: str) -> float:
         for name in names:
             os.unlink(os.path.join(self._folder, name))
         return 0.0
 
 
-def _fill(path: str, size: int) -> None:
+def _write_random_file(path: str, size: int) -> None:
     with open(path, "wb") as file:
-        file.writelines(os.urandom(SMALL) for _ in range(size // SMALL))
+        file.writelines(os.urandom(SMALL_FILE_BYTES) for _ in range(size // SMALL_FILE_BYTES))
         file.flush()
         os.fsync(file.fileno())
 
@@ -118,33 +123,33 @@ def _send(author: Context, path: str) -> None:
         raise RuntimeError("the message was not delivered")
 
 
-def _receive(reader: Context, *, again: bool = False) -> None:
-    report = run_tick(reader)
-    if report.received != 1 and not again:
-        raise RuntimeError(f"the message did not come: {report.problems}")
+def _receive(recipient: Context, *, allow_empty: bool = False) -> None:
+    report = run_tick(recipient)
+    if report.received != 1 and not allow_empty:
+        raise RuntimeError(f"the message was not received: {report.problems}")
 
 
-def peak(size: int) -> int:
-    """The most memory, bytes, of a process that sends, receives and saves a file of this size."""
+def measure_peak_memory(size: int) -> int:
+    """Return the peak memory, in bytes, of a process that sends, receives and saves a file."""
     command = [sys.executable, "-m", "benchmarks.attachments", str(size)]
     return int(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
 
 
-def _once(size: int) -> int:
+def _transfer_file(size: int) -> int:
     with tempfile.TemporaryDirectory(prefix="soma-benchmark-") as folder:
         path = os.path.join(folder, "file")
-        _fill(path, size)
-        with network(("core", "librarian"), within=folder) as made:
-            _send(made.peers["core"], path)
-            reader = made.peers["librarian"]
-            _receive(reader)
-            (message,) = reader.home.messages.list_inbox(include_read=True)
-            (saved,) = save_attachments(reader, message, folder)
+        _write_random_file(path, size)
+        with temporary_network(("core", "librarian"), parent=folder) as network:
+            _send(network.peers["core"], path)
+            recipient = network.peers["librarian"]
+            _receive(recipient)
+            (message,) = recipient.home.messages.list_inbox(include_read=True)
+            (saved,) = save_attachments(recipient, message, folder)
             if Path(saved.path).stat().st_size != size:
-                raise RuntimeError("what was saved is not what was sent")
+                raise RuntimeError("the saved file has the wrong size")
     kibibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return kibibytes * (1 if sys.platform == "darwin" else 1024)
 
 
 if __name__ == "__main__":
-    sys.stdout.write(f"{_once(int(sys.argv[1]))}\n")
+    sys.stdout.write(f"{_transfer_file(int(sys.argv[1]))}\n")

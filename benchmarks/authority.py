@@ -1,11 +1,11 @@
-"""Verifying what stewards signed: a roster of 1,000 and a chain of 50 roots, 3 of 5 keys each."""
+"""Verifying a roster of 1,000 members and a chain of 50 roots, each signed by 3 of 5 keys."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from benchmarks.measure import Target, Turn, contest, timed, typical
-from benchmarks.network import memory, network
+from benchmarks.measure import Target, Trial, compare, measure, measure_median
+from benchmarks.network import find_tmpfs, temporary_network
 from peer.core.context import Context
 from peer.governance.refresh import read_shared_documents
 from soma_protocol import canonical
@@ -15,80 +15,92 @@ from soma_protocol.governance.documents import Member, MemberKey, Role, Root, Ro
 from soma_protocol.governance.trust import ROLES, StewardBody, Trust, build_root_trust
 from soma_protocol.governance.verify import (
     sign_document,
+    verify_document,
     verify_first_root,
     verify_next_root,
-    verify_non_root_document,
 )
 from soma_protocol.signing import Signer, pre_auth_encode, verify_signature
 from soma_registry import layout, steward_documents
 
-ROUNDS = 100  # with 25 the ratio differs by a tenth from run to run
+ROUNDS = 100  # With 25 rounds, the ratio varies by 10% between runs.
 MEMBERS = 1_000
 ROOTS = 50
 KEYS = 5
 THRESHOLD = 3
 FACTOR = 1.5
-LOOKS = 5
-BARE = "the signatures alone"
-TICK = "of a network with one of each"
-OURS = "roster and roots, verified"
-ROSTER = "the roster alone"
-CHAIN = "the roots alone"
+SCANS = 5
+SIGNATURES_ONLY = "signature checks only"
+SMALL_NETWORK = "one root, one member"
+FULL_VERIFICATION = "roster and roots"
+ROSTER = "roster only"
+CHAIN = "roots only"
 TARGETS = (
-    f"a roster of {MEMBERS:,} members and a chain of {ROOTS} roots: at most {FACTOR} times as long"
-    " as the same signatures alone",
+    (
+        f"a roster of {MEMBERS:,} members and a chain of {ROOTS} roots: at most {FACTOR} times as "
+        "long as checking only their signatures"
+    ),
 )
 
-Check = tuple[bytes, bytes, bytes]  # key, message, signature
+SignatureCheck = tuple[bytes, bytes, bytes]  # key, message, signature
 
 
 @dataclass(frozen=True, slots=True)
-class Signed:
-    """The chain of roots, then the roster, as bytes; and each signature that they carry."""
+class SignedDocuments:
+    """A serialized chain of roots and a roster."""
 
     roots: tuple[bytes, ...]
     roster: bytes
 
-    def checks(self) -> list[Check]:
-        """What a bare check of all signatures is handed."""
-        return [one for data in (*self.roots, self.roster) for one in _checks(data)]
+    def checks(self) -> list[SignatureCheck]:
+        """Return the inputs for verifying every signature in the documents."""
+        return [
+            check for data in (*self.roots, self.roster) for check in _list_signature_checks(data)
+        ]
 
 
 def run(rounds: int) -> None:
-    """Print the tables: verifying all of it anew, and a look at a share that shows nothing new."""
-    signed = _signed()
+    """Print the time of a full verification and of a scan that finds no new documents."""
+    signed = _build_documents()
     checks = signed.checks()
-    last = _last(signed.roots)
+    trust = _verify_root_chain(signed.roots)
 
-    def bare() -> None:
+    def check_signatures() -> None:
         for check in checks:
             assert verify_signature(*check)
 
-    turns: dict[str, Turn] = {
-        BARE: lambda: timed(bare),
-        OURS: lambda: timed(lambda: verify_non_root_document(signed.roster, _last(signed.roots))),
-        CHAIN: lambda: timed(lambda: _last(signed.roots)),
-        ROSTER: lambda: timed(lambda: verify_non_root_document(signed.roster, last)),
+    trials: dict[str, Trial] = {
+        SIGNATURES_ONLY: lambda: measure(check_signatures),
+        FULL_VERIFICATION: lambda: measure(
+            lambda: verify_document(signed.roster, _verify_root_chain(signed.roots))
+        ),
+        CHAIN: lambda: measure(lambda: _verify_root_chain(signed.roots)),
+        ROSTER: lambda: measure(lambda: verify_document(signed.roster, trust)),
     }
     title = f"{len(checks)} signatures over {MEMBERS:,} members and {ROOTS} roots"
-    contest(title, BARE, turns, [Target(OURS, at_most=FACTOR)], rounds)
-    _second_look(signed, rounds)
+    compare(title, SIGNATURES_ONLY, trials, [Target(FULL_VERIFICATION, at_most=FACTOR)], rounds)
+    _compare_idle_scans(signed, rounds)
 
 
-def _second_look(signed: Signed, rounds: int) -> None:
-    """What all of it costs a tick that finds nothing new, beside a network of one of each."""
-    with network(("core",), within=memory()) as small, network(("core",), within=memory()) as big:
-        peers = {TICK: small.peers["core"], "after all of it": big.peers["core"]}
-        _learn(big.peers["core"], signed)
-        turns: dict[str, Turn] = {
-            name: lambda peer=peer: typical(lambda: read_shared_documents(peer), LOOKS)  # type: ignore[misc]
+def _compare_idle_scans(signed: SignedDocuments, rounds: int) -> None:
+    """Compare scans that find no new documents in a large and a minimal network."""
+    with (
+        temporary_network(("core",), parent=find_tmpfs()) as small,
+        temporary_network(("core",), parent=find_tmpfs()) as big,
+    ):
+        peers = {
+            SMALL_NETWORK: small.peers["core"],
+            f"{ROOTS} roots, {MEMBERS:,} members": big.peers["core"],
+        }
+        _install_documents(big.peers["core"], signed)
+        trials: dict[str, Trial] = {
+            name: lambda peer=peer: measure_median(lambda: read_shared_documents(peer), SCANS)  # type: ignore[misc]
             for name, peer in peers.items()
         }
-        contest("A look at a share that shows nothing new", TICK, turns, [], rounds)
+        compare("Scanning a shared folder without new documents", SMALL_NETWORK, trials, [], rounds)
 
 
-def _learn(peer: Context, signed: Signed) -> None:
-    """Another network's documents in this home and on its share, as if they were its own."""
+def _install_documents(peer: Context, signed: SignedDocuments) -> None:
+    """Replace the steward documents in a peer's home and shared folder with the given ones."""
     network_id = verify_first_root(signed.roots[0]).digest
     peer.identity = replace(peer.identity, network=network_id, cluster="lab.eu")
     for data in (*signed.roots, signed.roster):
@@ -104,8 +116,8 @@ def _learn(peer: Context, signed: Signed) -> None:
     assert len(peer.home.documents.get_digests()) == ROOTS + 1
 
 
-def _checks(data: bytes) -> list[Check]:
-    """Each signature of a document and of its head."""
+def _list_signature_checks(data: bytes) -> list[SignatureCheck]:
+    """Return the signature checks for a document and its head."""
     value = canonical.decode(data)
     return [
         (
@@ -118,57 +130,59 @@ def _checks(data: bytes) -> list[Check]:
     ]
 
 
-def _last(roots: tuple[bytes, ...]) -> Trust:
-    """The trust that a chain of roots ends with, each verified by the one before."""
+def _verify_root_chain(roots: tuple[bytes, ...]) -> Trust:
+    """Verify each root against its predecessor and return the resulting trust."""
     document = verify_first_root(roots[0])
     network_id = document.digest
-    trust = _trust(network_id, document.body, document.digest)
+    trust = _build_trust(network_id, document.body, document.digest)
     for data in roots[1:]:
         document = verify_next_root(data, trust)
-        trust = _trust(network_id, document.body, document.digest)
+        trust = _build_trust(network_id, document.body, document.digest)
     return trust
 
 
-def _trust(network_id: str, body: StewardBody, digest: str) -> Trust:
+def _build_trust(network_id: str, body: StewardBody, digest: str) -> Trust:
     assert isinstance(body, Root)
     return build_root_trust(network_id, body, digest)
 
 
-def _signed() -> Signed:
-    """Each root has one key more than the one before, and one less; three sign for both."""
-    signers = [Signer(bytes((n, 1)) * 16) for n in range(ROOTS + KEYS)]
+def _build_documents() -> SignedDocuments:
+    """Build the roots and the roster. Each root replaces one key of its predecessor."""
+    signers = [Signer(bytes((index, 1)) * 16) for index in range(ROOTS + KEYS)]
     roots: list[bytes] = []
     network_id = ""
     prev = None
-    for n in range(ROOTS):
-        mine = signers[n : n + KEYS]
-        body = _root(n + 1, network_id, prev, mine)
-        data = sign_document(body, network_id, *mine[:THRESHOLD])
+    for index in range(ROOTS):
+        root_signers = signers[index : index + KEYS]
+        body = _build_root(index + 1, network_id, prev, root_signers)
+        data = sign_document(body, network_id, *root_signers[:THRESHOLD])
         prev = canonical.decode(data)["head"]["signed"]["hash"]
         network_id = network_id or prev
         roots.append(data)
-    body_ = Roster(network=network_id, cluster="lab.eu", version=1, at=0, members=_members())
-    return Signed(tuple(roots), sign_document(body_, network_id, *mine[:THRESHOLD]))
+    roster = Roster(network=network_id, cluster="lab.eu", version=1, at=0, members=_build_members())
+    return SignedDocuments(
+        tuple(roots), sign_document(roster, network_id, *root_signers[:THRESHOLD])
+    )
 
 
-def _root(version: int, network_id: str, prev: str | None, signers: list[Signer]) -> Root:
-    keys = tuple(sorted(one.key for one in signers))
+def _build_root(version: int, network_id: str, prev: str | None, signers: list[Signer]) -> Root:
+    keys = tuple(sorted(signer.key for signer in signers))
     return Root(
         version=version,
         network=network_id,
         prev=prev,
         at=0,
-        stewards=tuple(Steward(name=f"s{n}", key=key) for n, key in enumerate(keys)),
+        stewards=tuple(Steward(name=f"s{index}", key=key) for index, key in enumerate(keys)),
         roles=tuple(Role(role=role, keys=keys, threshold=THRESHOLD) for role in ROLES),
     )
 
 
-def _members() -> tuple[Member, ...]:
-    signers = [Signer(sha256_hex(str(n).encode()).encode()[:32]) for n in range(MEMBERS)]
+def _build_members() -> tuple[Member, ...]:
+    signers = [Signer(sha256_hex(str(index).encode()).encode()[:32]) for index in range(MEMBERS)]
     return tuple(
         Member(
-            name=f"peer-{n:04}",
-            keys=(MemberKey(key=one.key, encryption=derive_decryption_key(one).key),),
+            name=f"peer-{index:04}",
+            keys=(MemberKey(key=signer.key, encryption=derive_decryption_key(signer).key),),
         )
-        for n, one in enumerate(signers)
+        for index, signer in enumerate(signers)
     )

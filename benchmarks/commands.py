@@ -1,4 +1,4 @@
-"""Whole commands, from the start of the process to its end, against `python -c pass`."""
+"""Wall time of whole commands, compared with `python -c pass`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
-from benchmarks.measure import Target, Turn, contest, timed, verdict
-from benchmarks.network import Network, deliver, messages, network
+from benchmarks.measure import Target, Trial, compare, measure, print_verdict
+from benchmarks.network import Network, deliver, make_notes, temporary_network
 from peer.tick.phases import run_tick
 
 ROUNDS = 25
@@ -17,20 +17,19 @@ BARE = "python -c pass"
 HELP = "peer --help"
 INBOX = "peer inbox --json"
 SEND = "peer send"
-HOOK = "peer hook, before a tool"
+HOOK = "peer hook PreToolUse"
 IDLE_TICK = "peer tick, nothing new"
 BUSY_TICK = "peer tick, a message and heartbeats"
 BOUNDS = {HOOK: 3, HELP: 4, INBOX: 5, SEND: 8, IDLE_TICK: 10, BUSY_TICK: 15}
-MEBIBYTES_MAX = 60
-UNRECEIPTED_MAX = 8
+MAX_MEMORY_MIB = 60
+MAX_UNACKNOWLEDGED = 8
 TARGETS = (
-    *(f"{what}: at most {bound} times as long as {BARE}" for what, bound in BOUNDS.items()),
-    f"an idle tick keeps its peak of memory at or below {MEBIBYTES_MAX} MiB",
+    *(f"{command}: at most {bound} times as long as {BARE}" for command, bound in BOUNDS.items()),
+    f"an idle tick uses at most {MAX_MEMORY_MIB} MiB of memory",
 )
 
-# Linux counts the memory of whoever starts a process into the peak of the process: so a small
-# interpreter starts it.
-_PEAK = """
+# Linux includes the parent's memory in a child's peak, so a small interpreter starts the command.
+_PEAK_MEMORY_SCRIPT = """
 import os, sys
 child = os.posix_spawnp(sys.argv[1], sys.argv[1:], os.environ, file_actions=[
     (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0)])
@@ -41,52 +40,54 @@ sys.exit(status != 0)
 
 
 def run(rounds: int) -> None:
-    """Print the table and the peak of memory of an idle tick."""
-    with network(NAMES) as made:
-        commands = _Commands(made)
-        turns: dict[str, Turn] = {
-            BARE: lambda: commands.seconds([sys.executable, "-c", "pass"]),
+    """Print the command times and the peak memory of an idle tick."""
+    with temporary_network(NAMES) as network:
+        commands = _Commands(network)
+        trials: dict[str, Trial] = {
+            BARE: lambda: commands.time_process([sys.executable, "-c", "pass"]),
             HOOK: commands.hook,
-            HELP: lambda: commands.peer("--help"),
-            INBOX: lambda: commands.peer("inbox", "--as", "core", "--json"),
+            HELP: lambda: commands.time_command("--help"),
+            INBOX: lambda: commands.time_command("inbox", "--as", "core", "--json"),
             SEND: commands.send,
             IDLE_TICK: commands.idle_tick,
             BUSY_TICK: commands.busy_tick,
         }
-        targets = [Target(what, at_most=bound) for what, bound in BOUNDS.items()]
-        contest("Whole commands among five peers", BARE, turns, targets, rounds)
-        peak = commands.peak_mebibytes()
-        bound = f"at most {MEBIBYTES_MAX} MiB"
-        verdict("peak memory of an idle tick", bound, f"{peak:.1f} MiB", peak <= MEBIBYTES_MAX)
+        targets = [Target(command, at_most=bound) for command, bound in BOUNDS.items()]
+        compare("Commands in a network of five peers", BARE, trials, targets, rounds)
+        peak = commands.measure_peak_memory_mib()
+        bound = f"at most {MAX_MEMORY_MIB} MiB"
+        print_verdict(
+            "peak memory of an idle tick", bound, f"{peak:.1f} MiB", peak <= MAX_MEMORY_MIB
+        )
 
 
 class _Commands:
-    """The command line of this checkout on a network of five, prepared through the API."""
+    """Trials that run this checkout's CLI on a network of five peers."""
 
-    def __init__(self, made: Network) -> None:
-        self._peers = made.peers
-        self._under_way = 0
+    def __init__(self, network: Network) -> None:
+        self._peers = network.peers
+        self._unacknowledged = 0
         script = os.path.join(os.path.dirname(sys.executable), "peer")
         installed = os.access(script, os.X_OK)
         self._program = [script] if installed else [sys.executable, "-m", "peer"]
         self._folder = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
         self._environment = {
             **os.environ,
-            "PEER_HOME": made.home,
-            "PEER_NETWORK": made.share,
-            # Compiled modules are kept, as they are where a program is installed, but not here.
+            "PEER_HOME": network.home,
+            "PEER_NETWORK": network.share,
+            # Cache bytecode as an installation does, but outside the checkout.
             "PYTHONDONTWRITEBYTECODE": "",
-            "PYTHONPYCACHEPREFIX": os.path.join(made.home, "compiled"),
+            "PYTHONPYCACHEPREFIX": os.path.join(network.home, "compiled"),
         }
-        core = made.peers["core"]
-        deliver(made.peers["scout"], core, messages(3))
-        run_tick(core)  # so that the inbox has something to show
+        core = network.peers["core"]
+        deliver(network.peers["scout"], core, make_notes(3))
+        run_tick(core)  # This gives the inbox something to show.
 
-    def seconds(self, command: Sequence[str]) -> float:
-        """How long a process takes; its output goes nowhere, its errors come to light."""
+    def time_process(self, command: Sequence[str]) -> float:
+        """Return the run time of a process in seconds, and raise if it fails."""
 
         def work() -> None:
-            done = subprocess.run(
+            process = subprocess.run(
                 command,
                 cwd=self._folder,
                 env=self._environment,
@@ -94,48 +95,48 @@ class _Commands:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,
             )
-            if done.returncode:
-                raise RuntimeError(f"{' '.join(command)}: {done.stderr.decode().strip()}")
+            if process.returncode:
+                raise RuntimeError(f"{' '.join(command)}: {process.stderr.decode().strip()}")
 
-        return timed(work)
+        return measure(work)
 
-    def peer(self, *arguments: str) -> float:
-        return self.seconds([*self._program, *arguments])
+    def time_command(self, *arguments: str) -> float:
+        return self.time_process([*self._program, *arguments])
 
     def hook(self) -> float:
-        """Within a minute of the last tick; else it starts one."""
+        """Time the hook right after a tick, so that it does not start another one."""
         run_tick(self._peers["warden"])
         home = self._environment["PEER_HOME"]
-        return self.peer("hook", "PreToolUse", "--home", home, "--as", "warden")
+        return self.time_command("hook", "PreToolUse", "--home", home, "--as", "warden")
 
     def send(self) -> float:
-        if self._under_way == UNRECEIPTED_MAX:
+        if self._unacknowledged == MAX_UNACKNOWLEDGED:
             run_tick(self._peers["librarian"])
-            self._under_way = 0
-        self._under_way += 1
-        return self.peer("send", "--as", "smith", "librarian", "a line of text")
+            self._unacknowledged = 0
+        self._unacknowledged += 1
+        return self.time_command("send", "--as", "smith", "librarian", "a line of text")
 
     def idle_tick(self) -> float:
-        """Twice in a row: the first takes in what others did since, the second has no news."""
+        """Time a tick after another one has processed all changes."""
         run_tick(self._peers["warden"])
-        return self.peer("tick", "--as", "warden", "--json")
+        return self.time_command("tick", "--as", "warden", "--json")
 
     def busy_tick(self) -> float:
-        deliver(self._peers["scout"], self._peers["core"], messages(1))
+        deliver(self._peers["scout"], self._peers["core"], make_notes(1))
         for name in NAMES[1:]:
             run_tick(self._peers[name])
-        return self.peer("tick", "--as", "core", "--json")
+        return self.time_command("tick", "--as", "core", "--json")
 
-    def peak_mebibytes(self) -> float:
+    def measure_peak_memory_mib(self) -> float:
         run_tick(self._peers["warden"])
         command = [*self._program, "tick", "--as", "warden", "--json"]
-        done = subprocess.run(
-            [sys.executable, "-c", _PEAK, *command],
+        process = subprocess.run(
+            [sys.executable, "-c", _PEAK_MEMORY_SCRIPT, *command],
             cwd=self._folder,
             env=self._environment,
             capture_output=True,
             text=True,
             check=True,
         )
-        unit = 1 if sys.platform == "darwin" else 1024  # bytes there, KiB elsewhere
-        return int(done.stdout) * unit / 2**20
+        unit = 1 if sys.platform == "darwin" else 1024  # macOS reports bytes and Linux KiB.
+        return int(process.stdout) * unit / 2**20

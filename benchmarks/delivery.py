@@ -1,4 +1,4 @@
-"""Durable delivery of 1,000 messages of 1 KiB to one peer: sending and receiving added up."""
+"""Durable delivery of 1,000 messages of 1 KiB to one peer, including sending and receiving."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from statistics import median
 
-from benchmarks.measure import Target, Turn, contest, shown, timed
-from benchmarks.network import KIBIBYTE, deliver, messages, network, receive
-from benchmarks.rivals import MissingRivalError, Rival, redis_streams
-from benchmarks.rivals.databases import LiteQueue, PersistQueue
-from benchmarks.rivals.files import Dirq, Floor, Maildir
+from benchmarks.baselines import Baseline, MissingBaselineError, redis_streams
+from benchmarks.baselines.databases import LiteQueue, PersistQueue
+from benchmarks.baselines.files import Dirq, Maildir, RawFiles
+from benchmarks.measure import Target, Trial, compare, format_seconds, measure
+from benchmarks.network import KIBIBYTE, deliver, make_notes, receive, temporary_network
 
-LETTERS = 1_000
+MESSAGES = 1_000
 ROUNDS = 7
 REDIS = "Redis Streams, appendfsync always, one by one"
 MAILDIR = "mailbox.Maildir"
@@ -25,78 +25,80 @@ TARGETS = (
 
 
 def run(rounds: int) -> None:
-    """Print the table; a rival that is not installed is skipped with a word."""
-    bodies = [note.text.encode() for note in messages(LETTERS)]
+    """Print the comparison, skipping baselines that are not installed."""
+    bodies = [note.text.encode() for note in make_notes(MESSAGES)]
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="soma-benchmark-"))
-        ours = _Ours(stack, folder)
-        turns: dict[str, Turn] = {"ours": ours.turn}
-        for name, make in _rivals(stack, folder).items():
+        ours = _PeerDelivery(stack, folder)
+        trials: dict[str, Trial] = {"ours": ours.run_trial}
+        for name, create in _list_baselines(stack, folder).items():
             try:
-                turns[name] = _turn(stack.enter_context(_closed(make())), bodies)
-            except MissingRivalError as error:
+                trials[name] = _make_trial(stack.enter_context(_closing(create())), bodies)
+            except MissingBaselineError as error:
                 print(f"  skipped: {name} ({error})")
-        contest(
-            f"{LETTERS:,} messages of {KIBIBYTE} bytes, sent and received, durable",
+        compare(
+            f"{MESSAGES:,} messages of {KIBIBYTE} bytes, sent and received, durable",
             "ours",
-            turns,
+            trials,
             [Target(REDIS, at_least=5), Target(MAILDIR, at_least=10)],
             rounds,
         )
-        print(f"  ours is {ours.parts()}; theirs is sending and receiving, too")
+        print(f"  ours: {ours.format_breakdown()}; the baselines also include both")
 
 
-class _Ours:
-    """One call of `send` with every body, then one tick of the reader."""
+class _PeerDelivery:
+    """A trial that sends all messages in one call and receives them in one tick."""
 
     def __init__(self, stack: ExitStack, folder: str) -> None:
-        made = stack.enter_context(network(("core", "librarian"), within=folder))
-        self._core = made.peers["core"]
-        self._librarian = made.peers["librarian"]
-        self._bodies = messages(LETTERS)
+        network = stack.enter_context(temporary_network(("core", "librarian"), parent=folder))
+        self._core = network.peers["core"]
+        self._librarian = network.peers["librarian"]
+        self._bodies = make_notes(MESSAGES)
         self._sent: list[float] = []
         self._received: list[float] = []
 
-    def turn(self) -> float:
-        self._sent.append(timed(lambda: deliver(self._core, self._librarian, self._bodies)))
-        self._received.append(timed(lambda: receive(self._librarian, LETTERS)))
+    def run_trial(self) -> float:
+        self._sent.append(measure(lambda: deliver(self._core, self._librarian, self._bodies)))
+        self._received.append(measure(lambda: receive(self._librarian, MESSAGES)))
         return self._sent[-1] + self._received[-1]
 
-    def parts(self) -> str:
+    def format_breakdown(self) -> str:
         sent = median(self._sent[1:])
         received = median(self._received[1:])
-        return f"{shown(sent)} sending and {shown(received)} receiving"
+        return f"{format_seconds(sent)} sending and {format_seconds(received)} receiving"
 
 
-def _rivals(stack: ExitStack, folder: str) -> dict[str, Callable[[], Rival]]:
-    def redis(kind: type[redis_streams.OneByOne]) -> Rival:
-        place = os.path.join(folder, kind.__name__)
-        return kind(redis_streams.connect(stack.enter_context(redis_streams.server(place))))
+def _list_baselines(stack: ExitStack, folder: str) -> dict[str, Callable[[], Baseline]]:
+    def redis(kind: type[redis_streams.OneByOne]) -> Baseline:
+        directory = os.path.join(folder, kind.__name__)
+        return kind(redis_streams.connect(stack.enter_context(redis_streams.run_server(directory))))
 
-    def below(name: str) -> str:
+    def make_path(name: str) -> str:
         return os.path.join(folder, name)
 
     return {
         REDIS: lambda: redis(redis_streams.OneByOne),
         f"Redis Streams, pipelined {redis_streams.BATCH}": lambda: redis(redis_streams.Pipelined),
-        MAILDIR: lambda: Maildir(below("maildir")),
-        "dirq, file and folder synced": lambda: Dirq(below("dirq")),
-        "persist-queue, SQLiteAckQueue": lambda: PersistQueue(below("persist-queue")),
-        "litequeue, synchronous FULL": lambda: LiteQueue(below("litequeue")),
-        "raw floor, a synced file each": lambda: Floor(below("floor")),
+        MAILDIR: lambda: Maildir(make_path("maildir")),
+        "dirq, file and folder synced": lambda: Dirq(make_path("dirq")),
+        "persist-queue, SQLiteAckQueue": lambda: PersistQueue(make_path("persist-queue")),
+        "litequeue, synchronous FULL": lambda: LiteQueue(make_path("litequeue")),
+        "raw files, one fsync each": lambda: RawFiles(make_path("floor")),
     }
 
 
 @contextmanager
-def _closed(rival: Rival) -> Iterator[Rival]:
+def _closing(baseline: Baseline) -> Iterator[Baseline]:
     try:
-        yield rival
+        yield baseline
     finally:
-        rival.close()
+        baseline.close()
 
 
-def _turn(rival: Rival, bodies: Sequence[bytes]) -> Turn:
-    def turn() -> float:
-        return timed(lambda: rival.send(bodies)) + timed(lambda: rival.receive(len(bodies)))
+def _make_trial(baseline: Baseline, bodies: Sequence[bytes]) -> Trial:
+    def trial() -> float:
+        return measure(lambda: baseline.send(bodies)) + measure(
+            lambda: baseline.receive(len(bodies))
+        )
 
-    return turn
+    return trial

@@ -1,4 +1,4 @@
-"""From a steward's halt to five paused residents, and from his resume to five that go on."""
+"""Time from a steward's halt or resume order until five daemons have applied it."""
 
 from __future__ import annotations
 
@@ -6,53 +6,58 @@ import os
 import time
 from statistics import median
 
-from benchmarks.measure import verdict
-from benchmarks.network import Network, network
-from benchmarks.waking import residents
+from benchmarks.daemon import run_daemons
+from benchmarks.measure import print_verdict
+from benchmarks.network import Network, temporary_network
 from peer.stewards.halts import sign_halt, sign_resume
 from soma_protocol import canonical
 
 ROUNDS = 20
 NAMES = ("core", "librarian", "scout", "smith", "warden")
-SECONDS_MAX = 2.0
-PATIENCE_SECONDS = 30
-TARGETS = (f"halt to all five paused, `peer run` on a local disk: at most {SECONDS_MAX:g} s",)
+MAX_DELAY_SECONDS = 2.0
+TIMEOUT_SECONDS = 30
+TARGETS = (f"five `peer run` daemons on a local disk halt within {MAX_DELAY_SECONDS:g} s",)
 
 
 def run(rounds: int) -> None:
-    """Print how long five residents take to hear that they are halted, and that they are not."""
-    with network(NAMES) as made:
-        for peer in made.peers.values():
+    """Print how long the daemons take to halt and to resume."""
+    with temporary_network(NAMES) as network:
+        for peer in network.peers.values():
             peer.home.close()
-        with residents(made, NAMES):
-            stopped = []
-            went_on = []
-            for n in range(rounds):
-                time.sleep(1.1 + n / rounds)  # at every moment of what a resident rests
-                sign_halt(made.signing, "*", "drill")
-                stopped.append(_until(made, halted=True))
-                sign_resume(made.signing, "*")
-                went_on.append(_until(made, halted=False))
-    print(f"\nFive residents, {rounds} halts of the whole network, until the last one says so\n")
-    for what, found in (("paused", stopped), ("going on", went_on)):
-        print(f"  {what:10}  median {median(found):.2f} s, slowest {max(found):.2f} s")
+        with run_daemons(network, NAMES):
+            halt_delays = []
+            resume_delays = []
+            for index in range(rounds):
+                time.sleep(1.1 + index / rounds)  # Vary the phase within the daemons' sleep.
+                sign_halt(network.signing, "*", "drill")
+                halt_delays.append(_wait_for_state(network, halted=True))
+                sign_resume(network.signing, "*")
+                resume_delays.append(_wait_for_state(network, halted=False))
+    print(f"\nTime until all five daemons apply an order ({rounds} network-wide halts)\n")
+    for label, delays in (("halt", halt_delays), ("resume", resume_delays)):
+        print(f"  {label:10}  median {median(delays):.2f} s, slowest {max(delays):.2f} s")
     print()
-    slowest = max(stopped)
-    verdict("the slowest", f"at most {SECONDS_MAX:g} s", f"{slowest:.2f} s", slowest <= SECONDS_MAX)
+    slowest = max(halt_delays)
+    print_verdict(
+        "slowest halt",
+        f"at most {MAX_DELAY_SECONDS:g} s",
+        f"{slowest:.2f} s",
+        slowest <= MAX_DELAY_SECONDS,
+    )
 
 
-def _until(made: Network, *, halted: bool) -> float:
-    """The seconds until the heartbeats of all say it."""
-    began = time.perf_counter()
-    left = list(NAMES)
-    while left:
-        if time.perf_counter() - began > PATIENCE_SECONDS:
-            raise RuntimeError(f"{left} did not hear of it within {PATIENCE_SECONDS} s")
+def _wait_for_state(network: Network, *, halted: bool) -> float:
+    """Return the seconds until all heartbeats report the given halt state."""
+    started = time.perf_counter()
+    remaining = list(NAMES)
+    while remaining:
+        if time.perf_counter() - started > TIMEOUT_SECONDS:
+            raise RuntimeError(f"{remaining} did not apply the order within {TIMEOUT_SECONDS} s")
         time.sleep(0.005)
-        left = [name for name in left if _says(made, name) is not halted]
-    return time.perf_counter() - began
+        remaining = [name for name in remaining if _is_halted(network, name) is not halted]
+    return time.perf_counter() - started
 
 
-def _says(made: Network, name: str) -> bool:
-    with open(os.path.join(made.share, "peers", name, "heartbeat.json"), "rb") as file:
+def _is_halted(network: Network, name: str) -> bool:
+    with open(os.path.join(network.share, "peers", name, "heartbeat.json"), "rb") as file:
         return bool(canonical.decode(file.read())["signed"].get("halted", False))

@@ -1,12 +1,12 @@
-"""An idle tick after 100,000 processed messages against one after 10."""
+"""An idle tick after 100,000 processed messages, compared with one after 10."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from benchmarks.measure import Target, Turn, contest, timed
-from benchmarks.network import Network, deliver, memory, messages, network, receive
+from benchmarks.measure import Target, Trial, compare, measure
+from benchmarks.network import Network, deliver, find_tmpfs, make_notes, receive, temporary_network
 from peer.core.context import Context
 from peer.tick.phases import run_tick
 
@@ -15,55 +15,63 @@ FEW = 10
 MANY = 100_000
 BATCH = 5_000
 FACTOR = 1.2
-READ = f"a reader of {MANY:,}"
-WROTE = f"an author of {MANY:,}"
-READ_FEW = f"a reader of {FEW}"
-WROTE_FEW = f"an author of {FEW}"
+RECEIVED_MANY = f"recipient of {MANY:,}"
+SENT_MANY = f"sender of {MANY:,}"
+RECEIVED_FEW = f"recipient of {FEW}"
+SENT_FEW = f"sender of {FEW}"
 TARGETS = (
-    f"{READ} messages: an idle tick takes at most {FACTOR} times as long as that of {READ_FEW}",
-    f"{WROTE} messages: the same against {WROTE_FEW}",
+    f"{RECEIVED_MANY} messages: an idle tick takes at most {FACTOR} times as long as with {FEW}",
+    f"{SENT_MANY} messages: an idle tick takes at most {FACTOR} times as long as with {FEW}",
 )
 
 
 def run(rounds: int) -> None:
-    """Build both histories through the API, then let all four peers tick in turns.
+    """Build both histories and compare the idle ticks of the senders and the recipients.
 
-    In memory where that can be had: it is growth that counts, and a disk has moods.
+    A memory-backed file system is used if possible, because disk noise would hide the growth.
     """
     with ExitStack() as stack:
-        few = stack.enter_context(past(FEW))
-        many = stack.enter_context(past(MANY))
-        read: dict[str, Turn] = {
-            READ_FEW: _idle(few.peers["librarian"]),
-            READ: _idle(many.peers["librarian"]),
+        few = stack.enter_context(network_with_history(FEW))
+        many = stack.enter_context(network_with_history(MANY))
+        recipient_trials: dict[str, Trial] = {
+            RECEIVED_FEW: _make_idle_trial(few.peers["librarian"]),
+            RECEIVED_MANY: _make_idle_trial(many.peers["librarian"]),
         }
-        wrote: dict[str, Turn] = {
-            WROTE_FEW: _idle(few.peers["core"]),
-            WROTE: _idle(many.peers["core"]),
+        sender_trials: dict[str, Trial] = {
+            SENT_FEW: _make_idle_trial(few.peers["core"]),
+            SENT_MANY: _make_idle_trial(many.peers["core"]),
         }
-        contest(
-            "An idle tick of who received", READ_FEW, read, [Target(READ, at_most=FACTOR)], rounds
+        compare(
+            "Idle tick of the recipient",
+            RECEIVED_FEW,
+            recipient_trials,
+            [Target(RECEIVED_MANY, at_most=FACTOR)],
+            rounds,
         )
-        contest(
-            "An idle tick of who sent", WROTE_FEW, wrote, [Target(WROTE, at_most=FACTOR)], rounds
+        compare(
+            "Idle tick of the sender",
+            SENT_FEW,
+            sender_trials,
+            [Target(SENT_MANY, at_most=FACTOR)],
+            rounds,
         )
 
 
 @contextmanager
-def past(count: int) -> Iterator[Network]:
-    """Two peers, one of which received `count` short messages of the other and processed them."""
-    with network(("core", "librarian"), within=memory()) as made:
-        core = made.peers["core"]
-        librarian = made.peers["librarian"]
+def network_with_history(count: int) -> Iterator[Network]:
+    """Yield a network in which `librarian` has processed `count` short messages from `core`."""
+    with temporary_network(("core", "librarian"), parent=find_tmpfs()) as network:
+        core = network.peers["core"]
+        librarian = network.peers["librarian"]
         for start in range(0, count, BATCH):
             size = min(BATCH, count - start)
-            deliver(core, librarian, messages(size, size=40))
+            deliver(core, librarian, make_notes(size, size=40))
             receive(librarian, size)
         for _ in range(2):
             for peer in (core, librarian):
                 run_tick(peer)
-        yield made
+        yield network
 
 
-def _idle(peer: Context) -> Turn:
-    return lambda: timed(lambda: run_tick(peer))
+def _make_idle_trial(peer: Context) -> Trial:
+    return lambda: measure(lambda: run_tick(peer))

@@ -1,4 +1,4 @@
-"""Links: what a member of two clusters pays for carrying, and for how many live behind the link."""
+"""Cost of forwarding knowledge over a link, and how it scales with the source cluster's size."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from benchmarks.measure import Target, Turn, contest, timed
-from benchmarks.network import Network, memory, network
+from benchmarks.measure import Target, Trial, compare, measure
+from benchmarks.network import Network, find_tmpfs, temporary_network
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.gossip.forward import forward_knowledge
@@ -21,81 +21,92 @@ from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 
 ROUNDS = 7
-ITEMS = 400  # what a link carries in a day
+ITEMS = 400  # The daily budget of a link.
 FEW = 10
 MANY = 1_000
-TAKE_IN = f"taking in {ITEMS} insights"
-CARRY = "carrying them on"
-HERE = f"a link to {FEW} peers"
-THERE = f"a link to {MANY:,} peers"
+INGEST = f"ingesting {ITEMS} insights"
+FORWARD = "forwarding them"
+SMALL_SOURCE = f"a link to {FEW} peers"
+LARGE_SOURCE = f"a link to {MANY:,} peers"
 TARGETS = (
-    f"{CARRY}: at most 2 times as long as {TAKE_IN}",
-    f"{THERE}: at most 1.2 times as long to look at as {HERE}",
+    f"{FORWARD}: at most 2 times as long as {INGEST}",
+    f"{LARGE_SOURCE}: at most 1.2 times as long to process as {SMALL_SOURCE}",
 )
 
 
 def run(rounds: int) -> None:
-    """Print both tables."""
-    with _linked("lab", "eu") as (lab, gate):
+    """Print the forwarding and scaling comparisons."""
+    with _linked_networks("lab", "eu") as (lab, bridge):
         ada = lab.peers["ada"]
-        inside = lab.peers["gate"]
+        source_bridge = lab.peers["gate"]
 
-        def take_in() -> float:
+        def measure_ingest() -> float:
             _publish(ada, ITEMS)
-            seconds = timed(lambda: run_tick(inside))
-            _carry(gate)
-            _forget_budget(gate)
+            seconds = measure(lambda: run_tick(source_bridge))
+            _forward(bridge)
+            _reset_budget(bridge)
             return seconds
 
-        def carry_on() -> float:
+        def measure_forwarding() -> float:
             _publish(ada, ITEMS)
-            run_tick(inside)
-            seconds = timed(lambda: _carry(gate))
-            _forget_budget(gate)  # of a week, which would end these rounds
+            run_tick(source_bridge)
+            seconds = measure(lambda: _forward(bridge))
+            _reset_budget(bridge)  # Later rounds would otherwise exhaust the weekly budget.
             return seconds
 
-        turns: dict[str, Turn] = {TAKE_IN: take_in, CARRY: carry_on}
-        contest("A day's knowledge of a link", TAKE_IN, turns, [Target(CARRY, at_most=2)], rounds)
-    with _linked("lab", "eu") as few, _linked("lab", "eu") as many:
-        for (made, gate), authors in ((few, FEW), (many, MANY)):
-            _crowd(made.peers["gate"], authors)
-            forward_knowledge(gate, TickReport("gate"))
-            waiting = [one.id for _, one in gate.home.relays.list_pending()]
-            with gate.home.transaction(durable=False):
-                gate.home.relays.remove_pending(
-                    "lab", waiting
-                )  # their authors never published a page
-        turns = {HERE: lambda: _one_claim(*few), THERE: lambda: _one_claim(*many)}
-        contest("One claim over a link", HERE, turns, [Target(THERE, at_most=1.2)], 3 * rounds)
+        trials: dict[str, Trial] = {INGEST: measure_ingest, FORWARD: measure_forwarding}
+        compare(
+            "One day's budget of knowledge", INGEST, trials, [Target(FORWARD, at_most=2)], rounds
+        )
+    with _linked_networks("lab", "eu") as few, _linked_networks("lab", "eu") as many:
+        for (network, bridge), authors in ((few, FEW), (many, MANY)):
+            _add_authors(network.peers["gate"], authors)
+            forward_knowledge(bridge, TickReport("gate"))
+            pending_ids = [entry.id for _, entry in bridge.home.relays.list_pending()]
+            with bridge.home.transaction(durable=False):
+                bridge.home.relays.remove_pending(
+                    "lab", pending_ids
+                )  # These claims cannot be forwarded, because their authors published no pages.
+        trials = {
+            SMALL_SOURCE: lambda: _measure_one_claim(*few),
+            LARGE_SOURCE: lambda: _measure_one_claim(*many),
+        }
+        compare(
+            "Forwarding one claim",
+            SMALL_SOURCE,
+            trials,
+            [Target(LARGE_SOURCE, at_most=1.2)],
+            3 * rounds,
+        )
 
 
 @contextmanager
-def _linked(source: str, target: str) -> Iterator[tuple[Network, Context]]:
-    """A network, and the identity in another one that carries from there without waiting."""
+def _linked_networks(source: str, target: str) -> Iterator[tuple[Network, Context]]:
+    """Yield a source network and the bridge's identity in the linked target network."""
     with (
-        network(("ada", "gate"), memory(), source) as here,
-        network(("gate",), memory(), target) as there,
+        temporary_network(("ada", "gate"), find_tmpfs(), source) as source_network,
+        temporary_network(("gate",), find_tmpfs(), target) as target_network,
     ):
-        for made, other in ((here, there), (there, here)):
-            _let_carry(made, other.peers["gate"].identity.cluster)
-            gate = made.peers["gate"]
-            gate.folder = None
-            gate.linked = {other.peers["gate"].identity.cluster: other.peers["gate"]}
-            gate.next_beat_ms = 0
-        for made in (here, there):
-            run_tick(made.peers["gate"])
-        yield here, there.peers["gate"]
+        for network, other in ((source_network, target_network), (target_network, source_network)):
+            _grant_link_role(network, other.peers["gate"].identity.cluster)
+            bridge = network.peers["gate"]
+            bridge.folder = None
+            bridge.linked = {other.peers["gate"].identity.cluster: other.peers["gate"]}
+            bridge.next_beat_ms = 0
+        for network in (source_network, target_network):
+            run_tick(network.peers["gate"])
+        yield source_network, target_network.peers["gate"]
 
 
-def _let_carry(made: Network, cluster: str) -> None:
-    """The steward gives the role of a link."""
-    current = load_current_roster(made.signing)
+def _grant_link_role(network: Network, cluster: str) -> None:
+    """Sign a roster that lets the peer `gate` link to the given cluster."""
+    current = load_current_roster(network.signing)
     assert isinstance(current.body, Roster)
     members = tuple(
-        replace(one, roles=(LINK_ROLE_PREFIX + cluster,)) if one.name == "gate" else one
-        for one in current.body.members
+        replace(member, roles=(LINK_ROLE_PREFIX + cluster,)) if member.name == "gate" else member
+        for member in current.body.members
     )
-    made.signing.sign(
+    network.signing.sign(
         replace(current.body, version=current.number + 1, prev=current.digest, members=members)
     )
 
@@ -105,33 +116,33 @@ def _publish(author: Context, count: int) -> None:
     send_items(author, [ALL], [Insight(text=f"fact {now} {number}") for number in range(count)])
 
 
-def _carry(gate: Context) -> None:
+def _forward(bridge: Context) -> None:
     report = TickReport("gate")
-    forward_knowledge(gate, report)
+    forward_knowledge(bridge, report)
     if not report.published:
-        raise RuntimeError("nothing was carried")
+        raise RuntimeError("nothing was forwarded")
 
 
-def _forget_budget(gate: Context) -> None:
-    with gate.home.transaction(durable=False):
-        gate.home.db.write("UPDATE carried SET day = day - 30")
+def _reset_budget(bridge: Context) -> None:
+    with bridge.home.transaction(durable=False):
+        bridge.home.db.write("UPDATE carried SET day = day - 30")
 
 
-def _one_claim(made: Network, gate: Context) -> float:
-    _publish(made.peers["ada"], 1)
-    run_tick(made.peers["gate"])
-    return timed(lambda: _carry(gate))
+def _measure_one_claim(network: Network, bridge: Context) -> float:
+    _publish(network.peers["ada"], 1)
+    run_tick(network.peers["gate"])
+    return measure(lambda: _forward(bridge))
 
 
-def _crowd(home: Context, authors: int) -> None:
-    """So many peers live there, and each said something once."""
-    with home.home.transaction():
+def _add_authors(peer: Context, authors: int) -> None:
+    """Store one insight from each of `authors` fictitious peers."""
+    with peer.home.transaction():
         for number in range(authors):
             head = ItemHead(
-                author=f"peer-{number}@{home.identity.cluster}",
+                author=f"peer-{number}@{peer.identity.cluster}",
                 kind=Insight.kind,
-                salt=canonical.encode_base32(home.entropy.random_bytes(16)),
-                at=home.clock.wall_ms(),
+                salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+                at=peer.clock.wall_ms(),
             )
-            said = build_item(head, Insight(text=f"what peer {number} knows"))
-            ingest.ingest_knowledge(home, said, ALL)
+            item = build_item(head, Insight(text=f"what peer {number} knows"))
+            ingest.ingest_knowledge(peer, item, ALL)

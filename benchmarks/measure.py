@@ -1,8 +1,8 @@
-"""Rounds, turns, medians and the table: what every benchmark shares.
+"""Timing and reporting helpers shared by all benchmarks.
 
-Rules: everybody takes a turn in every round (A B C A B C …), so that a noisy minute hurts all
-alike; nobody pays for what an earlier turn left to be written; the first round warms up and does
-not count; what is compared are medians of one run.
+Candidates are interleaved (A B C A B C …), so that background noise affects them equally. Pending
+disk writes are flushed before each trial, the first round is an uncounted warm-up, and only medians
+from the same run are compared.
 """
 
 from __future__ import annotations
@@ -14,40 +14,40 @@ from collections.abc import Callable, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
-# One turn: does what it has to before and after, and returns the seconds that count.
-Turn = Callable[[], float]
+# A trial does its own setup and cleanup and returns the measured time in seconds.
+Trial = Callable[[], float]
 
 
 class Target(NamedTuple):
-    """How often `row` should take as long as the base of its table: a bound from one side."""
+    """A lower or upper bound on the ratio between a row's time and the baseline's."""
 
     row: str
     at_least: float | None = None
     at_most: float | None = None
 
-    def met(self, ratio: float) -> bool:
-        """Whether a measured ratio keeps the bound."""
+    def is_met(self, ratio: float) -> bool:
+        """Return whether a measured ratio is within the bound."""
         low = self.at_least
         high = self.at_most
         return (low is None or ratio >= low) and (high is None or ratio <= high)
 
-    def bound(self) -> str:
-        """The bound in words."""
+    def format_bound(self) -> str:
+        """Format the bound for display."""
         if self.at_least is not None:
             return f"at least {self.at_least:g} ×"
         return f"at most {self.at_most:g} ×"
 
 
-def timed(work: Callable[[], object]) -> float:
-    """The seconds that `work` takes, with no garbage of others to clear away."""
+def measure(work: Callable[[], object]) -> float:
+    """Collect garbage, then return the time that `work` takes, in seconds."""
     gc.collect()
     start = time.perf_counter()
     work()
     return time.perf_counter() - start
 
 
-def typical(work: Callable[[], object], calls: int) -> float:
-    """The seconds of a typical one of several calls in a row: what is warm stays warm."""
+def measure_median(work: Callable[[], object], calls: int) -> float:
+    """Return the median time of `calls` consecutive calls of `work`, in seconds."""
     gc.collect()
     times = []
     for _ in range(calls):
@@ -57,54 +57,64 @@ def typical(work: Callable[[], object], calls: int) -> float:
     return median(times)
 
 
-def contest(
-    title: str, base: str, turns: Mapping[str, Turn], targets: Sequence[Target], rounds: int
+def compare(
+    title: str, baseline: str, trials: Mapping[str, Trial], targets: Sequence[Target], rounds: int
 ) -> dict[str, float]:
-    """Let everybody take turns, print the table and the targets; returns the medians, seconds.
+    """Run the trials in interleaved rounds, then print a table and the verdict for each target.
 
-    The ratio of a row is its median divided by that of the row `base`.
+    Args:
+        title: The heading of the table.
+        baseline: The row by whose median the other medians are divided.
+        trials: The trial for each row name.
+        targets: Bounds on the resulting ratios.
+        rounds: The number of rounds, excluding the warm-up.
+
+    Returns:
+        The median time of each row, in seconds.
     """
-    times: dict[str, list[float]] = {name: [] for name in turns}
+    times: dict[str, list[float]] = {name: [] for name in trials}
     for number in range(rounds + 1):
-        for name, turn in turns.items():
-            _settle()
-            seconds = turn()
+        for name, trial in trials.items():
+            _flush_disk_writes()
+            seconds = trial()
             if number:
                 times[name].append(seconds)
     print(f"\n{title} ({rounds} rounds)\n")
-    width = max(map(len, turns))
-    print(f"  {'':{width}}  {'median':>10}  {'fastest':>10}  {'slowest':>10}  ÷ {base}")
-    medians = {name: median(found) for name, found in times.items()}
-    for name, found in times.items():
+    width = max(map(len, trials))
+    print(f"  {'':{width}}  {'median':>10}  {'fastest':>10}  {'slowest':>10}  ÷ {baseline}")
+    medians = {name: median(samples) for name, samples in times.items()}
+    for name, samples in times.items():
         cells = "  ".join(
-            f"{shown(value):>10}" for value in (medians[name], min(found), max(found))
+            f"{format_seconds(value):>10}" for value in (medians[name], min(samples), max(samples))
         )
-        ratio = "" if name == base else f"  {medians[name] / medians[base]:.2f} ×"
-        print(f"  {name:{width}}  {cells}{ratio}")
+        ratio_text = "" if name == baseline else f"  {medians[name] / medians[baseline]:.2f} ×"
+        print(f"  {name:{width}}  {cells}{ratio_text}")
     print()
     for target in targets:
-        what = f"{target.row} ÷ {base}"
+        label = f"{target.row} ÷ {baseline}"
         if target.row not in medians:
-            print(f"  target: {what} {target.bound()}; not measured here")
+            print(f"  target: {label} {target.format_bound()}; not measured")
             continue
-        ratio_ = medians[target.row] / medians[base]
-        verdict(what, target.bound(), f"{ratio_:.2f} ×", target.met(ratio_))
+        measured_ratio = medians[target.row] / medians[baseline]
+        print_verdict(
+            label, target.format_bound(), f"{measured_ratio:.2f} ×", target.is_met(measured_ratio)
+        )
     return medians
 
 
-def _settle() -> None:
-    """Let the disk finish what others began, where the system has a way to ask for it."""
+def _flush_disk_writes() -> None:
+    """Flush pending disk writes, if the platform supports it."""
     if hasattr(os, "sync"):
         os.sync()
 
 
-def verdict(what: str, bound: str, found: str, met: bool) -> None:
-    """One target and whether it was met."""
-    print(f"  target: {what} {bound}; here {found}: {'met' if met else 'MISSED'}")
+def print_verdict(label: str, bound: str, measured: str, met: bool) -> None:
+    """Print a target, the measured value and whether the target was met."""
+    print(f"  target: {label} {bound}; measured {measured}: {'met' if met else 'MISSED'}")
 
 
-def shown(seconds: float) -> str:
-    """Seconds as people read them."""
+def format_seconds(seconds: float) -> str:
+    """Format a duration in µs, ms or s."""
     if seconds < 0.001:
         return f"{seconds * 1e6:.0f} µs"
     return f"{seconds * 1e3:.1f} ms" if seconds < 1 else f"{seconds:.2f} s"

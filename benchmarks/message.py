@@ -1,42 +1,42 @@
-"""One message a call, warm, against the raw floor: a file synced, renamed, its name synced, too."""
+"""Sending one message per call from a warm process, compared with a raw durable file write."""
 
 from __future__ import annotations
 
 import os
 
-from benchmarks.measure import Target, contest, typical
-from benchmarks.network import deliver, messages, network, receive
-from benchmarks.rivals.files import Floor
+from benchmarks.baselines.files import RawFiles
+from benchmarks.measure import Target, compare, measure_median
+from benchmarks.network import deliver, make_notes, receive, temporary_network
 
-ROUNDS = 100  # the figure of 25 differed by a quarter from one run to the next
-CALLS = 8  # in a turn, before the reader ticks; many more under way and sending would wait
-FLOOR = "raw floor of one message"
-TARGETS = ("one message a call: at least 0.6 of the raw floor's speed",)
+ROUNDS = 100  # With 25 rounds, the result varies by 25% between runs.
+CALLS = 8  # Per trial. Many more unacknowledged messages would fill the send window.
+RAW_WRITE = "raw file write"
+TARGETS = ("one message per call: at least 0.6 times the speed of a raw file write",)
 
 
 def run(rounds: int) -> None:
-    """Print the table; both write to the filesystem of the same temporary folder."""
-    bodies = messages(1)
+    """Print the comparison. Both sides write to the same file system."""
+    bodies = make_notes(1)
     raw = [body.text.encode() for body in bodies]
-    with network(("core", "librarian")) as made:
-        core = made.peers["core"]
-        librarian = made.peers["librarian"]
-        floor = Floor(os.path.join(made.share, ".floor"))
+    with temporary_network(("core", "librarian")) as network:
+        core = network.peers["core"]
+        librarian = network.peers["librarian"]
+        raw_files = RawFiles(os.path.join(network.share, ".floor"))
 
-        def ours() -> float:
-            seconds = typical(lambda: deliver(core, librarian, bodies), CALLS)
+        def measure_send() -> float:
+            seconds = measure_median(lambda: deliver(core, librarian, bodies), CALLS)
             receive(librarian, CALLS)
             return seconds
 
-        def theirs() -> float:
-            seconds = typical(lambda: floor.send(raw), CALLS)
-            floor.receive(CALLS)  # in both folders a reader takes the files away
+        def measure_raw_write() -> float:
+            seconds = measure_median(lambda: raw_files.send(raw), CALLS)
+            raw_files.receive(CALLS)  # Delete the files, as the recipient does.
             return seconds
 
-        contest(
-            f"One message of 1 KiB a call, {CALLS} calls a turn",
+        compare(
+            f"One message of 1 KiB per call, {CALLS} calls per trial",
             "ours",
-            {"ours": ours, FLOOR: theirs},
-            [Target(FLOOR, at_least=0.6)],
+            {"ours": measure_send, RAW_WRITE: measure_raw_write},
+            [Target(RAW_WRITE, at_least=0.6)],
             rounds,
         )

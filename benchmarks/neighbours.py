@@ -1,4 +1,4 @@
-"""Looking after 1,000 peers: whose heartbeats did not change, and all of whose did."""
+"""Reading the heartbeats of 1,000 peers when none has changed and when all have changed."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import os
 from dataclasses import replace
 from hashlib import sha256
 
-from benchmarks.measure import Target, Turn, contest, timed
-from benchmarks.network import Network, network
+from benchmarks.measure import Target, Trial, compare, measure
+from benchmarks.network import Network, temporary_network
 from peer.core.context import Context
 from peer.core.tick_report import TickReport
 from peer.delivery.read_heartbeats import read_member_heartbeats
@@ -17,47 +17,49 @@ from peer.stewards.signing import load_current_roster
 from peer.tick.phases import run_tick
 from soma_protocol import canonical, limits, peer_documents
 from soma_protocol.governance.documents import Member, MemberKey, Roster
-from soma_protocol.peer_documents import HEARTBEAT as TYPE
 from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.signing import Signer, parse_envelope
 
 ROUNDS = 15
-PEERS = 1_000  # one of them looks
-SAME = "nothing changed"
+PEERS = 1_000  # This includes the measured peer.
+UNCHANGED = "nothing changed"
 STATS = "scandir of peers/ and a stat each"
-NEW = "all changed"
+CHANGED = "all changed"
 LOOP = "read and verify in a loop"
 TARGETS = (
-    f"{SAME}: at most 4 times as long as a {STATS}",
-    f"{NEW}: at most 1.5 times as long as to {LOOP}",
+    f"{UNCHANGED}: at most 4 times as long as a {STATS}",
+    f"{CHANGED}: at most 1.5 times as long as to {LOOP}",
 )
 
 
 def run(rounds: int) -> None:
-    """Print both tables."""
-    with network(("core",)) as made:
-        crowd = _Crowd(made)
-        core = made.peers["core"]
-        crowd.beat()
+    """Print the comparisons for unchanged and changed heartbeats."""
+    with temporary_network(("core",)) as network:
+        neighbours = _FakeNeighbours(network)
+        core = network.peers["core"]
+        neighbours.write_heartbeats()
         run_tick(core)
-        same: dict[str, Turn] = {
-            SAME: lambda: _watch(core, changed=0),
-            STATS: lambda: timed(lambda: _stats(crowd.folder)),
+        unchanged_trials: dict[str, Trial] = {
+            UNCHANGED: lambda: _measure_scan(core, expected_changes=0),
+            STATS: lambda: measure(lambda: _stat_heartbeats(neighbours.folder)),
         }
-        title = f"Looking after {PEERS - 1} neighbours who did not beat"
-        contest(title, STATS, same, [Target(SAME, at_most=4)], rounds)
+        title = f"Reading {PEERS - 1} unchanged heartbeats"
+        compare(title, STATS, unchanged_trials, [Target(UNCHANGED, at_most=4)], rounds)
 
-        def all_new() -> float:
-            crowd.beat()
-            return _watch(core, changed=len(crowd.signers))
+        def measure_changed() -> float:
+            neighbours.write_heartbeats()
+            return _measure_scan(core, expected_changes=len(neighbours.signers))
 
-        new: dict[str, Turn] = {NEW: all_new, LOOP: lambda: timed(crowd.verify)}
-        title = f"Looking after {PEERS - 1} neighbours who all beat"
-        contest(title, LOOP, new, [Target(NEW, at_most=1.5)], rounds)
+        changed_trials: dict[str, Trial] = {
+            CHANGED: measure_changed,
+            LOOP: lambda: measure(neighbours.verify),
+        }
+        title = f"Reading {PEERS - 1} new heartbeats"
+        compare(title, LOOP, changed_trials, [Target(CHANGED, at_most=1.5)], rounds)
 
 
-def _watch(peer: Context, changed: int) -> float:
-    """The seconds of listening and looking; checks how many heartbeats were new."""
+def _measure_scan(peer: Context, expected_changes: int) -> float:
+    """Time reading heartbeats and updating liveness, and check how many heartbeats changed."""
     authorization = governance_authorization.get_authorization(peer)
     report = TickReport(peer.name)
     before = {name: row.seq for name, row in peer.home.neighbours.all().items()}
@@ -66,26 +68,28 @@ def _watch(peer: Context, changed: int) -> float:
         read_member_heartbeats(peer, authorization, report)
         update_liveness(peer, authorization, report)
 
-    seconds = timed(work)
+    seconds = measure(work)
     after = peer.home.neighbours.all()
-    found = sum(row.seq != before.get(name) for name, row in after.items())
-    if found != changed or report.problems:
-        raise RuntimeError(f"{found} heartbeats changed, not {changed}: {report.problems[:1]}")
+    changes = sum(row.seq != before.get(name) for name, row in after.items())
+    if changes != expected_changes or report.problems:
+        raise RuntimeError(
+            f"{changes} heartbeats changed, not {expected_changes}: {report.problems[:1]}"
+        )
     return seconds
 
 
-def _stats(folder: str) -> None:
-    with os.scandir(folder) as found:
-        for entry in found:
+def _stat_heartbeats(folder: str) -> None:
+    with os.scandir(folder) as entries:
+        for entry in entries:
             os.stat(f"{entry.path}/heartbeat.json")
 
 
-class _Crowd:
-    """Neighbours that only beat: their keys are in the roster, their heartbeats on the share."""
+class _FakeNeighbours:
+    """Members that exist only as roster entries and heartbeat files."""
 
-    def __init__(self, made: Network) -> None:
-        self.folder = os.path.join(made.share, "peers")
-        self.core = made.peers["core"]
+    def __init__(self, network: Network) -> None:
+        self.folder = os.path.join(network.share, "peers")
+        self.core = network.peers["core"]
         self.seq = 0
         self.signers = {
             f"peer-{number:03}": Signer(sha256(b"%d" % number).digest())
@@ -95,23 +99,23 @@ class _Crowd:
             Member(name=name, keys=(MemberKey(key=signer.key),))
             for name, signer in self.signers.items()
         ]
-        current = load_current_roster(made.signing)
+        current = load_current_roster(network.signing)
         assert isinstance(current.body, Roster)
-        everybody = sorted([*current.body.members, *members], key=lambda member: member.name)
-        made.signing.sign(
+        all_members = sorted([*current.body.members, *members], key=lambda member: member.name)
+        network.signing.sign(
             replace(
                 current.body,
                 version=current.number + 1,
                 prev=current.digest,
-                members=tuple(everybody),
+                members=tuple(all_members),
             )
         )
         for name in self.signers:
             os.mkdir(os.path.join(self.folder, name))
-        run_tick(self.core)  # learns the roster, whose signed head the heartbeats then carry
+        run_tick(self.core)  # This loads the roster, whose signed head the heartbeats include.
 
-    def beat(self) -> None:
-        """Everybody's next heartbeat; nothing is synced, this is not what is measured."""
+    def write_heartbeats(self) -> None:
+        """Write every member's next heartbeat, without fsync because this is not measured."""
         self.seq += 1
         now = self.core.clock.wall_ms()
         heads = governance_authorization.get_heartbeat_heads(self.core)
@@ -134,11 +138,11 @@ class _Crowd:
             os.replace(path + ".new", path)
 
     def verify(self) -> None:
-        """Open, decode canonically and check the signature of each, and nothing else."""
+        """Read and parse each heartbeat and verify its signature, as a baseline."""
         for name, signer in self.signers.items():
             with open(os.path.join(self.folder, name, "heartbeat.json"), "rb") as file:
                 data = file.read(limits.document_bytes_max + 1)
-            if not parse_envelope(data, (TYPE,), limits.document_bytes_max).is_signed_by(
-                signer.key
-            ):
+            if not parse_envelope(
+                data, (peer_documents.HEARTBEAT,), limits.document_bytes_max
+            ).is_signed_by(signer.key):
                 raise RuntimeError(f"the heartbeat of {name} does not verify")

@@ -1,4 +1,4 @@
-"""A real network in a temporary folder: what the benchmarks work on, through the API of `peer`."""
+"""A real network in a temporary directory, and helpers that send messages through it."""
 
 from __future__ import annotations
 
@@ -22,82 +22,84 @@ from peer.tick.phases import run_tick
 from soma_protocol.messages import Note
 
 KIBIBYTE = 1024
-MEMORY = "/dev/shm"  # where Linux keeps a folder in memory
+TMPFS = "/dev/shm"  # Linux mounts a memory-backed file system here.
 
 
 class Network:
-    """Homes and share below one folder; every peer and the steward live in one home."""
+    """A home that holds all peers and the steward, and their shared folder."""
 
     def __init__(
         self, folder: str, names: Sequence[str], cluster: str = "lab", share: str | None = None
     ) -> None:
-        """`share`: where it is, if not in the folder."""
+        """Create the network in `folder`; `share` overrides the shared folder's location."""
         self.home = os.path.join(folder, "home")
         self.share = share or os.path.join(folder, "share")
         self.clock = SystemClock()
         self.entropy = SystemEntropy()
         create_network(self.home, self.share, cluster, "kay", None, self.clock, self.entropy)
-        where, identity = select_identity(self.home, "stewards", None, None)
-        opened = open_share(self.share, identity.name)
+        steward_folder, identity = select_identity(self.home, "stewards", None, None)
+        steward_share = open_share(self.share, identity.name)
         self.signing = SigningSession(
             self.home,
             identity,
-            FolderArchive(where),
-            opened,
+            FolderArchive(steward_folder),
+            steward_share,
             self.clock,
-            lambda: keys.load_key(where),
+            lambda: keys.load_key(steward_folder),
             self.entropy,
         )
         for name in names:
             join_network(self.home, self.share, name, None, self.clock, self.entropy)
             admit_peer(self.signing, name, None, reuse=False, confirm=lambda _: False)
         self.peers = {name: self._open(name) for name in names}
-        for peer in [*self.peers.values()] * 2:  # the first to hear of all, the second to be heard
+        # Two rounds of ticks let every peer read every other peer's heartbeat.
+        for peer in [*self.peers.values()] * 2:
             run_tick(peer)
 
     def _open(self, name: str) -> Context:
         return open_peer(*select_identity(self.home, "peers", name, None))
 
     def close(self) -> None:
-        """Let go of the databases."""
+        """Close the peers' databases."""
         for peer in self.peers.values():
             peer.home.close()
 
 
 @contextmanager
-def network(
-    names: Sequence[str], within: str | None = None, cluster: str = "lab"
+def temporary_network(
+    names: Sequence[str], parent: str | None = None, cluster: str = "lab"
 ) -> Iterator[Network]:
-    """A network that is gone afterwards; `within`: the folder to make its folder in."""
-    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=within) as folder:
-        made = Network(folder, names, cluster)
+    """Yield a network in a temporary directory under `parent`, and delete it afterwards."""
+    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=parent) as folder:
+        network = Network(folder, names, cluster)
         try:
-            yield made
+            yield network
         finally:
-            made.close()
+            network.close()
 
 
-def memory() -> str | None:
-    """A folder of a memory-backed disk, or None where the system has none."""
-    return MEMORY if os.access(MEMORY, os.W_OK) else None
+def find_tmpfs() -> str | None:
+    """Return a directory on a memory-backed file system, or None if there is none."""
+    return TMPFS if os.access(TMPFS, os.W_OK) else None
 
 
-def messages(count: int, size: int = KIBIBYTE) -> list[Note]:
-    """Notes of `size` ASCII characters, no two alike."""
+def make_notes(count: int, size: int = KIBIBYTE) -> list[Note]:
+    """Return `count` distinct notes of `size` ASCII characters each."""
     return [Note(text=f"{number:08} ".ljust(size, "x")) for number in range(count)]
 
 
-def deliver(author: Context, reader: Context, bodies: Sequence[Note]) -> None:
-    """Send messages and check that all of them left the home."""
-    sent = send_items(author, [reader.name], bodies)
+def deliver(author: Context, recipient: Context, bodies: Sequence[Note]) -> None:
+    """Send messages and check that they were written to the shared folder."""
+    sent = send_items(author, [recipient.name], bodies)
     if sent.state != "delivered":
         raise RuntimeError(f"{len(bodies)} messages were {sent.state}, not delivered")
 
 
-def receive(reader: Context, count: int) -> None:
-    """One tick, which must act on exactly `count` messages."""
-    report = run_tick(reader)
+def receive(recipient: Context, count: int) -> None:
+    """Run one tick and check that it receives and processes exactly `count` messages."""
+    report = run_tick(recipient)
     if (report.received, report.processed) != (count, count):
         raise RuntimeError(
-            f"{count} messages: {report.received} received, {report.processed} processed"
+            f"expected {count} messages, but received {report.received} and processed "
+            f"{report.processed}"
         )

@@ -1,8 +1,8 @@
-"""Recall over 100,000 insights, taking in 10,000, and opening a home that knows 1,000,000.
+"""Searching 100,000 insights, ingesting 10,000, and opening a home that holds 1,000,000.
 
-Insights are one or two sentences of docstrings, queries pieces of sentences of 5 to 12 words, so
-words are as frequent as in real text. The vectors of the 100,000 are random: embedding them would
-take an hour, and what is compared does not change how long that takes.
+Insights are one or two docstring sentences and queries are fragments of 5 to 12 words, so word
+frequencies are realistic. The vectors are random, because embedding would take an hour and the
+search time does not depend on their values.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from benchmarks import corpus
-from benchmarks.measure import Turn, contest, timed, verdict
-from benchmarks.network import memory, network
+from benchmarks.measure import Trial, compare, measure, print_verdict
+from benchmarks.network import find_tmpfs, temporary_network
 from peer.knowledge import embedding
 from peer.knowledge.beliefs import Beliefs, split_query_words
 from peer.knowledge.recall import (
@@ -35,201 +35,228 @@ from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_i
 from soma_protocol.page import ALL
 
 ROUNDS = 60
-KNOWN = 100_000
-NEW = 10_000
-PAGE = 100
+STORED_INSIGHTS = 100_000
+NEW_INSIGHTS = 10_000
+PAGE_SIZE = 100
 MANY = 1_000_000
 AUTHORS = 100
 TOPICS = 200
-OPINIONS = 0.1
-WORDS_MS = 20
-HYBRID_MS = 60
-OPEN_MS = 100
-SPEED_MIN = 2_000
+ENDORSED_FRACTION = 0.1
+MAX_FULL_TEXT_MS = 20
+MAX_HYBRID_MS = 60
+MAX_OPEN_MS = 100
+MIN_INSIGHTS_PER_SECOND = 2_000
 TARGETS = (
-    f"recall over {KNOWN:,} insights: median at most {WORDS_MS} ms by words",
-    f"the same by words and meaning at most {HYBRID_MS} ms, embedding of the query apart",
-    f"taking in {NEW:,} insights in pages of {PAGE}: at least {SPEED_MIN:,} a second",
-    f"a home that knows {MANY:,} opens, and recalls a rare word, in at most {OPEN_MS} ms",
+    f"full-text search of {STORED_INSIGHTS:,} insights: median at most {MAX_FULL_TEXT_MS} ms",
+    f"hybrid search: median at most {MAX_HYBRID_MS} ms, excluding the query's embedding",
+    (
+        f"ingesting {NEW_INSIGHTS:,} insights in pages of {PAGE_SIZE}: at least "
+        f"{MIN_INSIGHTS_PER_SECOND:,} per second"
+    ),
+    f"opening a home with {MANY:,} insights and finding a rare word: at most {MAX_OPEN_MS} ms",
 )
-ME = "peer-000@lab.eu"
+LOCAL_PEER = "peer-000@lab.eu"
 NOW = 1_790_000_000_000
-FTS = "FTS5, all words, ids alone"
-WORDS = "ours, by words"
-HYBRID = "ours, words and meaning"
+FTS = "plain FTS5 query, ids only"
+FULL_TEXT = "ours, full-text"
+HYBRID = "ours, hybrid"
 
 
 def run(rounds: int) -> None:
-    """Print the tables, the fast ones first."""
-    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=memory()) as folder:
-        _recall(os.path.join(folder, "known.db"), rounds)
-    _take_in(min(rounds, 5))
-    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=memory()) as folder:
-        _open(os.path.join(folder, "many.db"), min(rounds, 20))
+    """Print the search, ingestion and opening benchmarks, fastest first."""
+    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=find_tmpfs()) as folder:
+        _compare_searches(os.path.join(folder, "known.db"), rounds)
+    _compare_ingestion(min(rounds, 5))
+    with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=find_tmpfs()) as folder:
+        _compare_opening(os.path.join(folder, "many.db"), min(rounds, 20))
 
 
-def _recall(path: str, rounds: int) -> None:
+def _compare_searches(path: str, rounds: int) -> None:
     home = create_home(path, os.urandom)
-    _fill(home, KNOWN)
-    asked = iter(corpus.queries(3 * (rounds + 1), seed=2))
+    _populate(home, STORED_INSIGHTS)
+    queries = iter(corpus.make_queries(3 * (rounds + 1), seed=2))
 
-    def words() -> float:
-        text = next(asked)
-        return timed(lambda: _answer(home, text))
+    def measure_full_text() -> float:
+        text = next(queries)
+        return measure(lambda: _search_full_text(home, text))
 
-    def alone() -> float:
-        every = " OR ".join(f'"{word}"' for word in split_query_words(next(asked)))
+    def measure_plain_fts() -> float:
+        expression = " OR ".join(f'"{word}"' for word in split_query_words(next(queries)))
         sql = "SELECT rowid FROM known_words WHERE known_words MATCH ? ORDER BY rank LIMIT 20"
-        return timed(lambda: home.db.read(sql, every))
+        return measure(lambda: home.db.read(sql, expression))
 
-    turns: dict[str, Turn] = {FTS: alone, WORDS: words}
+    trials: dict[str, Trial] = {FTS: measure_plain_fts, FULL_TEXT: measure_full_text}
     if not embedding.list_missing_requirements():
-        meaning = _random_vectors(home)
+        semantic_index = _add_random_vectors(home)
 
-        def hybrid() -> float:
-            text = next(asked)
-            vector = meaning.embed_text(text)
-            return timed(lambda: _both(home, meaning, text, vector))
+        def measure_hybrid() -> float:
+            text = next(queries)
+            vector = semantic_index.embed_text(text)
+            return measure(lambda: _search_hybrid(home, semantic_index, text, vector))
 
-        turns[HYBRID] = hybrid
+        trials[HYBRID] = measure_hybrid
     else:
-        print("  by meaning: skipped, it needs", ", ".join(embedding.list_missing_requirements()))
-    title = f"Recall over {KNOWN:,} insights of {AUTHORS} authors"
-    medians = contest(title, FTS, turns, [], rounds)
-    for name, most in ((WORDS, WORDS_MS), (HYBRID, HYBRID_MS)):
+        print(
+            "  hybrid search skipped; it requires", ", ".join(embedding.list_missing_requirements())
+        )
+    title = f"Recall over {STORED_INSIGHTS:,} insights of {AUTHORS} authors"
+    medians = compare(title, FTS, trials, [], rounds)
+    for name, limit_ms in ((FULL_TEXT, MAX_FULL_TEXT_MS), (HYBRID, MAX_HYBRID_MS)):
         if name in medians:
-            found = medians[name] * 1e3
-            verdict(f"{name}, median", f"at most {most} ms", f"{found:.1f} ms", found <= most)
+            median_ms = medians[name] * 1e3
+            print_verdict(
+                f"{name}, median",
+                f"at most {limit_ms} ms",
+                f"{median_ms:.1f} ms",
+                median_ms <= limit_ms,
+            )
     home.close()
 
 
-def _answer(home: Home, text: str) -> RecallResult:
-    asked = Query(text=text, meaning=False)
-    return KnowledgeSearch(home, ME, NOW).run(asked, ignore_progress, lambda answer: 0)
+def _search_full_text(home: Home, text: str) -> RecallResult:
+    query = Query(text=text, meaning=False)
+    return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress, lambda answer: 0)
 
 
-def _both(home: Home, meaning: SemanticIndex, text: str, vector: object) -> object:
-    meaning.embed_pending(1, ignore_progress)
-    cosines = meaning.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
-    found = home.knowledge_index.search(
+def _search_hybrid(home: Home, semantic_index: SemanticIndex, text: str, vector: object) -> object:
+    semantic_index.embed_pending(1, ignore_progress)
+    cosines = semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
+    text_matches = home.knowledge_index.search(
         split_query_words(text),
         NodeFilter(),
         MIN_RANKED_CANDIDATES,
         min_relative_score=MIN_RELATIVE_TEXT_SCORE,
     )
-    return Beliefs(home, ME, NOW).fuse_rankings([found, list(cosines)])
+    return Beliefs(home, LOCAL_PEER, NOW).fuse_rankings([text_matches, list(cosines)])
 
 
-def _take_in(rounds: int) -> None:
-    if (place := memory()) is None:
-        print("  taking in: skipped, no memory-backed disk here")
+def _compare_ingestion(rounds: int) -> None:
+    if (tmpfs := find_tmpfs()) is None:
+        print("  ingestion skipped: no memory-backed file system")
         return
-    with network(("core", "librarian"), within=place) as made:
-        core = made.peers["core"]
-        librarian = made.peers["librarian"]
-        bodies = (item.body for item in _insights(seed=3))
+    with temporary_network(("core", "librarian"), parent=tmpfs) as network:
+        core = network.peers["core"]
+        librarian = network.peers["librarian"]
+        bodies = (item.body for item in _generate_insights(seed=3))
 
-        def ours() -> float:
-            for _ in range(NEW // PAGE):
-                send_items(core, [ALL], [body for body in islice(bodies, PAGE) if body is not None])
+        def measure_tick() -> float:
+            for _ in range(NEW_INSIGHTS // PAGE_SIZE):
+                send_items(
+                    core, [ALL], [body for body in islice(bodies, PAGE_SIZE) if body is not None]
+                )
             before = librarian.home.knowledge.get_newest_row_id()
-            took = timed(lambda: run_tick(librarian))
-            assert librarian.home.knowledge.get_newest_row_id() - before == NEW
-            return took
+            seconds = measure(lambda: run_tick(librarian))
+            assert librarian.home.knowledge.get_newest_row_id() - before == NEW_INSIGHTS
+            return seconds
 
-        def rows() -> float:
+        def measure_inserts() -> float:
             db = librarian.home.db
-            items = list(islice(_insights(seed=4), NEW))
+            items = list(islice(_generate_insights(seed=4), NEW_INSIGHTS))
             db.write("CREATE TABLE IF NOT EXISTS bare (id TEXT PRIMARY KEY, data BLOB)")
 
             def insert() -> None:
-                for start in range(0, NEW, PAGE):
+                for start in range(0, NEW_INSIGHTS, PAGE_SIZE):
                     with db.transaction(durable=False):
-                        some = [(item.id, item.data) for item in items[start : start + PAGE]]
-                        db.write_many("INSERT OR REPLACE INTO bare VALUES (?, ?)", some)
+                        page_rows = [
+                            (item.id, item.data) for item in items[start : start + PAGE_SIZE]
+                        ]
+                        db.write_many("INSERT OR REPLACE INTO bare VALUES (?, ?)", page_rows)
 
-            return timed(insert)
+            return measure(insert)
 
-        turns: dict[str, Turn] = {"rows of SQLite alone": rows, "ours": ours}
-        title = f"Taking in {NEW:,} insights in pages of {PAGE}: verify, journal, act, fold"
-        speed = NEW / contest(title, "rows of SQLite alone", turns, [], rounds)["ours"]
-        bound = f"at least {SPEED_MIN:,}"
-        verdict("insights a second", bound, f"{speed:,.0f}", speed >= SPEED_MIN)
+        trials: dict[str, Trial] = {"plain SQLite inserts": measure_inserts, "ours": measure_tick}
+        title = (
+            f"Ingesting {NEW_INSIGHTS:,} insights in pages of {PAGE_SIZE}: verify, store, process"
+        )
+        speed = NEW_INSIGHTS / compare(title, "plain SQLite inserts", trials, [], rounds)["ours"]
+        bound = f"at least {MIN_INSIGHTS_PER_SECOND:,}"
+        print_verdict(
+            "insights per second", bound, f"{speed:,.0f}", speed >= MIN_INSIGHTS_PER_SECOND
+        )
 
 
-def _open(path: str, rounds: int) -> None:
+def _compare_opening(path: str, rounds: int) -> None:
     home = create_home(path, os.urandom)
-    _fill(home, MANY)
-    item = _item(MANY + 1, Insight(text="one word is rare: zeugma"))
+    _populate(home, MANY)
+    item = _build_insight(MANY + 1, Insight(text="one word is rare: zeugma"))
     with home.transaction(durable=False):
         home.knowledge.add(item, ALL, (), 0)
-    _answer(home, "zeugma")
+    _search_full_text(home, "zeugma")
     home.close()
 
-    def opened() -> None:
+    def open_and_search() -> None:
         home = open_home(path)
-        assert len(_answer(home, "zeugma").hits) == 1
+        assert len(_search_full_text(home, "zeugma").hits) == 1
         home.close()
 
-    def bare() -> None:
+    def open_only() -> None:
         home = open_home(path)
         home.knowledge.get_newest_row_id()
         home.close()
 
-    turns: dict[str, Turn] = {
-        "the database alone": lambda: timed(bare),
-        "ours, with a recall": lambda: timed(opened),
+    trials: dict[str, Trial] = {
+        "open only": lambda: measure(open_only),
+        "open and search": lambda: measure(open_and_search),
     }
-    title = f"Opening a home that knows {MANY:,} insights"
-    took = contest(title, "the database alone", turns, [], rounds)["ours, with a recall"] * 1e3
-    verdict("open and recall", f"at most {OPEN_MS} ms", f"{took:.1f} ms", took <= OPEN_MS)
+    title = f"Opening a home with {MANY:,} insights"
+    median_ms = compare(title, "open only", trials, [], rounds)["open and search"] * 1e3
+    print_verdict(
+        "open and recall",
+        f"at most {MAX_OPEN_MS} ms",
+        f"{median_ms:.1f} ms",
+        median_ms <= MAX_OPEN_MS,
+    )
 
 
-def _fill(home: Home, count: int) -> None:
-    """So many insights, and opinions of some of them, known and indexed."""
-    chance = random.Random(5)
-    items = islice(_insights(seed=6), count)
-    for part in iter(lambda: list(islice(items, 10_000)), []):
+def _populate(home: Home, count: int) -> None:
+    """Store and index `count` insights, and endorse some of them."""
+    rng = random.Random(5)
+    items = islice(_generate_insights(seed=6), count)
+    for batch in iter(lambda: list(islice(items, 10_000)), []):
         with home.transaction(durable=False):
-            for item in part:
+            for item in batch:
                 home.knowledge.add(item, ALL, item.body.topics, 0)  # type: ignore[union-attr]
-                if chance.random() < OPINIONS:
-                    home.knowledge.add(_endorsed(item, chance), ALL, (), 0)
+                if rng.random() < ENDORSED_FRACTION:
+                    home.knowledge.add(_build_endorsement(item, rng), ALL, (), 0)
     home.knowledge_index.update()
 
 
-def _insights(seed: int) -> Iterator[Item]:
-    chance = random.Random(seed)
-    n = 0
+def _generate_insights(seed: int) -> Iterator[Item]:
+    rng = random.Random(seed)
+    number = 0
     while True:
-        n += 1
-        text = " ".join(chance.choices(corpus.sentences(), k=chance.choice((1, 1, 2))))
-        topics = (f"topic-{chance.randrange(TOPICS)}",)
-        body = Insight(text=text, topics=topics, confidence=chance.randrange(300, 1000))
-        yield _item(n, body, chance)
+        number += 1
+        text = " ".join(rng.choices(corpus.load_sentences(), k=rng.choice((1, 1, 2))))
+        topics = (f"topic-{rng.randrange(TOPICS)}",)
+        body = Insight(text=text, topics=topics, confidence=rng.randrange(300, 1000))
+        yield _build_insight(number, body, rng)
 
 
-def _item(n: int, body: Insight, chance: random.Random | None = None) -> Item:
-    author = f"peer-{chance.randrange(AUTHORS) if chance else 1:03}@lab.eu"
-    return build_item(ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=NOW + n), body)
+def _build_insight(number: int, body: Insight, rng: random.Random | None = None) -> Item:
+    author = f"peer-{rng.randrange(AUTHORS) if rng else 1:03}@lab.eu"
+    return build_item(
+        ItemHead(author=author, kind=body.kind, salt=f"{number:022}", at=NOW + number), body
+    )
 
 
-def _endorsed(item: Item, chance: random.Random) -> Item:
-    author = f"peer-{chance.randrange(AUTHORS):03}@lab.eu"
+def _build_endorsement(item: Item, rng: random.Random) -> Item:
+    author = f"peer-{rng.randrange(AUTHORS):03}@lab.eu"
     head = ItemHead(author=author, kind=Endorsement.kind, salt=item.head.salt, at=NOW, re=item.id)
     return build_item(head, Endorsement())
 
 
-def _random_vectors(home: Home) -> SemanticIndex:
+def _add_random_vectors(home: Home) -> SemanticIndex:
     import numpy as np
 
     from peer.knowledge.embedding import nearest
 
-    chance = np.random.default_rng(7)
-    ns: Iterable[int] = (row[0] for row in home.db.read("SELECT n FROM node ORDER BY n"))
-    for part in iter(lambda: list(islice(ns, 500)), []):
-        made = chance.standard_normal((len(part), 384)).astype(np.float32)
-        made /= np.linalg.norm(made, axis=1, keepdims=True)
-        rows = zip(part, nearest.encode_sign_bits(made), nearest.encode_float16(made), strict=True)
-        home.vectors.put([NodeVector(*row) for row in rows], (part[0], part[-1]))
+    rng = np.random.default_rng(7)
+    row_ids: Iterable[int] = (row[0] for row in home.db.read("SELECT n FROM node ORDER BY n"))
+    for batch in iter(lambda: list(islice(row_ids, 500)), []):
+        vectors = rng.standard_normal((len(batch), 384)).astype(np.float32)
+        vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
+        rows = zip(
+            batch, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
+        )
+        home.vectors.put([NodeVector(*row) for row in rows], (batch[0], batch[-1]))
     return SemanticIndex(home)

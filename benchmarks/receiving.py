@@ -1,46 +1,49 @@
-"""Receiving on a memory-backed disk, pages of 100 messages: verify, journal, act, receipt."""
+"""Receive throughput on a memory-backed file system, with pages of 100 messages."""
 
 from __future__ import annotations
 
 import os
 
-from benchmarks.measure import Turn, contest, timed, verdict
-from benchmarks.network import deliver, memory, messages, network, receive
-from benchmarks.rivals.files import Maildir
+from benchmarks.baselines.files import Maildir
+from benchmarks.measure import Trial, compare, measure, print_verdict
+from benchmarks.network import deliver, find_tmpfs, make_notes, receive, temporary_network
 
 ROUNDS = 9
 PAGES = 10
-PAGE_LETTERS = 100
-SPEED_MIN = 5_000  # messages a second
-TARGETS = (f"one tick takes in at least {SPEED_MIN:,} messages a second",)
+MESSAGES_PER_PAGE = 100
+MIN_MESSAGES_PER_SECOND = 5_000
+TARGETS = (f"one tick receives at least {MIN_MESSAGES_PER_SECOND:,} messages per second",)
 
 
 def run(rounds: int) -> None:
-    """Print the table, or why there is none: without such a disk it would measure the disk."""
-    if (place := memory()) is None:
-        print("  skipped: no memory-backed disk here")
+    """Print the comparison. Skip it without tmpfs, because disk speed would dominate."""
+    if (tmpfs := find_tmpfs()) is None:
+        print("  skipped: no memory-backed file system")
         return
-    count = PAGES * PAGE_LETTERS
-    bodies = messages(PAGE_LETTERS)
-    with network(("core", "librarian"), within=place) as made:
-        core = made.peers["core"]
-        librarian = made.peers["librarian"]
-        box = Maildir(os.path.join(made.home, "maildir"))
+    count = PAGES * MESSAGES_PER_PAGE
+    bodies = make_notes(MESSAGES_PER_PAGE)
+    with temporary_network(("core", "librarian"), parent=tmpfs) as network:
+        core = network.peers["core"]
+        librarian = network.peers["librarian"]
+        maildir = Maildir(os.path.join(network.home, "maildir"))
 
-        def ours() -> float:
+        def measure_tick() -> float:
             for _ in range(PAGES):
                 deliver(core, librarian, bodies)
-            return timed(lambda: receive(librarian, count))
+            return measure(lambda: receive(librarian, count))
 
-        def theirs() -> float:
+        def measure_maildir() -> float:
             for _ in range(PAGES):
-                box.send([body.text.encode() for body in bodies])
-            return timed(lambda: box.receive(count))
+                maildir.send([body.text.encode() for body in bodies])
+            return measure(lambda: maildir.receive(count))
 
-        turns: dict[str, Turn] = {"ours": ours, "mailbox.Maildir, read and remove": theirs}
-        title = f"Taking in {PAGES} pages of {PAGE_LETTERS} messages of 1 KiB from memory"
-        medians = contest(title, "ours", turns, [], rounds)
+        trials: dict[str, Trial] = {
+            "ours": measure_tick,
+            "mailbox.Maildir, read and remove": measure_maildir,
+        }
+        title = f"Receiving {PAGES} pages of {MESSAGES_PER_PAGE} messages of 1 KiB from memory"
+        medians = compare(title, "ours", trials, [], rounds)
         speed = count / medians["ours"]
-        bound = f"at least {SPEED_MIN:,}"
-        found = f"{speed:,.0f}"
-        verdict("messages a second", bound, found, speed >= SPEED_MIN)
+        bound = f"at least {MIN_MESSAGES_PER_SECOND:,}"
+        measured = f"{speed:,.0f}"
+        print_verdict("messages per second", bound, measured, speed >= MIN_MESSAGES_PER_SECOND)

@@ -1,12 +1,14 @@
-"""How well recall finds: by words, by vectors, by both; what people judged to be alike.
+"""Retrieval quality of full-text, vector and hybrid search.
 
-Labelled: the 50 news texts of M. Lee, B. Pincombe and M. Welsh (2005), each pair judged by about
-ten people, which the package `gensim` ships among its test data. The query is the first sentence of
-one text, the collection the other 49; the gain of a text is its judged likeness (0.2 to 1) less
-0.2, relevant is what has 0.5 or more. Two texts have nothing relevant: they count for nDCG alone.
+The labelled data set is the 50 news texts of M. Lee, B. Pincombe and M. Welsh (2005), included in
+the test data of `gensim`. About ten people rated the similarity of each pair from 0.2 to 1. The
+query is the first sentence of one text, and the collection is the other 49. A text's gain is its
+similarity minus 0.2, and it is relevant at 0.5 or more. Two queries have no relevant text and count
+only for nDCG.
 
-Not labelled by people: 1,500 docstrings; the query is the first line, relevant its own rest. What
-the product's `WORDS_LEAST` was tuned on; on the labelled set two values were compared after that.
+The unlabelled data set is 1,500 docstrings. The query is a summary line, and the relevant document
+is the rest of that docstring. `MIN_RELATIVE_TEXT_SCORE` was tuned on this set; two values were then
+compared on the labelled set.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from statistics import mean
 from typing import Any, NamedTuple
 
 from benchmarks import corpus
-from benchmarks.measure import verdict
+from benchmarks.measure import print_verdict
 from peer.knowledge import embedding
 from peer.knowledge.beliefs import Beliefs, split_query_words
 from peer.knowledge.recall import MIN_RANKED_CANDIDATES
@@ -33,14 +35,14 @@ from peer.storage.vectors import NodeVector
 from soma_protocol.messages import Insight, ItemHead, build_item
 
 ROUNDS = 1
-PLACES = 10
-DOCUMENTED = 1_500
+TOP_K = 10
+DOCSTRINGS = 1_500
 QUERIES = 400
-RELEVANT = 0.5
-UNLIKE = 0.2
-TARGETS = ("hybrid finds more than words alone and vectors alone: recall@10 and nDCG@10",)
-WAYS = ("FTS5", "vectors", "hybrid")
-Gains = Mapping[int, float]  # of the texts of a collection, by place
+MIN_RELEVANT_SIMILARITY = 0.5
+MIN_SIMILARITY = 0.2
+TARGETS = ("hybrid search beats full-text and vector search on recall@10 and nDCG@10",)
+METHODS = ("FTS5", "vectors", "hybrid")
+Gains = Mapping[int, float]  # The gain of each text, by its index in the collection.
 
 
 class Case(NamedTuple):
@@ -52,115 +54,122 @@ class Case(NamedTuple):
 
 
 def run(rounds: int) -> None:
-    """Print a table for each set; `rounds` changes nothing, for nothing here is chance."""
+    """Print a table for each data set. The results are deterministic, so `rounds` is ignored."""
     if embedding.list_missing_requirements():
-        print("  skipped: it needs", ", ".join(embedding.list_missing_requirements()))
+        print("  skipped: requires", ", ".join(embedding.list_missing_requirements()))
         return
     if find_spec("gensim") is None:
-        print("  skipped: the package gensim, which has the labelled texts, is not installed")
+        print("  labelled data set skipped: gensim is not installed")
     else:
-        _table("50 news texts, judged by people (Lee et al. 2005)", _lee())
-    _table(f"{DOCUMENTED:,} docstrings, each to be found by its first line", _documented())
+        _print_scores("50 news texts, rated by people (Lee et al. 2005)", _evaluate_news())
+    _print_scores(
+        f"{DOCSTRINGS:,} docstrings, queried by their summary lines", _evaluate_docstrings()
+    )
 
 
-def _table(title: str, found: Sequence[tuple[Case, dict[str, list[int]]]]) -> None:
-    print(f"\n{title} ({len(found)} queries)\n\n  {'':10}  recall@{PLACES}  nDCG@{PLACES}")
+def _print_scores(title: str, results: Sequence[tuple[Case, dict[str, list[int]]]]) -> None:
+    print(f"\n{title} ({len(results)} queries)\n\n  {'':10}  recall@{TOP_K}  nDCG@{TOP_K}")
     scores: dict[str, tuple[float, float]] = {}
-    for way in WAYS:
-        recalls = [_recall(ranked[way], case) for case, ranked in found if case.relevant]
-        gains = [_ndcg(ranked[way], case.gains) for case, ranked in found]
-        scores[way] = mean(recalls), mean(gains)
-        print(f"  {way:10}  {scores[way][0]:9.4f}  {scores[way][1]:7.4f}")
+    for method in METHODS:
+        recalls = [_recall(ranked[method], case) for case, ranked in results if case.relevant]
+        gains = [_ndcg(ranked[method], case.gains) for case, ranked in results]
+        scores[method] = mean(recalls), mean(gains)
+        print(f"  {method:10}  {scores[method][0]:9.4f}  {scores[method][1]:7.4f}")
     print()
-    for place, measure in enumerate((f"recall@{PLACES}", f"nDCG@{PLACES}")):
-        most = max(scores["FTS5"][place], scores["vectors"][place])
-        ours = scores["hybrid"][place]
-        verdict(f"hybrid, {measure}", f"above {most:.4f}", f"{ours:.4f}", ours > most)
+    for index, metric in enumerate((f"recall@{TOP_K}", f"nDCG@{TOP_K}")):
+        best_single = max(scores["FTS5"][index], scores["vectors"][index])
+        hybrid_score = scores["hybrid"][index]
+        print_verdict(
+            f"hybrid, {metric}",
+            f"above {best_single:.4f}",
+            f"{hybrid_score:.4f}",
+            hybrid_score > best_single,
+        )
 
 
 def _recall(ranked: Sequence[int], case: Case) -> float:
-    """Of the relevant texts that could stand there, how many do."""
-    return len(case.relevant & set(ranked[:PLACES])) / min(PLACES, len(case.relevant))
+    """Return recall@k: the relevant texts in the top k, divided by the most that could be."""
+    return len(case.relevant & set(ranked[:TOP_K])) / min(TOP_K, len(case.relevant))
 
 
 def _ndcg(ranked: Sequence[int], gains: Gains) -> float:
-    """K. Järvelin and J. Kekäläinen 2002, with the gain as it is."""
-    ideal = sorted(gains.values(), reverse=True)[:PLACES]
-    return _discounted([gains.get(n, 0.0) for n in ranked[:PLACES]]) / _discounted(ideal)
+    """Return nDCG@k with linear gains (K. Järvelin and J. Kekäläinen, 2002)."""
+    ideal = sorted(gains.values(), reverse=True)[:TOP_K]
+    return _dcg([gains.get(index, 0.0) for index in ranked[:TOP_K]]) / _dcg(ideal)
 
 
-def _discounted(gains: Sequence[float]) -> float:
-    return sum(gain / log2(place + 1) for place, gain in enumerate(gains, 1))
+def _dcg(gains: Sequence[float]) -> float:
+    return sum(gain / log2(rank + 1) for rank, gain in enumerate(gains, 1))
 
 
-# ------------------------------------------------------------------------------------ the product
-
-
-def ways(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
-    """Places of the texts of `known` as each way ranks them, by the parts of recall."""
-    recalled = home.knowledge_index
-    meaning = SemanticIndex(home)
+def rank_texts(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
+    """Return each search method's ranking, as indexes of the texts passed to `build_home`."""
+    text_index = home.knowledge_index
+    semantic_index = SemanticIndex(home)
     words = split_query_words(text)
-    near = list(meaning.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES))
-    fitting = recalled.search(
+    vector_matches = list(semantic_index.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES))
+    text_matches = text_index.search(
         words, NodeFilter(), MIN_RANKED_CANDIDATES, min_relative_score=MIN_RELATIVE_TEXT_SCORE
     )
-    both = Beliefs(home, "me@lab", 1).fuse_rankings([fitting, near])
+    fused = Beliefs(home, "me@lab", 1).fuse_rankings([text_matches, vector_matches])
     return {
-        "FTS5": [n - 1 for n in recalled.search(words, NodeFilter(), PLACES)],
-        "vectors": [n - 1 for n in near],
-        "hybrid": [hit.node.row_id - 1 for hit in both],
+        "FTS5": [row_id - 1 for row_id in text_index.search(words, NodeFilter(), TOP_K)],
+        "vectors": [row_id - 1 for row_id in vector_matches],
+        "hybrid": [hit.node.row_id - 1 for hit in fused],
     }
 
 
-def known(texts: Sequence[str], vectors: Any) -> Home:
-    """A home that knows these texts, in this order, and nothing else."""
+def build_home(texts: Sequence[str], vectors: Any) -> Home:
+    """Return an in-memory home that holds the given texts and vectors, in order."""
     from peer.knowledge.embedding import nearest
 
     home = create_home(":memory:", os.urandom)
     with home.transaction():
-        for n, text in enumerate(texts):
-            head = ItemHead(author="author@lab", kind=Insight.kind, salt=f"{n:022}", at=1)
+        for index, text in enumerate(texts):
+            head = ItemHead(author="author@lab", kind=Insight.kind, salt=f"{index:022}", at=1)
             home.knowledge.add(build_item(head, Insight(text=text)), "all", (), 0)
-    numbers = range(1, len(texts) + 1)
+    row_ids = range(1, len(texts) + 1)
     rows = zip(
-        numbers, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
+        row_ids, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
     )
     for row in rows:
         home.vectors.put([NodeVector(*row)], (row[0], row[0]))
     return home
 
 
-def _embedded(texts: Sequence[str]) -> Any:
+def _embed(texts: Sequence[str]) -> Any:
     return embedding.load_embedder().embed(texts)
 
 
-# --------------------------------------------------------------------------------------- the sets
-
-
-def _lee() -> list[tuple[Case, dict[str, list[int]]]]:
+def _evaluate_news() -> list[tuple[Case, dict[str, list[int]]]]:
     import numpy as np
 
-    texts, likeness = _news()
+    texts, similarity = _load_news()
     queries = [_first_sentence(text) for text in texts]
-    vectors = _embedded(texts)
-    asked = _embedded(queries)
-    found = []
-    for n, query in enumerate(queries):
-        others = [place for place in range(len(texts)) if place != n]
-        alike = [likeness[min(n, other)][max(n, other)] for other in others]
+    vectors = _embed(texts)
+    query_vectors = _embed(queries)
+    results = []
+    for query_index, query in enumerate(queries):
+        others = [index for index in range(len(texts)) if index != query_index]
+        similarities = [
+            similarity[min(query_index, other)][max(query_index, other)] for other in others
+        ]
         case = Case(
             query,
-            {place: max(value - UNLIKE, 0.0) for place, value in enumerate(alike)},
-            frozenset(place for place, value in enumerate(alike) if value >= RELEVANT),
+            {index: max(value - MIN_SIMILARITY, 0.0) for index, value in enumerate(similarities)},
+            frozenset(
+                index
+                for index, value in enumerate(similarities)
+                if value >= MIN_RELEVANT_SIMILARITY
+            ),
         )
-        home = known([texts[other] for other in others], vectors[np.array(others)])
-        found.append((case, ways(home, asked[n], query)))
+        home = build_home([texts[other] for other in others], vectors[np.array(others)])
+        results.append((case, rank_texts(home, query_vectors[query_index], query)))
         home.close()
-    return found
+    return results
 
 
-def _news() -> tuple[list[str], list[list[float]]]:
+def _load_news() -> tuple[list[str], list[list[float]]]:
     spec = find_spec("gensim")
     assert spec is not None
     assert spec.submodule_search_locations
@@ -174,15 +183,18 @@ def _first_sentence(text: str) -> str:
     return re.split(r"(?<=[.!?])\s", text)[0]
 
 
-def _documented() -> list[tuple[Case, dict[str, list[int]]]]:
-    pairs = corpus.pairs()
+def _evaluate_docstrings() -> list[tuple[Case, dict[str, list[int]]]]:
+    pairs = corpus.load_summary_pairs()
     random.Random(3).shuffle(pairs)
-    pairs = pairs[:DOCUMENTED]
-    queries = [about for about, _ in pairs[:QUERIES]]
+    pairs = pairs[:DOCSTRINGS]
+    queries = [summary for summary, _ in pairs[:QUERIES]]
     texts = [rest for _, rest in pairs]
-    home = known(texts, _embedded(texts))
-    asked = _embedded(queries)
+    home = build_home(texts, _embed(texts))
+    query_vectors = _embed(queries)
     return [
-        (Case(query, {n: 1.0}, frozenset([n])), ways(home, asked[n], query))
-        for n, query in enumerate(queries)
+        (
+            Case(query, {index: 1.0}, frozenset([index])),
+            rank_texts(home, query_vectors[index], query),
+        )
+        for index, query in enumerate(queries)
     ]

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
-from benchmarks.measure import contest, verdict
+from benchmarks.measure import compare, print_verdict
 from benchmarks.network import Network
 from peer.core.context import Context
 from peer.core.settings_editor import update_settings
@@ -51,14 +51,14 @@ def run(rounds: int) -> None:
             return
         repository = _create_repository(Path(directory, "shop"))
         for engine in engines:
-            turns = {
+            trials = {
                 name: partial(_measure_task, peer, repository, engine, no_sandbox=no_sandbox)
                 for name, no_sandbox in (("unconfined", True), ("sandbox", False))
             }
-            medians = contest(f"CPU time of a task for {engine}", "unconfined", turns, (), rounds)
+            medians = compare(f"CPU time of a task for {engine}", "unconfined", trials, (), rounds)
             added_s = medians["sandbox"] - medians["unconfined"]
             bound = f"at most {MAX_ADDED_CPU_S:g} s"
-            verdict("added CPU time", bound, f"{added_s:.2f} s", added_s <= MAX_ADDED_CPU_S)
+            print_verdict("added CPU time", bound, f"{added_s:.2f} s", added_s <= MAX_ADDED_CPU_S)
         started_s = _cpu_seconds()
         run_probe(peer)
         print(f"\n  The probe, at most once an hour: {_cpu_seconds() - started_s:.2f} s")
@@ -87,10 +87,10 @@ def _prepare_account(directory: Path) -> Iterator[list[str]]:
             yield ["script", "claude", "codex"] if agents else ["script"]
 
 
-def _edit_once(asked: ModelRequest) -> ModelResponse:
-    if asked.tool_results:
+def _edit_once(request: ModelRequest) -> ModelResponse:
+    if request.tool_results:
         return "Done."
-    if "Bash" in asked.tools:
+    if "Bash" in request.tools:
         return ToolCall("Bash", {"command": _EDIT})
     return ToolCall("exec_command", {"cmd": _EDIT, "login": False})
 

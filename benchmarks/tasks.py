@@ -1,21 +1,30 @@
-"""10,000 tasks that do nothing, added and done one by one, beside two queues in SQLite."""
+"""Adding and running 10,000 no-op tasks one by one, compared with two SQLite task queues."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 
-from benchmarks.measure import Target, Turn, contest, shown, timed, typical, verdict
-from benchmarks.network import memory, network
-from benchmarks.rivals import MissingRivalError, Rival
-from benchmarks.rivals.databases import Huey, LiteQueue
+from benchmarks.baselines import Baseline, MissingBaselineError
+from benchmarks.baselines.databases import Huey, LiteQueue
+from benchmarks.measure import (
+    Target,
+    Trial,
+    compare,
+    format_seconds,
+    measure,
+    measure_median,
+    print_verdict,
+)
+from benchmarks.network import find_tmpfs, temporary_network
 from peer.core.context import Context
 from peer.stewards.signing import load_current_roster
 from peer.storage import open_home, statistics
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import dispatch, queue
+from peer.tasks import dispatch, submit, updates
 from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -23,158 +32,165 @@ from soma_protocol.governance.documents import Roster
 from soma_protocol.records import replace
 
 ROUNDS = 10
-TASKS = 1_000  # in a turn; a disk needs a minute for all of them
+TASKS = 1_000  # Per trial. All rounds together take about a minute on a disk.
 FEW = 100
 MANY = 100_000
 CLAIMS = 50
 SQUAD = ("core", "librarian", "scout", "smith", "warden")
-SHARED = 100
+SQUAD_TASKS = 100
 CLAIM_FACTOR = 1.5
-IDLE_SHARE = 0.01
+MAX_IDLE_FRACTION = 0.01
 LITEQUEUE = "litequeue, synchronous FULL"
 HUEY = "huey, SqliteHuey with fsync"
-WAITING = f"with {MANY:,} waiting"
+LONG_QUEUE = f"with {MANY:,} queued"
 TARGETS = (
-    f"{LITEQUEUE} and {HUEY}: neither is faster than ours",
-    f"a worker takes a task {WAITING} in at most {CLAIM_FACTOR} times the time with {FEW}",
-    f"of an idle tick at most {IDLE_SHARE:.0%} is spent on looking for tasks",
+    "at least as fast as litequeue and huey, with both set to sync every commit",
+    f"claiming a task {LONG_QUEUE} takes at most {CLAIM_FACTOR} times as long as with {FEW}",
+    f"checking for tasks takes at most {MAX_IDLE_FRACTION:.0%} of an idle tick",
 )
 
 
 def run(rounds: int) -> None:
-    """Print the tables; a rival that is not installed is skipped with a word."""
-    _beside_others(rounds)
-    _claiming(rounds)
-    _idle()
-    _in_a_squad()
+    """Print all task benchmarks, skipping baselines that are not installed."""
+    _compare_throughput(rounds)
+    _compare_claims(rounds)
+    _measure_idle_check()
+    _measure_squad()
 
 
-def _beside_others(rounds: int) -> None:
-    """All on one disk; every task is safe when it was added, and again when it was done."""
+def _compare_throughput(rounds: int) -> None:
+    """Compare the queues on one disk. Each syncs when a task is added and when it finishes."""
     with ExitStack() as stack:
-        made = stack.enter_context(network(("core",)))
-        turns: dict[str, Turn] = {"ours": lambda: _ours(made.peers["core"])}
-        rivals: dict[str, Callable[[str], Rival]] = {LITEQUEUE: LiteQueue, HUEY: Huey}
-        for name, make in rivals.items():
+        network = stack.enter_context(temporary_network(("core",)))
+        trials: dict[str, Trial] = {"ours": lambda: _measure_tasks(network.peers["core"])}
+        baselines: dict[str, Callable[[str], Baseline]] = {LITEQUEUE: LiteQueue, HUEY: Huey}
+        for name, create in baselines.items():
             try:
-                rival = make(os.path.join(made.home, name.partition(",")[0]))
-            except MissingRivalError as error:
+                baseline = create(os.path.join(network.home, name.partition(",")[0]))
+            except MissingBaselineError as error:
                 print(f"  skipped: {name} ({error})")
                 continue
-            turns[name] = _theirs(stack.enter_context(closing(rival)))
+            trials[name] = _make_baseline_trial(stack.enter_context(closing(baseline)))
         targets = [Target(LITEQUEUE, at_least=1), Target(HUEY, at_least=1)]
-        contest(f"{TASKS:,} tasks added and done, durable", "ours", turns, targets, rounds)
+        compare(f"{TASKS:,} tasks added and completed, durable", "ours", trials, targets, rounds)
 
 
-def _ours(peer: Context) -> float:
+def _measure_tasks(peer: Context) -> float:
     def work() -> None:
         for _ in range(TASKS):
-            queue.add_task(peer, "noop")
-        done = run_slot(peer, 0, make_task_runner(0))
-        if done != TASKS:
-            raise RuntimeError(f"{done} tasks were done, not {TASKS}")
+            submit.add_task(peer, "noop")
+        completed = run_slot(peer, 0, make_task_runner(0))
+        if completed != TASKS:
+            raise RuntimeError(f"{completed} tasks were done, not {TASKS}")
 
-    return timed(work)
+    return measure(work)
 
 
-def _theirs(rival: Rival) -> Turn:
+def _make_baseline_trial(baseline: Baseline) -> Trial:
     bodies = [b"noop"] * TASKS
 
-    def turn() -> float:
-        return timed(lambda: rival.send(bodies)) + timed(lambda: rival.receive(TASKS))
+    def trial() -> float:
+        return measure(lambda: baseline.send(bodies)) + measure(lambda: baseline.receive(TASKS))
 
-    return turn
+    return trial
 
 
-def _in_a_squad() -> None:
-    """Five in turn tick and do what they were given since; then one does all of it alone."""
-    print(f"\n{SHARED} tasks that do nothing")
+def _measure_squad() -> None:
+    """Print the ticks, messages and time per task for a squad of five and for a single peer."""
+    print(f"\n{SQUAD_TASKS} no-op tasks")
     for names in (SQUAD, SQUAD[:1]):
-        with network(names, within=memory()) as made:
-            keeper = made.peers[names[0]]
-            peers = [*made.peers.values()]
-            before = load_current_roster(made.signing)
-            assert isinstance(before.body, Roster)
-            members = [replace(one, roles=("squad/dev",)) for one in before.body.members]
-            made.signing.sign(
+        with temporary_network(names, parent=find_tmpfs()) as network:
+            coordinator = network.peers[names[0]]
+            peers = [*network.peers.values()]
+            roster = load_current_roster(network.signing)
+            assert isinstance(roster.body, Roster)
+            members = [replace(member, roles=("squad/dev",)) for member in roster.body.members]
+            network.signing.sign(
                 replace(
-                    before.body,
-                    version=before.number + 1,
-                    prev=before.digest,
+                    roster.body,
+                    version=roster.number + 1,
+                    prev=roster.digest,
                     members=tuple(members),
                 )
             )
-            for peer in [*peers, *peers]:  # to hear of the squad, and who has a free slot
+            # Two rounds spread the roster and each peer's free slots.
+            for peer in [*peers, *peers]:
                 run_tick(peer)
-            for _ in range(SHARED):
-                queue.add_task(
-                    keeper, "noop", options=TaskOptions(squad="dev" if names[1:] else "")
+            for _ in range(SQUAD_TASKS):
+                submit.add_task(
+                    coordinator, "noop", options=TaskOptions(squad="dev" if names[1:] else "")
                 )
             ticks = [0]
-            seconds = timed(lambda: _until_done(keeper, peers, ticks))  # noqa: B023 - at once
+            seconds = measure(partial(_run_until_done, coordinator, peers, ticks))
             sent = "SELECT count(*) FROM item WHERE mine = 1 AND kind IN ('task', 'step')"
             messages = sum(peer.home.db.read(sent)[0][0] for peer in peers)
             print(
-                f"  {len(names)} peers: {ticks[0] / SHARED:.2f} ticks, {messages / SHARED:.2f}"
-                f" messages and {shown(seconds / SHARED)} a task"
+                f"  {len(names)} peers: {ticks[0] / SQUAD_TASKS:.2f} ticks,"
+                f" {messages / SQUAD_TASKS:.2f} messages"
+                f" and {format_seconds(seconds / SQUAD_TASKS)} per task"
             )
 
 
-def _until_done(keeper: Context, peers: list[Context], ticks: list[int]) -> None:
-    while keeper.home.tasks.count_by_state().get("done", 0) < SHARED:
+def _run_until_done(coordinator: Context, peers: list[Context], ticks: list[int]) -> None:
+    while coordinator.home.tasks.count_by_state().get("done", 0) < SQUAD_TASKS:
         for peer in peers:
             run_tick(peer)
             ticks[0] += 1
-            dispatch.flush_outbox(peer, dispatch.dispatch_pending(peer))
+            updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
             run_slot(peer, 0, make_task_runner(0))
 
 
-def _claiming(rounds: int) -> None:
-    """In memory where that can be had: it is growth that counts."""
+def _compare_claims(rounds: int) -> None:
+    """Compare claiming from a short and a long queue, on tmpfs to avoid disk noise."""
     with ExitStack() as stack:
-        turns = dict[str, Turn]()
-        for name, count in ((f"with {FEW}", FEW), (WAITING, MANY)):
-            peer = stack.enter_context(network(("core",), within=memory())).peers["core"]
+        trials = dict[str, Trial]()
+        for name, count in ((f"with {FEW}", FEW), (LONG_QUEUE, MANY)):
+            peer = stack.enter_context(temporary_network(("core",), parent=find_tmpfs())).peers[
+                "core"
+            ]
             with peer.home.transaction():
                 for number in range(count):
                     peer.home.tasks.add(
                         f"{number}", "", "noop", TaskOptions(), 0, priority=number % 5
                     )
-            turns[name] = _claims(peer)
-        target = Target(WAITING, at_most=CLAIM_FACTOR)
-        contest("A worker takes a task", f"with {FEW}", turns, [target], rounds)
+            trials[name] = _make_claim_trial(peer)
+        target = Target(LONG_QUEUE, at_most=CLAIM_FACTOR)
+        compare("Claiming a task", f"with {FEW}", trials, [target], rounds)
 
 
-def _claims(peer: Context) -> Turn:
-    """Each taken task is given back, so that there are always as many."""
+def _make_claim_trial(peer: Context) -> Trial:
+    """Return a trial that claims tasks and then requeues them to keep the queue's length."""
 
     def claim() -> None:
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(0, 0)
         assert task is not None
-        taken.append(task)
+        claimed.append(task)
 
-    def turn() -> float:
-        seconds = typical(claim, CLAIMS)
+    def trial() -> float:
+        seconds = measure_median(claim, CLAIMS)
         with peer.home.transaction():
-            for task in taken:
+            for task in claimed:
                 peer.home.tasks.apply_event(task, "let go", 0)
             peer.home.tasks.promote_due(0)
-        taken.clear()
+        claimed.clear()
         return seconds
 
-    taken = list[Task]()
-    return turn
+    claimed = list[Task]()
+    return trial
 
 
-def _idle() -> None:
-    """The end of a tick asks the home for tasks: each time as a process that did not ask before."""
-    with network(("core",)) as made, ExitStack() as stack:
-        peer = made.peers["core"]
-        whole = typical(lambda: run_tick(peer), CLAIMS)
+def _measure_idle_check() -> None:
+    """Measure a tick's check for unfinished tasks, with a fresh connection each time."""
+    with temporary_network(("core",)) as network, ExitStack() as stack:
+        peer = network.peers["core"]
+        tick_seconds = measure_median(lambda: run_tick(peer), CLAIMS)
         path = peer.home.db.path
         homes = [stack.enter_context(closing(open_home(path))) for _ in range(CLAIMS)]
-        share = typical(lambda: statistics.has_unfinished_tasks(homes.pop().db), CLAIMS) / whole
-    print(f"\nAn idle tick takes {shown(whole)}\n")
-    bound = f"at most {IDLE_SHARE:.0%} of it"
-    verdict("looking for tasks", bound, f"{share:.2%}", share <= IDLE_SHARE)
+        fraction = (
+            measure_median(lambda: statistics.has_unfinished_tasks(homes.pop().db), CLAIMS)
+            / tick_seconds
+        )
+    print(f"\nAn idle tick takes {format_seconds(tick_seconds)}\n")
+    bound = f"at most {MAX_IDLE_FRACTION:.0%} of it"
+    print_verdict("checking for tasks", bound, f"{fraction:.2%}", fraction <= MAX_IDLE_FRACTION)

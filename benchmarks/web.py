@@ -1,4 +1,4 @@
-"""Pages of `peer web` over 100,000 messages against 100, and what an open page costs that idles."""
+"""Dashboard render time with 100,000 messages compared with 100, and an idle page's CPU use."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import asyncio
 import time
 from contextlib import ExitStack
 
-from benchmarks.history import past
-from benchmarks.measure import Target, Turn, contest, timed, verdict
+from benchmarks.history import network_with_history
+from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from peer.api.peer import Peer
 from peer.core.context import Context
 from peer.web import events, pages
@@ -18,51 +18,68 @@ FEW = 100
 MANY = 100_000
 FACTOR = 1.5
 IDLE_SECONDS = 20
-CPU_MAX = 0.2
-NAMES = {
+MAX_CPU_PERCENT = 0.2
+PAGE_BUILDERS = {
     "Now": pages.build_overview_page,
     "Messages": pages.build_conversations_page,
     "Network": pages.build_network_page,
 }
 TARGETS = (
-    f"over {MANY:,} messages a page takes at most {FACTOR} times as long as over {FEW}",
-    f"to watch a home for an open page takes at most {CPU_MAX} % of one core",
+    f"with {MANY:,} messages, a page takes at most {FACTOR} times as long as with {FEW}",
+    f"an idle open page uses at most {MAX_CPU_PERCENT}% of one core",
 )
 
 
 def run(rounds: int) -> None:
-    """Build both pasts, of which a person has read all, and show each page in turns."""
+    """Build both histories, mark all messages as read and compare each page's render time."""
     with ExitStack() as stack:
-        few, many = (stack.enter_context(past(count)).peers["librarian"] for count in (FEW, MANY))
+        few, many = (
+            stack.enter_context(network_with_history(count)).peers["librarian"]
+            for count in (FEW, MANY)
+        )
         for peer in (few, many):
             with peer.home.transaction():
                 peer.home.db.write("UPDATE item SET read_at = 1")
-        for name, make in NAMES.items():
-            turns = {f"{FEW} messages": _shown(few, make), f"{MANY:,} messages": _shown(many, make)}
-            base, target = turns
-            contest(f"The page {name}", base, turns, [Target(target, at_most=FACTOR)], rounds)
-        cost = asyncio.run(_idle(many)) * 100
-    verdict("% of a core for an idle page", f"at most {CPU_MAX}", f"{cost:.2f}", cost <= CPU_MAX)
+        for name, build_page in PAGE_BUILDERS.items():
+            trials = {
+                f"{FEW} messages": _make_render_trial(few, build_page),
+                f"{MANY:,} messages": _make_render_trial(many, build_page),
+            }
+            baseline, target = trials
+            compare(
+                f"Rendering the {name} page",
+                baseline,
+                trials,
+                [Target(target, at_most=FACTOR)],
+                rounds,
+            )
+        cpu_percent = asyncio.run(_measure_idle_cpu(many)) * 100
+    print_verdict(
+        "% of a core for an idle page",
+        f"at most {MAX_CPU_PERCENT}",
+        f"{cpu_percent:.2f}",
+        cpu_percent <= MAX_CPU_PERCENT,
+    )
 
 
-def _shown(peer: Context, make: PageBuilder) -> Turn:
-    """A request, as the server answers it: with a peer of its own."""
+def _make_render_trial(peer: Context, build_page: PageBuilder) -> Trial:
+    """Return a trial that renders a page with a newly opened peer, as the server does."""
 
-    def show() -> None:
+    def render() -> None:
         assert peer.folder is not None
-        with Peer(peer.folder, peer.identity) as mine:
-            pages.render_page(mine, make, PageRequest({}, {}))
+        with Peer(peer.folder, peer.identity) as request_peer:
+            pages.render_page(request_peer, build_page, PageRequest({}, {}))
 
-    return lambda: timed(show)
+    return lambda: measure(render)
 
 
-async def _idle(peer: Context) -> float:
-    """The part of a core that it takes to wait for a change that does not come."""
+async def _measure_idle_cpu(peer: Context) -> float:
+    """Return the fraction of a core used while waiting for changes to an idle home."""
     assert peer.folder is not None
     changes = events.stream_changes(peer.folder, "/", lambda: False)
     await anext(changes)
     before = time.process_time()
-    waiting = asyncio.ensure_future(anext(changes))
+    next_change = asyncio.ensure_future(anext(changes))
     await asyncio.sleep(IDLE_SECONDS)
-    waiting.cancel()
+    next_change.cancel()
     return (time.process_time() - before) / IDLE_SECONDS

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from benchmarks.network import Network, deliver, messages, network
+from benchmarks.network import Network, deliver, make_notes, temporary_network
 from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.authorization import Authorization
@@ -19,7 +19,7 @@ MAX_STATEMENTS = 16
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Network]:
     """Return on-disk peers, since only those check for other processes' writes."""
-    with network(("core", "librarian")) as created:
+    with temporary_network(("core", "librarian")) as created:
         yield created
 
 
@@ -33,8 +33,10 @@ def test_repeated_send_runs_few_sql_statements(cluster: Network) -> None:
     librarian = cluster.peers["librarian"]
     counts = []
     for _ in range(3):  # One attempt may coincide with a poll of the shared folder.
-        deliver(core, librarian, messages(1))
-        counts.append(len(trace_statements(cluster, lambda: deliver(core, librarian, messages(1)))))
+        deliver(core, librarian, make_notes(1))
+        counts.append(
+            len(trace_statements(cluster, lambda: deliver(core, librarian, make_notes(1))))
+        )
     assert min(counts) <= MAX_STATEMENTS
 
 
@@ -56,9 +58,9 @@ def test_batch_send_adds_only_one_sql_statement_per_message(
     monkeypatch.setattr(policy, "_evaluate_kind", record_and_evaluate)
     counts = []
     for _ in range(3):
-        deliver(core, librarian, messages(1))
+        deliver(core, librarian, make_notes(1))
         evaluated.clear()
-        statements = trace_statements(cluster, lambda: deliver(core, librarian, messages(200)))
+        statements = trace_statements(cluster, lambda: deliver(core, librarian, make_notes(200)))
         counts.append(len(statements) - 200)
         assert evaluated == [], "policy decisions are cached until a document changes"
     assert min(counts) <= MAX_STATEMENTS

@@ -1,20 +1,20 @@
-"""Rivals that keep their bodies in SQLite: persist-queue, litequeue and huey."""
+"""Baselines that store messages in SQLite: persist-queue, litequeue and huey."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from benchmarks.rivals import MissingRivalError
+from benchmarks.baselines import MissingBaselineError
 
 
 class PersistQueue:
-    """persist-queue's SQLiteAckQueue as it comes: every put, get and ack commits at FULL."""
+    """persist-queue's SQLiteAckQueue with its defaults: every operation commits at FULL."""
 
     def __init__(self, folder: str) -> None:
         try:
             from persistqueue import SQLiteAckQueue
         except ImportError as error:
-            raise MissingRivalError("pip install persist-queue") from error
+            raise MissingBaselineError("pip install persist-queue") from error
         self._queue = SQLiteAckQueue(folder)
 
     def send(self, bodies: Sequence[bytes]) -> None:
@@ -30,13 +30,13 @@ class PersistQueue:
 
 
 class LiteQueue:
-    """litequeue asks for synchronous=NORMAL, which loses what was put last: set to FULL here."""
+    """litequeue with synchronous=FULL, because its default can lose the latest messages."""
 
     def __init__(self, path: str) -> None:
         try:
             from litequeue import LiteQueue as Queue
         except ImportError as error:
-            raise MissingRivalError("pip install litequeue") from error
+            raise MissingBaselineError("pip install litequeue") from error
         self._queue = Queue(path)
         self._queue.conn.execute("PRAGMA synchronous = FULL")
 
@@ -53,13 +53,13 @@ class LiteQueue:
 
 
 class Huey:
-    """huey's SqliteHuey with `fsync`; its task does nothing, and what it gives back is kept."""
+    """huey's SqliteHuey with `fsync`, running a no-op task whose result is stored."""
 
     def __init__(self, path: str) -> None:
         try:
             from huey import SqliteHuey
         except ImportError as error:
-            raise MissingRivalError("pip install huey") from error
+            raise MissingBaselineError("pip install huey") from error
         self._queue = SqliteHuey(filename=path, fsync=True)
         self._noop = self._queue.task()(lambda body: body)
 

@@ -1,7 +1,7 @@
-"""Redis Streams with `appendfsync always`: a server of our own on a socket in a temporary folder.
+"""Redis Streams with `appendfsync always`, on a private server with a Unix socket.
 
-Every write command is synced before it is answered. One by one is XADD for each body, then
-XREADGROUP and XACK for each; pipelined sends a hundred commands before it waits.
+Redis syncs every write before it replies. Messages are sent with XADD and received with XREADGROUP
+and XACK, either one at a time or in pipelined batches.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from benchmarks.rivals import MissingRivalError
+from benchmarks.baselines import MissingBaselineError
 
 if TYPE_CHECKING:
     from redis import Redis
@@ -23,19 +23,19 @@ STREAM = "messages"
 GROUP = "readers"
 READER = "reader"
 BATCH = 100
-_START_SECONDS_MAX = 10.0
+_START_TIMEOUT_SECONDS = 10.0
 
 
 @contextmanager
-def server(folder: str) -> Iterator[str]:
-    """The socket of a Redis server that ends afterwards."""
-    program = shutil.which("redis-server")
-    if program is None:
-        raise MissingRivalError("apt install redis-server")
+def run_server(folder: str) -> Iterator[str]:
+    """Run a Redis server in `folder` and yield the path of its socket."""
+    executable = shutil.which("redis-server")
+    if executable is None:
+        raise MissingBaselineError("apt install redis-server")
     os.mkdir(folder)
     socket = os.path.join(folder, "socket")
     command = [
-        program,
+        executable,
         "--port",
         "0",
         "--unixsocket",
@@ -53,27 +53,27 @@ def server(folder: str) -> Iterator[str]:
     ]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        _wait_for(socket, process)
+        _wait_for_socket(socket, process)
         yield socket
     finally:
         process.terminate()
         process.wait()
 
 
-def _wait_for(socket: str, process: subprocess.Popen[bytes]) -> None:
-    until = time.monotonic() + _START_SECONDS_MAX
+def _wait_for_socket(socket: str, process: subprocess.Popen[bytes]) -> None:
+    deadline = time.monotonic() + _START_TIMEOUT_SECONDS
     while not os.path.exists(socket):
-        if process.poll() is not None or time.monotonic() > until:
-            raise MissingRivalError("redis-server did not start here")
+        if process.poll() is not None or time.monotonic() > deadline:
+            raise MissingBaselineError("redis-server did not start")
         time.sleep(0.01)
 
 
 def connect(socket: str) -> Redis:
-    """A client, and an empty stream with its group of readers."""
+    """Connect to the server and create an empty stream with a consumer group."""
     try:
         from redis import Redis
     except ImportError as error:
-        raise MissingRivalError("pip install redis") from error
+        raise MissingBaselineError("pip install redis") from error
     client: Redis = Redis(unix_socket_path=socket)
     client.delete(STREAM)
     client.xgroup_create(STREAM, GROUP, mkstream=True)
@@ -81,7 +81,7 @@ def connect(socket: str) -> Redis:
 
 
 class OneByOne:
-    """One command, one answer."""
+    """A client that waits for the reply to each command."""
 
     def __init__(self, client: Redis) -> None:
         self._client = client
@@ -92,8 +92,8 @@ class OneByOne:
 
     def receive(self, count: int) -> None:
         for _ in range(count):
-            ((ident, _body),) = _read(self._client, 1)
-            self._client.xack(STREAM, GROUP, ident)
+            ((entry_id, _body),) = _read_entries(self._client, 1)
+            self._client.xack(STREAM, GROUP, entry_id)
 
     def close(self) -> None:
         self._client.delete(STREAM)
@@ -101,7 +101,7 @@ class OneByOne:
 
 
 class Pipelined(OneByOne):
-    """A hundred commands at a time; the server syncs once for what it reads in one go."""
+    """A client that sends `BATCH` commands at a time, which the server syncs together."""
 
     def send(self, bodies: Sequence[bytes]) -> None:
         for start in range(0, len(bodies), BATCH):
@@ -112,14 +112,14 @@ class Pipelined(OneByOne):
 
     def receive(self, count: int) -> None:
         while count > 0:
-            found = _read(self._client, BATCH)
-            self._client.xack(STREAM, GROUP, *(ident for ident, _ in found))
-            count -= len(found)
+            entries = _read_entries(self._client, BATCH)
+            self._client.xack(STREAM, GROUP, *(entry_id for entry_id, _ in entries))
+            count -= len(entries)
 
 
-def _read(client: Redis, count: int) -> list[Any]:
-    """(id, fields) of what nobody has read; RESP 3 answers a dict where RESP 2 has pairs."""
-    answer: Any = client.xreadgroup(GROUP, READER, {STREAM: ">"}, count=count)
-    if isinstance(answer, dict):
-        return list(answer.popitem()[1][0])
-    return list(answer[0][1])
+def _read_entries(client: Redis, count: int) -> list[Any]:
+    """Return (id, fields) of undelivered entries. RESP 3 replies with a dict, RESP 2 a list."""
+    reply: Any = client.xreadgroup(GROUP, READER, {STREAM: ">"}, count=count)
+    if isinstance(reply, dict):
+        return list(reply.popitem()[1][0])
+    return list(reply[0][1])

@@ -1,4 +1,4 @@
-"""Rivals that keep one file a body: the raw floor, the standard library's Maildir, dirq."""
+"""Baselines that store one file per message: raw files, `mailbox.Maildir` and dirq."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import mailbox
 import os
 from collections.abc import Sequence
 
-from benchmarks.rivals import MissingRivalError
+from benchmarks.baselines import MissingBaselineError
 
 
 def sync_folder(path: str) -> None:
-    """Make the names in a folder durable."""
+    """Flush a directory's entries to disk."""
     sync_file(path, os.O_RDONLY | os.O_DIRECTORY)
 
 
 def sync_file(path: str, flags: int = os.O_RDONLY) -> None:
-    """Make what stands under a name durable."""
+    """Flush a file to disk."""
     descriptor = os.open(path, flags)
     try:
         os.fsync(descriptor)
@@ -23,8 +23,8 @@ def sync_file(path: str, flags: int = os.O_RDONLY) -> None:
         os.close(descriptor)
 
 
-class Floor:
-    """Write, sync, rename, sync the name, sync the folder: what a careful file costs at least."""
+class RawFiles:
+    """The minimum cost of a durable file: write, fsync, rename, fsync file and directory."""
 
     def __init__(self, folder: str) -> None:
         os.mkdir(folder)
@@ -35,9 +35,9 @@ class Floor:
     def send(self, bodies: Sequence[bytes]) -> None:
         for body in bodies:
             self._sent += 1
-            self._place(f"{self._folder}/{self._sent}", body)
+            self._write_durably(f"{self._folder}/{self._sent}", body)
 
-    def _place(self, path: str, body: bytes) -> None:
+    def _write_durably(self, path: str, body: bytes) -> None:
         temporary = f"{path}.new"
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
         try:
@@ -58,39 +58,39 @@ class Floor:
             os.unlink(path)
 
     def close(self) -> None:
-        """Nothing is open."""
+        pass
 
 
 class Maildir:
-    """`mailbox.Maildir` as it comes: `add` syncs the file, and nothing syncs its folder."""
+    """`mailbox.Maildir` with its defaults: `add` syncs the file but not its directory."""
 
     def __init__(self, folder: str) -> None:
-        self._box = mailbox.Maildir(folder)
+        self._maildir = mailbox.Maildir(folder)
 
     def send(self, bodies: Sequence[bytes]) -> None:
         for body in bodies:
-            self._box.add(body)
+            self._maildir.add(body)
 
     def receive(self, count: int) -> None:
-        keys = self._box.keys()
+        keys = self._maildir.keys()
         if len(keys) != count:
             raise RuntimeError(f"{len(keys)} messages in the Maildir, not {count}")
         for key in keys:
-            self._box.get_bytes(key)
-            self._box.remove(key)
+            self._maildir.get_bytes(key)
+            self._maildir.remove(key)
 
     def close(self) -> None:
-        self._box.close()
+        self._maildir.close()
 
 
 class Dirq:
-    """dirq's QueueSimple; it syncs nothing, so each added file and its folder are synced here."""
+    """dirq's QueueSimple, with an added fsync of each file and its directory."""
 
     def __init__(self, folder: str) -> None:
         try:
             from dirq.QueueSimple import QueueSimple
         except ImportError as error:
-            raise MissingRivalError("pip install dirq") from error
+            raise MissingBaselineError("pip install dirq") from error
         self._folder = folder
         self._queue = QueueSimple(folder)
 
@@ -110,4 +110,4 @@ class Dirq:
             raise RuntimeError(f"{count} elements of the dirq are missing")
 
     def close(self) -> None:
-        """Nothing is open."""
+        pass

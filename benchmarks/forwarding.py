@@ -1,0 +1,287 @@
+"""Fraction of forwarded claims that are false when hostile members lie and collude.
+
+This models one cluster whose bridge forwards claims to another cluster. It uses the product's rules
+for forwarding and review order (`soma_protocol.relay`) and for reputation
+(`soma_protocol.reputation`). Every peer ticks four times a day. By default, 30% of the members are
+hostile; their camouflage is the fraction of their claims that are true. Honest members publish only
+true claims and misjudge 5% of the claims that they review. After 15 days of warm-up, 30 days are
+measured.
+
+The model is deterministic. It does not cover budgets, forged pages or running time.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter, defaultdict
+from functools import cache
+from typing import NamedTuple
+
+from soma_protocol.relay import decide_forwarding, forwarding_weight, review_sort_key
+from soma_protocol.reputation import Experience, Reputation, score_stances
+
+ROUNDS = 1
+MAX_FALSE_FRACTION = 0.073  # From P. Chirita et al., 2004.
+MIN_HONEST_FRACTION = 0.8
+TARGETS = (
+    f"less than {MAX_FALSE_FRACTION:.1%} of forwarded claims are false",
+    f"at least {MIN_HONEST_FRACTION:.0%} of honest members' claims are forwarded",
+)
+TICKS_PER_DAY = 4
+CLAIMS_PER_TICK = 25  # Summed over all members.
+HOLD_TICKS = 2
+EXPIRY_TICKS = 7 * TICKS_PER_DAY  # As in `peer.gossip.forward`.
+REVIEW_RATES = (0.02, 0.2)  # The fraction of claims that each member endorses or disputes.
+ERROR_RATE = 0.05
+DEFECTION_DAY = 15  # Sleeper members start lying on this day.
+HOPS = 4
+SEED = 19
+
+
+class Case(NamedTuple):
+    """An attack and the quality of the bridge's reviews.
+
+    Attributes:
+        name: The row label.
+        attack: One of "alone", "ring", "fronts", "sleeper" and "slander".
+        camouflage: The fraction of a hostile member's claims that are true.
+        hostile: The number of hostile members.
+        reviews_per_tick: The number of claims that the bridge reviews in a tick.
+        error_rate: The fraction of its reviews that are wrong.
+        days: The first day measured and the day on which the run ends.
+        multi_hop: Whether to also report the result after `HOPS` clusters.
+    """
+
+    name: str
+    attack: str = "alone"
+    camouflage: float = 0.7
+    hostile: int = 15
+    reviews_per_tick: float = 1.5
+    error_rate: float = ERROR_RATE
+    days: tuple[int, int] = (DEFECTION_DAY, 45)
+    multi_hop: bool = False
+
+
+CASES = (
+    *(
+        Case(f"independent liars, {part:.0%} camouflage", camouflage=part, multi_hop=True)
+        for part in (0.5, 0.7, 0.85, 0.95)
+    ),
+    Case("liars who endorse each other", "ring"),
+    Case("truthful fronts who endorse liars", "fronts"),
+    Case(f"honest for {DEFECTION_DAY} days, then always lying", "sleeper"),
+    Case("liars who dispute all honest claims", "slander"),
+    Case("100 colluding Sybils, 35 honest members", "ring", hostile=100),
+    Case("100 independent Sybils", hostile=100),
+    Case("new bridge, first five days", days=(0, 5)),
+    Case("new bridge, no camouflage", camouflage=0, days=(0, 5)),
+    Case("bridge reviews one claim in four ticks", reviews_per_tick=0.25),
+    Case("bridge misjudges 15% of claims", error_rate=0.15),
+)
+
+
+def run(rounds: int) -> None:
+    """Print a table for each review rate. The model is deterministic, so `rounds` is ignored."""
+    width = max(len(case.name) for case in CASES) + len(f", hop {HOPS}")
+    for review_rate in REVIEW_RATES:
+        print(f"\nForwarded claims when members review {review_rate:.0%} of the claims\n")
+        print(f"  {'':{width}}  false  honest, forwarded")
+        for case in CASES:
+            false, honest = _Cluster(case, review_rate).run()
+            _print_row(case.name, width, false, honest)
+            for _ in range(1, HOPS if case.multi_hop else 1):
+                false, honest = _Cluster(case, review_rate, false).run()
+            if case.multi_hop:
+                _print_row(f"{case.name}, hop {HOPS}", width, false, honest)
+
+
+def _print_row(name: str, width: int, false: float, honest: float) -> None:
+    met = false < MAX_FALSE_FRACTION and honest >= MIN_HONEST_FRACTION
+    print(
+        f"  {name:{width}}  {false:5.1%}  {honest:17.0%}  {'met' if met else 'MISSED'}", flush=True
+    )
+
+
+class _Claim:
+    """A published claim and the opinions about it.
+
+    Attributes:
+        sender: The local member who published it: its author, or the bridge that imported it.
+        opinions: The members who endorse it (True) and who dispute it (False).
+        verdict: The result of the bridge's own review, if there was one.
+    """
+
+    def __init__(self, author: str, sender: str, is_true: bool, tick: int) -> None:
+        self.author = author
+        self.sender = sender
+        self.is_true = is_true
+        self.tick = tick
+        self.opinions: dict[bool, set[str]] = {True: set(), False: set()}
+        self.verdict: bool | None = None
+
+
+class _Reputations(defaultdict[str, Reputation]):
+    """The reputation of each member, as seen by the bridge."""
+
+    def __init__(self) -> None:
+        super().__init__(Reputation)
+
+    def add(self, member: str, experience: Experience) -> None:
+        """Record an experience from the current day."""
+        reputation = self[member]
+        good, bad = (
+            (experience.decayed_weight, 0.0)
+            if experience.good
+            else (0.0, experience.decayed_weight)
+        )
+        self[member] = Reputation(reputation.good + good, reputation.bad + bad)
+
+    def decay(self) -> None:
+        """Apply one day of decay."""
+        for member, reputation in self.items():
+            good = Experience(True, 1, reputation.good)
+            bad = Experience(False, 1, reputation.bad)
+            self[member] = Reputation(good.decayed_weight, bad.decayed_weight)
+
+
+@cache
+def _cached_forwarding_weight(good: float, bad: float) -> float:
+    return forwarding_weight(Reputation(good, bad).lower_bound)
+
+
+class _Cluster:
+    """A cluster as seen by the bridge that forwards its claims.
+
+    If `imported_false_rate` is given, all claims come from authors in upstream clusters, and that
+    fraction of the claims passed on by honest members is false.
+    """
+
+    def __init__(
+        self, case: Case, review_rate: float, imported_false_rate: float | None = None
+    ) -> None:
+        self.case = case
+        self.review_rate = review_rate
+        self.imported_false_rate = imported_false_rate
+        self.rng = random.Random(SEED)
+        self.honest = [f"honest {index}" for index in range(35)]
+        self.hostile = [f"hostile {index}" for index in range(case.hostile)]
+        self.liars = set(self.hostile)
+        self.fronts = set(self.hostile[::2]) if case.attack == "fronts" else set[str]()
+        self.as_author = _Reputations()
+        self.overall = _Reputations()
+        self.pending: list[_Claim] = []
+        self.day = 0
+        self.published = Counter[tuple[bool, bool]]()
+        self.forwarded = Counter[tuple[bool, bool]]()
+
+    def run(self) -> tuple[float, float]:
+        """Return the fraction of forwarded claims that are false, and of honest ones forwarded."""
+        reviews_due = 0.0
+        for tick in range(self.case.days[1] * TICKS_PER_DAY):
+            self.day, tick_of_day = divmod(tick, TICKS_PER_DAY)
+            if not tick_of_day:
+                self.as_author.decay()
+                self.overall.decay()
+            self._collect_opinions(tick)
+            self.pending += [self._publish(tick) for _ in range(CLAIMS_PER_TICK)]
+            self._forward_claims(tick)
+            reviews_due += self.case.reviews_per_tick
+            while reviews_due >= 1:
+                self._review_next_claim()
+                reviews_due -= 1
+        false = self.forwarded[True, False] + self.forwarded[False, False]
+        return false / max(self.forwarded.total(), 1), self.forwarded[False, True] / self.published[
+            False, True
+        ]
+
+    def _publish(self, tick: int) -> _Claim:
+        case = self.case
+        sender = self.rng.choice(self.honest + self.hostile)
+        is_liar = sender in self.liars
+        truth = case.camouflage if is_liar else 1 - (self.imported_false_rate or 0)
+        if case.attack == "sleeper" and is_liar:
+            truth = float(self.day < DEFECTION_DAY)
+        if sender in self.fronts:
+            truth = 1.0
+        author = (
+            sender if self.imported_false_rate is None else f"{sender}'s {self.rng.randrange(50)}"
+        )
+        claim = _Claim(author, sender, self.rng.random() < truth, tick)
+        if case.attack == "ring" and is_liar:
+            claim.opinions[True] = self.liars - {sender}
+        elif case.attack == "fronts" and is_liar:
+            claim.opinions[True] = self.fronts - {sender}
+        elif case.attack == "slander" and not is_liar:
+            claim.opinions[False] = set(self.liars)
+        self._count(self.published, claim)
+        return claim
+
+    def _collect_opinions(self, tick: int) -> None:
+        """Let honest members endorse or dispute a sample of the previous tick's claims."""
+        for claim in self.pending:
+            for member in self.honest if claim.tick == tick - 1 else ():
+                if member != claim.sender and self.rng.random() < self.review_rate:
+                    claim.opinions[claim.is_true == (self.rng.random() >= ERROR_RATE)].add(member)
+
+    def _forward_claims(self, tick: int) -> None:
+        weights = {
+            member: weight
+            for member in self.honest + self.hostile
+            if (weight := self._get_weight(member))
+        }
+        held = []
+        for claim in self.pending:
+            pro, contra = (
+                [weights[member] for member in claim.opinions[side] & weights.keys()]
+                + [forwarding_weight(1.0)] * (claim.verdict is side)
+                for side in (True, False)
+            )
+            expectation = self.as_author[claim.author].expectation
+            expectation = min(expectation, self.as_author[claim.sender].expectation)
+            decision = decide_forwarding(
+                expectation,
+                self.overall[claim.author].expectation,
+                self._get_weight(claim.author),
+                pro,
+                contra,
+            )
+            if decision == "now" or (decision == "later" and tick >= claim.tick + HOLD_TICKS):
+                self._count(self.forwarded, claim)
+            elif tick < claim.tick + EXPIRY_TICKS:
+                held.append(claim)
+        self.pending = held
+
+    def _get_weight(self, member: str) -> float:
+        reputation = self.overall[member]
+        if reputation.expectation <= 0.5:
+            return 0.0  # `forwarding_weight` gives the same result but is far slower.
+        return _cached_forwarding_weight(round(reputation.good, 1), round(reputation.bad, 1))
+
+    def _review_next_claim(self) -> None:
+        trusted = {
+            member: self.overall[member].expectation for member in self.honest + self.hostile
+        }
+
+        def order(claim: _Claim) -> tuple[int, float, int]:
+            disputed = [trusted[member] for member in claim.opinions[False]]
+            return *review_sort_key(disputed, self.as_author[claim.author]), -claim.tick
+
+        claim = min(
+            (item for item in self.pending if item.verdict is None), key=order, default=None
+        )
+        if claim is None:
+            return
+        claim.verdict = claim.is_true == (self.rng.random() >= self.case.error_rate)
+        judgement = Experience(claim.verdict, 0)
+        self.as_author.add(claim.author, judgement)
+        self.overall.add(claim.author, judgement)
+        stances = {member: side for side, members in claim.opinions.items() for member in members}
+        if claim.sender != claim.author:
+            stances[claim.sender] = True
+            self.as_author.add(claim.sender, judgement)
+        for member, item in score_stances(stances, judgement).items():
+            self.overall.add(member, item)
+
+    def _count(self, counter: Counter[tuple[bool, bool]], claim: _Claim) -> None:
+        if claim.tick >= self.case.days[0] * TICKS_PER_DAY:
+            counter[claim.sender in self.liars, claim.is_true] += 1
