@@ -25,8 +25,8 @@ import pytest
 from tests.crash.campaign import Campaign
 from tests.crash.inside import CONSOLE_PREFIX
 from tests.crash.ledger import Findings, Ledger
-from tests.drives.machine import cut, start
-from tests.drives.mounts import program, run
+from tests.drives.machine import cut_power, start_vm
+from tests.drives.mounts import require_program, run_command
 
 BOOT_TIMEOUT_S = 240
 TRAFFIC_SECONDS = (0.3, 4.0)
@@ -123,7 +123,7 @@ class _PowerCutRig:
         self.ledger.path.touch()
         self.rng = random.Random(campaign.derive_seed(trial))
         for command, package in drive.required_programs:
-            program(command, package)
+            require_program(command, package)
         self.disks = [self._create_disk("store", drive.size_mib, drive.mkfs)]
         if drive.separate_home_disk:
             self.disks.append(self._create_disk("home", 64, _EXT4))
@@ -133,7 +133,7 @@ class _PowerCutRig:
         image = self.base / name
         with image.open("wb") as file:
             file.truncate(mib << 20)
-        run(program(command, package), *args, image)
+        run_command(require_program(command, package), *args, image)
         return image
 
     def run(self, cuts: int) -> None:
@@ -144,19 +144,19 @@ class _PowerCutRig:
 
     def _boot(self, number: str, *, after_cut: bool) -> None:
         if after_cut and self.drive.needs_fsck:
-            fsck = program("fsck.fat", "dosfstools")
+            fsck = require_program("fsck.fat", "dosfstools")
             for _ in range(2):
                 subprocess.run([fsck, "-y", "-w", self.disks[0]], capture_output=True, timeout=60)
         console = _Console(
-            start(
+            start_vm(
                 self.base,
                 self.drive.script,
                 self.disks,
-                PLAY="tests.crash.inside",
+                MODULE="tests.crash.inside",
                 CUT=number,
                 SEED=self.campaign.seed,
                 LEDGER=self.ledger.path,
-                PATIENCE=self.drive.cache_delay_s,
+                CACHE_DELAY=self.drive.cache_delay_s,
                 FRAIL=int(self.drive.needs_fsck),
                 **dict(self.drive.environment),
             )
@@ -223,7 +223,7 @@ class _Console:
                         with suppress(ValueError):  # Two processes wrote at the same time.
                             yield json.loads(text.removeprefix(CONSOLE_PREFIX))
         finally:
-            cut(self._machine)
+            cut_power(self._machine)
             self._machine.communicate()
 
     def _read(self) -> bytes:
@@ -232,5 +232,5 @@ class _Console:
         assert out is not None
         remaining_s = max(0.0, self._deadline_s - time.monotonic())
         if not select.select([out], [], [], remaining_s)[0]:
-            cut(self._machine)
+            cut_power(self._machine)
         return os.read(out.fileno(), 1 << 16)

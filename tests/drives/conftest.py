@@ -1,6 +1,6 @@
-"""What tests of real drives share: mounts that are taken away again, and a word to the reader.
+"""Fixtures for tests on real file systems.
 
-The long ones (cloud drives, the lab machine) are collected only by `make drives`.
+The long tests (sync tools and the virtual machine) are collected only by `make drives`.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ if os.environ.get("DRIVES") != "all":
 
 @pytest.fixture
 def mounts(tmp_path: Path) -> Iterator[Mounts]:
-    """A place for mounts, empty again afterwards."""
-    made = Mounts(tmp_path / "drives")
-    made.base.mkdir()
-    yield made
-    made.close()
+    """Yield a `Mounts` that is cleaned up after the test."""
+    stack = Mounts(tmp_path / "drives")
+    stack.base.mkdir()
+    yield stack
+    stack.close()
 
 
 @pytest.fixture
-def tell(
+def report(
     capsys: pytest.CaptureFixture[str], request: pytest.FixtureRequest
 ) -> Callable[[str], None]:
-    """Say what was seen on this drive, whether the test passes or not."""
+    """Return a function that prints an observation even if the test passes."""
 
-    def say(words: str) -> None:
+    def print_observation(text: str) -> None:
         with capsys.disabled():
-            print(f"\n{request.node.name}: {words}")
+            print(f"\n{request.node.name}: {text}")
 
-    return say
+    return print_observation

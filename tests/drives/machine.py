@@ -1,7 +1,7 @@
-"""The lab machine: user-mode Linux over this machine's own files, read-only, in a few seconds.
+"""A User-Mode Linux virtual machine that boots from the host's files, read-only, in seconds.
 
-It has the clients and servers of the kernel for CIFS and NFS, and vfat, which the kernel of a host
-of containers often lacks. Nothing of it is reachable: its network is its own loopback.
+Its kernel provides CIFS, NFS and vfat, which container hosts often lack. Its only network interface
+is its own loopback. The boot and mount scripts are in `lab/`.
 """
 
 from __future__ import annotations
@@ -17,59 +17,63 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.inside import MARK
-from tests.drives.mounts import needs_root, program
+from tests.drives.guest import RESULT_PREFIX
+from tests.drives.mounts import require_program, require_root
 from tests.support.peer_cli import ROOT
 
-LAB = Path(__file__).parent / "lab"
+SCRIPTS = Path(__file__).parent / "lab"
 MODULES = Path("/usr/lib/uml/modules")
-UP = "THE LAB IS UP"
-MINUTES_MAX = 40  # against what hangs: on CIFS most of the time is waiting for the server
+BOOT_MESSAGE = "VM BOOTED"
+TIMEOUT_MINUTES = 40  # Catches hangs only; CIFS runs mostly wait for the server.
 
 
-def live_on(base: Path, drive: str, *, disk: Path | None = None, **values: object) -> str:
-    """Boot it, let five peers live on a drive; what was told and seen there, in words.
+def run_in_vm(base: Path, drive: str, *, disk: Path | None = None, **variables: object) -> str:
+    """Boot the machine, run the guest program on a drive and return its summary and problems.
 
-    `values` reach the drive's script as variables; they have no spaces.
+    Args:
+        base: A directory for the machine's temporary files.
+        drive: The name of the mount script in `lab/`.
+        disk: A disk image to attach.
+        **variables: Environment variables for the script; they must not contain spaces.
     """
-    process = start(base, drive, [disk] if disk else [], **values)
-    late = ""
+    process = start_vm(base, drive, [disk] if disk else [], **variables)
+    timeout_note = ""
     try:
-        out, _ = process.communicate(timeout=60 * MINUTES_MAX)
+        raw_output, _ = process.communicate(timeout=60 * TIMEOUT_MINUTES)
     except subprocess.TimeoutExpired:
-        cut(process)
-        out, _ = process.communicate()
-        late = f"\nit was ended after {MINUTES_MAX} minutes"
+        cut_power(process)
+        raw_output, _ = process.communicate()
+        timeout_note = f"\ntimed out after {TIMEOUT_MINUTES} minutes"
     finally:
-        cut(process)
-    said = out.decode(errors="replace").replace("\r", "") + late
-    if UP not in said:
-        pytest.skip(f"user-mode Linux does not start here: {said[-300:].strip()}")
-    if "NOT MOUNTED" in said:
-        pytest.skip(f"the lab machine cannot mount {drive}: {' / '.join(said.splitlines()[-6:])}")
-    lines = [line for line in said.splitlines() if line.startswith(MARK)]
-    assert len(lines) == 1, said
-    seen = json.loads(lines[0].removeprefix(MARK))
-    return "\n  ! ".join([seen["told"], *seen["problems"]])
+        cut_power(process)
+    output = raw_output.decode(errors="replace").replace("\r", "") + timeout_note
+    if BOOT_MESSAGE not in output:
+        pytest.skip(f"User-Mode Linux failed to start: {output[-300:].strip()}")
+    if "NOT MOUNTED" in output:
+        pytest.skip(f"the VM cannot mount {drive}: {' / '.join(output.splitlines()[-6:])}")
+    lines = [line for line in output.splitlines() if line.startswith(RESULT_PREFIX)]
+    assert len(lines) == 1, output
+    result = json.loads(lines[0].removeprefix(RESULT_PREFIX))
+    return "\n  ! ".join([result["summary"], *result["problems"]])
 
 
-def start(
-    base: Path, drive: str, disks: Sequence[Path], **values: object
+def start_vm(
+    base: Path, drive: str, disks: Sequence[Path], **extra_variables: object
 ) -> subprocess.Popen[bytes]:
-    """Boot it; what it says comes out of `stdout`. Skips where there is no such machine."""
-    needs_root()
-    machine = program("linux.uml", "user-mode-linux")
+    """Boot the machine with its console on `stdout`, or skip the test if that is impossible."""
+    require_root()
+    kernel = require_program("linux.uml", "user-mode-linux")
     if not MODULES.is_dir():
         pytest.skip(f"needs {MODULES}: apt install user-mode-linux")
-    variables = {"DRIVE": drive, "CHECKOUT": ROOT, "PYTHON": sys.executable, **values}
-    words = [
-        machine,
+    variables = {"DRIVE": drive, "CHECKOUT": ROOT, "PYTHON": sys.executable, **extra_variables}
+    argv = [
+        kernel,
         "mem=1G",
         "root=/dev/root",
         "rootfstype=hostfs",
         "rootflags=/",
         "ro",
-        f"init={LAB / 'start.sh'}",
+        f"init={SCRIPTS / 'start.sh'}",
         "quiet",
         "con=null",
         "con0=null,fd:1",
@@ -81,7 +85,7 @@ def start(
         *(f"{name}={value}" for name, value in variables.items()),
     ]
     return subprocess.Popen(
-        [str(word) for word in words],
+        [str(argument) for argument in argv],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -90,7 +94,7 @@ def start(
     )
 
 
-def cut(process: subprocess.Popen[bytes]) -> None:
-    """Cut its power, with all its helpers; nothing where it is off."""
+def cut_power(process: subprocess.Popen[bytes]) -> None:
+    """Kill the machine and its helper processes, if they are still running."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)

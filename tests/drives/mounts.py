@@ -1,7 +1,6 @@
-"""Mounting and starting things for a test, and taking all of it away again.
+"""Helpers that mount file systems and start processes for a test, and clean them up.
 
-`Mounts` is a stack: what was mounted or started last ends first, also when the test fails. What is
-not there (a package, the rights of root, a feature of the kernel) skips the test with a word.
+A missing prerequisite (a package, root privileges or a kernel feature) skips the test.
 """
 
 from __future__ import annotations
@@ -18,136 +17,141 @@ from pathlib import Path
 import pytest
 
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"
-SECONDS_MAX = 30
+TIMEOUT_SECONDS = 30
 
 
-def program(name: str, package: str) -> str:
-    """The path of a program; skips the test where it is not installed."""
-    found = shutil.which(name, path=f"{os.environ.get('PATH', '')}:{SBIN}")
-    if found is None:
+def require_program(name: str, package: str) -> str:
+    """Return the path of a program, or skip the test if it is not installed."""
+    path = shutil.which(name, path=f"{os.environ.get('PATH', '')}:{SBIN}")
+    if path is None:
         pytest.skip(f"needs {name}: apt install {package}")
-    return found
+    return path
 
 
-def needs_root() -> None:
-    """Skips the test where nothing can be mounted."""
+def require_root() -> None:
+    """Skip the test unless it runs as root."""
     if not hasattr(os, "geteuid") or os.geteuid() != 0:
         pytest.skip("needs root: it mounts file systems")
 
 
-def needs_fuse() -> None:
-    """Skips the test where the kernel has no FUSE, or we may not use it."""
-    needs_root()
+def require_fuse() -> None:
+    """Skip the test unless FUSE is available."""
+    require_root()
     try:
         os.close(os.open("/dev/fuse", os.O_RDWR))
     except OSError as error:
         pytest.skip(f"needs FUSE: /dev/fuse: {error.strerror}")
 
 
-def run(*words: object) -> subprocess.CompletedProcess[str]:
-    """A command that should work; what it said is in the error where it does not."""
-    done = subprocess.run(
-        [str(word) for word in words], capture_output=True, text=True, timeout=SECONDS_MAX
+def run_command(*argv: object) -> subprocess.CompletedProcess[str]:
+    """Run a command and assert that it succeeds."""
+    result = subprocess.run(
+        [str(argument) for argument in argv],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
     )
-    assert done.returncode == 0, (words, done.stdout, done.stderr)
-    return done
+    assert result.returncode == 0, (argv, result.stdout, result.stderr)
+    return result
 
 
-def wait_for(what: str, ready: Callable[[], object], seconds: float = SECONDS_MAX) -> None:
-    """Look again and again until it is so."""
-    until = time.monotonic() + seconds
+def wait_for(
+    description: str, ready: Callable[[], object], seconds: float = TIMEOUT_SECONDS
+) -> None:
+    """Poll until `ready` returns a true value, or fail after `seconds`."""
+    deadline = time.monotonic() + seconds
     while not ready():
-        assert time.monotonic() < until, f"waited in vain for {what}"
+        assert time.monotonic() < deadline, f"timed out waiting for {description}"
         time.sleep(0.05)
 
 
-def is_mount(at: Path) -> bool:
-    """Whether something is mounted there: also a folder of the same drive, or what has died."""
+def is_mount(mount_point: Path) -> bool:
+    """Return whether a path is a mount point, including bind mounts and dead FUSE mounts."""
     lines = Path("/proc/self/mounts").read_text(errors="surrogateescape").splitlines()
-    return str(at).replace(" ", "\\040") in [line.split(" ")[1] for line in lines]
+    return str(mount_point).replace(" ", "\\040") in [line.split(" ")[1] for line in lines]
 
 
-def free_port() -> int:
-    """A port of 127.0.0.1 that nobody listens on."""
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        number: int = one.getsockname()[1]
-        return number
+def find_free_port() -> int:
+    """Return an unused TCP port on 127.0.0.1."""
+    with socket.socket() as sock:
+        sock.bind(("127.0.0.1", 0))
+        port: int = sock.getsockname()[1]
+        return port
 
 
-def listens(port: int) -> bool:
-    """Whether somebody listens on a port of this machine."""
-    with socket.socket() as one:
-        one.settimeout(1)
-        return one.connect_ex(("127.0.0.1", port)) == 0
+def is_listening(port: int) -> bool:
+    """Return whether a TCP port on 127.0.0.1 accepts connections."""
+    with socket.socket() as sock:
+        sock.settimeout(1)
+        return sock.connect_ex(("127.0.0.1", port)) == 0
 
 
 class Mounts:
-    """What a test mounted and started below `base`."""
+    """The mounts and processes of a test, which are cleaned up in reverse order."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
         self._undo = ExitStack()
 
-    def folder(self, name: str) -> Path:
-        """A new folder."""
-        made = self.base / name
-        made.mkdir(parents=True)
-        return made
+    def make_folder(self, name: str) -> Path:
+        """Create a directory under `base`."""
+        folder = self.base / name
+        folder.mkdir(parents=True)
+        return folder
 
-    def mount(self, at: Path, *words: object) -> Path:
-        """`mount WORDS… AT`; skips where this kernel or this container does not let us."""
-        done = subprocess.run(
-            ["mount", *map(str, words), str(at)], capture_output=True, text=True, timeout=60
+    def mount(self, mount_point: Path, *argv: object) -> Path:
+        """Run `mount ARGV… MOUNT_POINT`, or skip the test if mounting is not permitted."""
+        result = subprocess.run(
+            ["mount", *map(str, argv), str(mount_point)], capture_output=True, text=True, timeout=60
         )
-        if done.returncode != 0:
-            pytest.skip(f"needs the right to mount: {done.stderr.strip()}")
-        self._undo.callback(self.unmount, at)
-        return at
+        if result.returncode != 0:
+            pytest.skip(f"needs permission to mount: {result.stderr.strip()}")
+        self._undo.callback(self.unmount, mount_point)
+        return mount_point
 
-    def fuse(self, at: Path, *words: object, env: Mapping[str, str] | None = None) -> Path:
-        """A program that stays in the foreground and serves a mount at `at`."""
-        process = self.start(*words, env=env)
-        self._undo.callback(self.unmount, at)
+    def mount_fuse(
+        self, mount_point: Path, *argv: object, env: Mapping[str, str] | None = None
+    ) -> Path:
+        """Start a FUSE program in the foreground and wait until its mount appears."""
+        process = self.start(*argv, env=env)
+        self._undo.callback(self.unmount, mount_point)
 
         def mounted() -> bool:
             if process.poll() is not None:
-                pytest.skip(f"{words[0]} cannot mount here: {self.log(process)}")
-            return is_mount(at)
+                pytest.skip(f"{argv[0]} failed to mount: {self.read_log_tail(process)}")
+            return is_mount(mount_point)
 
-        wait_for(f"the mount of {words[0]}", mounted)
-        return at
+        wait_for(f"the mount of {argv[0]}", mounted)
+        return mount_point
 
-    def bind(self, source: Path, at: Path) -> Path:
-        """Show a folder at another place, too."""
-        return self.mount(at, "--bind", source)
+    def bind(self, source: Path, mount_point: Path) -> Path:
+        """Bind-mount a directory."""
+        return self.mount(mount_point, "--bind", source)
 
-    def block_device(self, image: Path) -> str:
-        """A loop device over a file; skips where there is none to be had."""
-        done = subprocess.run(
-            [program("losetup", "mount"), "--find", "--show", str(image)],
+    def attach_loop_device(self, image: Path) -> str:
+        """Attach an image to a loop device and return its path, or skip the test."""
+        result = subprocess.run(
+            [require_program("losetup", "mount"), "--find", "--show", str(image)],
             capture_output=True,
             text=True,
         )
-        if done.returncode != 0:
-            pytest.skip(f"needs a loop device: {done.stderr.strip()}")
-        device = done.stdout.strip()
-        self._undo.callback(run, "losetup", "--detach", device)
+        if result.returncode != 0:
+            pytest.skip(f"needs a loop device: {result.stderr.strip()}")
+        device = result.stdout.strip()
+        self._undo.callback(run_command, "losetup", "--detach", device)
         return device
 
-    def unmount(self, at: Path) -> None:
-        """Take a mount away, however busy it is; nothing where there is none."""
-        while is_mount(at):
-            if subprocess.run(["umount", str(at)], capture_output=True).returncode:
-                subprocess.run(["umount", "-l", str(at)], capture_output=True, check=True)
+    def unmount(self, mount_point: Path) -> None:
+        """Unmount everything at a path, lazily if it is busy."""
+        while is_mount(mount_point):
+            if subprocess.run(["umount", str(mount_point)], capture_output=True).returncode:
+                subprocess.run(["umount", "-l", str(mount_point)], capture_output=True, check=True)
 
-    def start(
-        self, *words: object, env: Mapping[str, str] | None = None
-    ) -> subprocess.Popen[bytes]:
-        """A process that ends with the test."""
-        with open(self.base / f"{Path(str(words[0])).name}.log", "ab") as log:
+    def start(self, *argv: object, env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
+        """Start a process that is terminated when the test ends."""
+        with open(self.base / f"{Path(str(argv[0])).name}.log", "ab") as log:
             process = subprocess.Popen(
-                [str(word) for word in words],
+                [str(argument) for argument in argv],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -155,21 +159,21 @@ class Mounts:
                 start_new_session=True,
             )
         process.__dict__["log"] = log.name
-        self._undo.callback(_end, process)
+        self._undo.callback(_terminate, process)
         return process
 
     @staticmethod
-    def log(process: subprocess.Popen[bytes]) -> str:
-        """The last of what a process said."""
+    def read_log_tail(process: subprocess.Popen[bytes]) -> str:
+        """Return the last three lines of a process's output."""
         text = Path(process.__dict__["log"]).read_text(errors="replace")
         return " / ".join(text.strip().splitlines()[-3:])
 
     def close(self) -> None:
-        """Take everything away."""
+        """Unmount everything and stop all processes."""
         self._undo.close()
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _terminate(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     with suppress(subprocess.TimeoutExpired):
         process.wait(10)
@@ -178,7 +182,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     process.wait()
 
 
-def two(mounts: Mounts, names: Sequence[str] = ("A", "B")) -> tuple[Path, Path]:
-    """Two new folders to mount on."""
-    first, second = (mounts.folder(name) for name in names)
+def make_mount_points(mounts: Mounts, names: Sequence[str] = ("A", "B")) -> tuple[Path, Path]:
+    """Create two directories to mount on."""
+    first, second = (mounts.make_folder(name) for name in names)
     return first, second

@@ -1,8 +1,8 @@
-"""Five peers as whole processes, some on each of the mounts of one store, and what must hold.
+"""Five peers that run as real processes on several mounts of one store.
 
-`Village(base, mounts)` founds a network on the first mount and lets peers join in turn on all of
-them. `talk` and `tick` are rounds in which everybody acts at once; `settle` ticks until no outbox
-holds anything; `check` holds them to the promises.
+`ProcessCluster` creates a network and spreads its peers over the mounts. In `exchange_messages` and
+`tick`, all peers act concurrently. `settle` ticks until everything is delivered, and
+`assert_consistent` checks the delivery guarantees.
 """
 
 from __future__ import annotations
@@ -35,29 +35,35 @@ from peer.tick.phases import run_tick
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note
 from soma_protocol.page import ALL
-from tests.drives import trips
+from tests.drives import request_counts
 from tests.support import homes
 from tests.support.fork_server import start_server
 from tests.support.network import FIVE_PEERS
 from tests.support.peer_cli import CliResult, PeerCli
 
 SHARE_FAILED = 5
-trips_more_max = 10  # or an eighth: caches run out when they do
-messages_more = 60
-FINE = (0,)
-ROUGH = (0, SHARE_FAILED)  # while the drive is not well
-at_once_max = 20
+REQUEST_TOLERANCE = 10  # Or an eighth of the count if larger, since caches expire unpredictably.
+EXTRA_MESSAGES = 60
+SUCCESS = (0,)
+SUCCESS_OR_SHARE_FAILED = (0, SHARE_FAILED)  # Allowed while the drive is faulty.
+MAX_CONCURRENT_COMMANDS = 20
 
 T = TypeVar("T")
-Command = tuple[str, ...]  # who, what, and its arguments
-Running = tuple[Command, Future[CliResult]]
+Command = tuple[str, ...]  # The peer, the subcommand and its arguments.
+RunningCommand = tuple[Command, Future[CliResult]]
 
 
-class Village:
-    """`patience`: how many seconds a mount may show old things; rounds wait a share of it.
+class ProcessCluster:
+    """A network of five peers, with a record of the messages that each one should receive.
 
-    `signing`: where the steward sees the store, by default on the first mount. `codes`: how ticks
-    may end here, even on a good day. `warm`: see `Typist`.
+    Args:
+        base: A directory for the home.
+        mounts: The mount points of the store.
+        steward_mount: The steward's path to the store; the first mount by default.
+        cache_delay_s: How long a mount may serve stale data. Rounds wait a fraction of this.
+        exit_codes: The exit codes allowed for ticks when no fault is injected.
+        max_settle_rounds: The maximum number of rounds in `settle`.
+        warm: Whether to run commands through the fork server; see `PeerCli`.
     """
 
     def __init__(
@@ -65,326 +71,369 @@ class Village:
         base: Path,
         mounts: Sequence[Path],
         *,
-        signing: Path | None = None,
-        patience: float = 0,
-        codes: Collection[int] = FINE,
-        settle_max: int = 12,
+        steward_mount: Path | None = None,
+        cache_delay_s: float = 0,
+        exit_codes: Collection[int] = SUCCESS,
+        max_settle_rounds: int = 12,
         warm: bool = True,
     ) -> None:
-        self.typist = PeerCli(base, warm=warm)
+        self.cli = PeerCli(base, warm=warm)
         if warm:
             start_server()
-        self._pool = ThreadPoolExecutor(at_once_max)  # one waits for each process
-        self.at = {name: mounts[i % len(mounts)] for i, name in enumerate(FIVE_PEERS)}
-        self.patience = patience
-        self.codes = codes
-        self.settle_max = settle_max
-        self.words: list[tuple[str, Collection[str], str]] = []  # (author, readers, text)
+        # One thread waits for each process.
+        self._pool = ThreadPoolExecutor(MAX_CONCURRENT_COMMANDS)
+        self.mount_by_peer = {name: mounts[i % len(mounts)] for i, name in enumerate(FIVE_PEERS)}
+        self.cache_delay_s = cache_delay_s
+        self.exit_codes = exit_codes
+        self.max_settle_rounds = max_settle_rounds
+        self.sent: list[tuple[str, Collection[str], str]] = []  # (author, recipients, text)
         self.processed = 0
-        self.failed = 0
+        self.failed_ticks = 0
         self.problems: list[str] = []
-        self._found(signing or mounts[0])
+        self._create_network(steward_mount or mounts[0])
 
-    def _found(self, seen: Path) -> None:
-        home = str(self.typist.home)
+    def _create_network(self, steward_mount: Path) -> None:
+        home = str(self.cli.home)
         clock = SystemClock()
         entropy = SystemEntropy()
-        create_network(home, str(seen), "lab", "kay", None, clock, entropy)
+        create_network(home, str(steward_mount), "lab", "kay", None, clock, entropy)
         folder, identity = select_identity(home, "stewards", None, None)
         signing = SigningSession(
             home=home,
             identity=identity,
             archive=FolderArchive(folder),
-            share=open_share(str(seen), "kay"),
+            share=open_share(str(steward_mount), "kay"),
             clock=clock,
             entropy=entropy,
             unlock=lambda: keys.load_key(folder),
         )
-        for name, mount in self.at.items():
-            self._soon(partial(join_network, home, str(mount), name, None, clock, entropy))
-        for name in self.at:
-            self._soon(partial(admit_peer, signing, name, None, reuse=False, confirm=_refuse))
-        self._soon(self.tick)
+        for name, mount in self.mount_by_peer.items():
+            self._retry(partial(join_network, home, str(mount), name, None, clock, entropy))
+        for name in self.mount_by_peer:
+            self._retry(partial(admit_peer, signing, name, None, reuse=False, confirm=_refuse))
+        self._retry(self.tick)
 
-    def _soon(self, action: Callable[[], T]) -> T:
-        """What one mount wrote the other may see later."""
-        until = time.monotonic() + 3 * self.patience
+    def _retry(self, action: Callable[[], T]) -> T:
+        """Retry an action for a while, since one mount may see another's writes late."""
+        deadline = time.monotonic() + 3 * self.cache_delay_s
         while True:
             try:
                 return action()
             except (SomaError, AssertionError):
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     raise
             time.sleep(1)
 
-    # ------------------------------------------------------------------------------ processes
-
-    def begin(self, commands: Sequence[Command]) -> list[Running]:
-        """Start the processes of some peers."""
+    def start_commands(self, commands: Sequence[Command]) -> list[RunningCommand]:
+        """Start the commands concurrently."""
         return [
-            ((name, what, *more), self._pool.submit(self.typist.run, (what, "--as", name, *more)))
-            for name, what, *more in commands
+            (
+                (name, subcommand, *args),
+                self._pool.submit(self.cli.run, (subcommand, "--as", name, *args)),
+            )
+            for name, subcommand, *args in commands
         ]
 
-    def finish(self, running: Sequence[Running], codes: Collection[int] = ()) -> list[CliResult]:
-        """What they came back with: ticks may end with these codes, and all else with 0."""
-        codes = codes or self.codes
-        said = [process.result() for _, process in running]
-        for (command, _), one in zip(running, said, strict=True):
-            assert "Traceback" not in one.stderr, (command, one.stderr)
-            assert one.exit_code in (codes if command[1] == "tick" else FINE), (command, one)
-            if one.exit_code:
-                self.failed += 1
-                self.problems.append(one.stderr)
+    def finish_commands(
+        self, running: Sequence[RunningCommand], exit_codes: Collection[int] = ()
+    ) -> list[CliResult]:
+        """Wait for the commands. Ticks must exit with one of `exit_codes`, others with 0."""
+        exit_codes = exit_codes or self.exit_codes
+        results = [process.result() for _, process in running]
+        for (command, _), result in zip(running, results, strict=True):
+            assert "Traceback" not in result.stderr, (command, result.stderr)
+            assert result.exit_code in (exit_codes if command[1] == "tick" else SUCCESS), (
+                command,
+                result,
+            )
+            if result.exit_code:
+                self.failed_ticks += 1
+                self.problems.append(result.stderr)
             elif command[1] == "tick":
-                self.processed += one.json["processed"]
-                self.problems += one.json["problems"]
-        return said
+                self.processed += result.json["processed"]
+                self.problems += result.json["problems"]
+        return results
 
     def tick(
-        self, codes: Collection[int] = (), names: Collection[str] = FIVE_PEERS
+        self, exit_codes: Collection[int] = (), names: Collection[str] = FIVE_PEERS
     ) -> list[CliResult]:
-        """A round of ticks, all at once."""
-        return self.finish(self.begin(ticks(names)), codes)
+        """Run one tick of each named peer concurrently."""
+        return self.finish_commands(self.start_commands(make_tick_commands(names)), exit_codes)
 
-    def talk(self, what: str, codes: Collection[int] = ()) -> None:
-        """Everybody writes to everybody, two publish something and all tick, all at once."""
+    def exchange_messages(self, label: str, exit_codes: Collection[int] = ()) -> None:
+        """Concurrently let every peer message all others and tick, and two share an insight."""
         commands: list[Command] = []
         for name in FIVE_PEERS:
             others = [other for other in FIVE_PEERS if other != name]
-            self.words.append((name, others, f"{what} from {name}"))
-            commands.append((name, "send", ",".join(others), f"{what} from {name}"))
+            self.sent.append((name, others, f"{label} from {name}"))
+            commands.append((name, "send", ",".join(others), f"{label} from {name}"))
             if name in (FIVE_PEERS[0], FIVE_PEERS[-1]):
-                self.words.append((name, others, f"{what}, known to {name}"))
-                commands.append((name, "share", f"{what}, known to {name}", "--topic", "drives"))
-        self.finish(self.begin([*commands, *ticks()]), codes)
+                self.sent.append((name, others, f"{label}, known to {name}"))
+                commands.append((name, "share", f"{label}, known to {name}", "--topic", "drives"))
+        self.finish_commands(self.start_commands([*commands, *make_tick_commands()]), exit_codes)
 
-    def settle(self, codes: Collection[int] = ()) -> int:
-        """Rounds until no outbox holds anything and all was processed; how many it took."""
-        for number in range(1, self.settle_max + 1):
-            time.sleep(self.patience / 4)
-            self.tick(codes)
-            if not self.waiting() and self.missing() == []:
+    def settle(self, exit_codes: Collection[int] = ()) -> int:
+        """Tick until all messages are processed and acknowledged; return the number of rounds."""
+        for number in range(1, self.max_settle_rounds + 1):
+            time.sleep(self.cache_delay_s / 4)
+            self.tick(exit_codes)
+            if not self.list_unacknowledged() and self.list_missing() == []:
                 return number
-        return self.settle_max
+        return self.max_settle_rounds
 
-    # ------------------------------------------------------------------------------ looking
-
-    def peer(self, name: str) -> Context:
-        """The peer as a process opens it, over a drive that counts its calls."""
-        peer = open_peer(*select_identity(str(self.typist.home), "peers", name, None))
+    def open_peer(self, name: str) -> Context:
+        """Open a peer with a wrapper that records its calls to the shared folder."""
+        peer = open_peer(*select_identity(str(self.cli.home), "peers", name, None))
         peer.share = FaultyShare(peer.share, [])
         return peer
 
-    def look(self, name: str, at: Callable[[Context], T]) -> T:
-        """Something of a peer's home."""
-        peer = self.peer(name)
+    def inspect_peer(self, name: str, query: Callable[[Context], T]) -> T:
+        """Open a peer, return the result of `query` on it and close it."""
+        peer = self.open_peer(name)
         try:
-            return at(peer)
+            return query(peer)
         finally:
             peer.home.close()
 
-    def expected(self, name: str) -> list[str]:
-        """What a peer must have processed, once each."""
-        return sorted(f"{author}: {text}" for author, to, text in self.words if name in to)
+    def list_expected(self, name: str) -> list[str]:
+        """Return the messages that a peer must have processed exactly once."""
+        return sorted(
+            f"{author}: {text}" for author, recipients, text in self.sent if name in recipients
+        )
 
-    def missing(self) -> list[str]:
-        """What was promised and not yet processed."""
-        found = []
+    def list_missing(self) -> list[str]:
+        """Return the messages that were sent but not processed yet."""
+        missing = []
         for name in FIVE_PEERS:
-            got = self.look(name, homes.list_processed_texts)
-            found += [f"{name} lacks {word}" for word in self.expected(name) if word not in got]
-        return found
+            processed = self.inspect_peer(name, homes.list_processed_texts)
+            missing += [
+                f"{name} lacks {text}" for text in self.list_expected(name) if text not in processed
+            ]
+        return missing
 
-    def waiting(self) -> list[str]:
-        """Messages that no receipt covers, as author → reader."""
+    def list_unacknowledged(self) -> list[str]:
+        """Return "author → recipient" for each stream with unacknowledged messages."""
         pairs = [(name, to) for name in FIVE_PEERS for to in (*FIVE_PEERS, ALL) if to != name]
-        return [f"{name} → {to}" for name, to in pairs if self.look(name, partial(_is_open, to=to))]
+        return [
+            f"{name} → {to}"
+            for name, to in pairs
+            if self.inspect_peer(name, partial(_has_pending, to=to))
+        ]
 
-    def check(self) -> None:
-        """Nothing lost, nothing doubled, nothing under way, nobody blamed, nothing set aside."""
+    def assert_consistent(self) -> None:
+        """Assert that nothing is lost, duplicated, pending or quarantined, and no notice arose."""
         for name in FIVE_PEERS:
-            assert self.look(name, homes.list_processed_texts) == self.expected(name)
-            assert self.look(name, homes.get_notice_history) == {}
-            assert self.look(name, homes.list_quarantined) == []
-        assert self.waiting() == []
-        assert self.processed <= sum(len(self.expected(name)) for name in FIVE_PEERS)
+            assert self.inspect_peer(name, homes.list_processed_texts) == self.list_expected(name)
+            assert self.inspect_peer(name, homes.get_notice_history) == {}
+            assert self.inspect_peer(name, homes.list_quarantined) == []
+        assert self.list_unacknowledged() == []
+        assert self.processed <= sum(len(self.list_expected(name)) for name in FIVE_PEERS)
 
-    def idle(self) -> str:
-        """What a tick costs that finds nothing new, in words."""
-        spent = []
+    def measure_idle_tick(self) -> str:
+        """Return a summary of the time and the shared-folder calls of an idle tick."""
+        durations_ms = []
         calls = []
         for name in FIVE_PEERS:
-            peer = self.peer(name)
-            began = time.monotonic()
-            report = self._soon(partial(run_tick, peer))
-            spent.append((time.monotonic() - began) * 1000)
+            peer = self.open_peer(name)
+            started = time.monotonic()
+            report = self._retry(partial(run_tick, peer))
+            durations_ms.append((time.monotonic() - started) * 1000)
             assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
             assert isinstance(peer.share, FaultyShare)
             calls.append(len(peer.share.calls))
             peer.home.close()
-        began = time.monotonic()
-        replace(self.typist, warm=False).run(("tick", "--as", FIVE_PEERS[0]))
-        whole = (time.monotonic() - began) * 1000
+        started = time.monotonic()
+        replace(self.cli, warm=False).run(("tick", "--as", FIVE_PEERS[0]))
+        process_ms = (time.monotonic() - started) * 1000
         return (
-            f"idle tick {statistics.median(spent):.0f} ms (at most {max(spent):.0f}),"
-            f" {statistics.median(calls):.0f} calls; as a process {whole:.0f} ms"
+            f"idle tick {statistics.median(durations_ms):.0f} ms (at most {max(durations_ms):.0f}),"
+            f" {statistics.median(calls):.0f} calls; as a process {process_ms:.0f} ms"
         )
 
-    def costs(self) -> str:
-        """Requests that a file server gets for an idle tick and for a message, in words.
+    def check_request_counts(self) -> str:
+        """Check the file server requests of ticks and sends, and return a summary.
 
-        They are the same again after sixty messages more: no call looks at what is over.
+        The counts must not grow after `EXTRA_MESSAGES` more messages, which shows that no operation
+        touches finished messages.
         """
-        first = self._costs("before")
-        for number in range(messages_more):
+        initial = self._sample_request_counts("before")
+        for number in range(EXTRA_MESSAGES):
             self._send(f"one of many, {number}")
-        most = {what: count + max(trips_more_max, count // 8) for what, count in first.items()}
-        again = self._costs("after")
-        # On a busy machine caches run out amid three ticks in a row. That only adds requests, and
-        # only at times; a look at what is over would add them to every try.
+        allowed = {
+            operation: count + max(REQUEST_TOLERANCE, count // 8)
+            for operation, count in initial.items()
+        }
+        latest = self._sample_request_counts("after")
+        # On a busy machine, caches can expire during all three samples. That adds requests only
+        # occasionally, whereas real growth would show in every retry.
         for number in range(3):
-            if any(again[what] > most[what] for what in again):
-                later = self._costs(f"later {number}")
-                again = {what: min(again[what], later[what]) for what in again}
-        for what, count in again.items():
-            assert count <= most[what], (what, first, again)
-            assert count <= trips.most()[what], (what, first, again)
-        self.check()
-        told = ", ".join(f"{what} {first[what]} ({again[what]})" for what in first)
-        return f"requests to the server at first (after {messages_more} messages more): {told}"
+            if any(latest[operation] > allowed[operation] for operation in latest):
+                later = self._sample_request_counts(f"later {number}")
+                latest = {
+                    operation: min(latest[operation], later[operation]) for operation in latest
+                }
+        for operation, count in latest.items():
+            assert count <= allowed[operation], (operation, initial, latest)
+            assert count <= request_counts.get_limits()[operation], (operation, initial, latest)
+        self.assert_consistent()
+        summary = ", ".join(
+            f"{operation} {initial[operation]} ({latest[operation]})" for operation in initial
+        )
+        return f"server requests initially (and after {EXTRA_MESSAGES} more messages): {summary}"
 
-    def _costs(self, when: str) -> dict[str, int]:
-        """The fewest of three, for caches run out when they do."""
-        tries = []
+    def _sample_request_counts(self, label: str) -> dict[str, int]:
+        """Return each operation's lowest count in three samples, to discount cache expiry."""
+        samples = []
         for number in range(3):
             self.settle()
-            idle = trips.during(partial(self._once, FIVE_PEERS[0], run_tick))
-            sent = self._send(f"a message {when}, {number}")
+            idle = request_counts.count_during(partial(self._run_as_peer, FIVE_PEERS[0], run_tick))
+            sent = self._send(f"a message {label}, {number}")
             before = self.processed
             received = 0
             while self.processed == before:
-                time.sleep(self.patience / 8)
-                received = trips.during(partial(self._once, FIVE_PEERS[1], run_tick))
-            tries.append({"idle tick": idle, "send": sent, "receiving tick": received})
+                time.sleep(self.cache_delay_s / 8)
+                received = request_counts.count_during(
+                    partial(self._run_as_peer, FIVE_PEERS[1], run_tick)
+                )
+            samples.append({"idle tick": idle, "send": sent, "receiving tick": received})
         self.settle()
-        return {what: min(one[what] for one in tries) for what in tries[0]}
+        return {operation: min(sample[operation] for sample in samples) for operation in samples[0]}
 
     def _send(self, text: str) -> int:
-        """A message of the first to the second; how many requests that was."""
-        author, reader = FIVE_PEERS[:2]
-        self.words.append((author, [reader], text))
+        """Send a message from the first peer to the second and return the number of requests."""
+        author, recipient = FIVE_PEERS[:2]
+        self.sent.append((author, [recipient], text))
         body = Note(text=text)
-        return trips.during(
-            partial(self._once, author, lambda peer: send_items(peer, [reader], [body]))
+        return request_counts.count_during(
+            partial(self._run_as_peer, author, lambda peer: send_items(peer, [recipient], [body]))
         )
 
-    def _once(self, name: str, act: Callable[[Context], object]) -> None:
-        peer = self.peer(name)
+    def _run_as_peer(self, name: str, action: Callable[[Context], object]) -> None:
+        peer = self.open_peer(name)
         try:
-            done = act(peer)
+            result = action(peer)
         finally:
             peer.home.close()
-        self.processed += done.processed if isinstance(done, TickReport) else 0
+        self.processed += result.processed if isinstance(result, TickReport) else 0
 
 
-def ticks(names: Collection[str] = FIVE_PEERS) -> list[Command]:
-    """The commands of a round of ticks."""
+def make_tick_commands(names: Collection[str] = FIVE_PEERS) -> list[Command]:
+    """Return a tick command for each named peer."""
     return [(name, "tick", "--json") for name in names]
 
 
-def _refuse(shown: object) -> bool:
-    """Nobody is asked anything here."""
+def _refuse(prompt: object) -> bool:
+    """Decline any confirmation prompt."""
     return False
 
 
-def _is_open(peer: Context, to: str) -> bool:
-    """Whether messages to a reader are under way, or items wait to be sent or published."""
+def _has_pending(peer: Context, to: str) -> bool:
+    """Return whether a peer has unsent or unacknowledged items for a recipient."""
     if to == ALL:
         return homes.count_waiting(peer, ALL) > 0
     address = peer.full_address(to)
     return homes.count_open_pages(peer, address) + homes.count_waiting(peer, address) > 0
 
 
-def play(village: Village, rounds: int = 2) -> str:
-    """The story that every drive is told: talk, settle, be checked; in words what was seen."""
-    began = time.monotonic()
+def run_delivery_scenario(cluster: ProcessCluster, rounds: int = 2) -> str:
+    """Exchange messages, settle, check consistency and return a summary."""
+    started = time.monotonic()
     for number in range(rounds):
-        village.talk(f"round {number}")
-        time.sleep(village.patience / 4)
-    took = village.settle()
-    village.check()
+        cluster.exchange_messages(f"round {number}")
+        time.sleep(cluster.cache_delay_s / 4)
+    settle_rounds = cluster.settle()
+    cluster.assert_consistent()
     return (
-        f"{len(village.words)} sendings in {rounds} rounds, settled after {took} more,"
-        f" {time.monotonic() - began:.0f} s; {village.failed} ticks gave up; {village.idle()}"
+        f"{len(cluster.sent)} messages in {rounds} rounds, settled after {settle_rounds} more,"
+        f" {time.monotonic() - started:.0f} s; {cluster.failed_ticks} ticks failed;"
+        f" {cluster.measure_idle_tick()}"
     )
 
 
-def _open(mount: Path, path: Path) -> AbstractContextManager[object]:
+def _open_locally(mount: Path, path: Path) -> AbstractContextManager[object]:
     return path.open("rb")
 
 
-def hold(
-    village: Village,
-    open_: Callable[[Path, Path], AbstractContextManager[object]] = _open,
-    by: str = "",
+def run_open_files_scenario(
+    cluster: ProcessCluster,
+    open_file: Callable[[Path, Path], AbstractContextManager[object]] = _open_locally,
+    label: str = "",
 ) -> str:
-    """Somebody has all files open on every mount, as a virus scanner does, while everybody talks.
+    """Exchange messages while all files are held open on every mount, as by a virus scanner.
 
-    On a Windows drive such a file can be neither replaced nor removed, also not by a Linux client.
-    `open_` opens a file that was found below a mount.
+    On a Windows share, even a Linux client can neither replace nor delete such files.
+
+    Args:
+        cluster: The cluster under test.
+        open_file: Opens a file, given its mount point and its path.
+        label: A suffix for the messages and the summary.
     """
-    failed = village.failed
+    failed_before = cluster.failed_ticks
     with ExitStack() as held:
         count = 0
-        for mount in sorted(set(village.at.values())):
+        for mount in sorted(set(cluster.mount_by_peer.values())):
             for path in [path for path in mount.glob("peers/**/*") if path.is_file()]:
-                with suppress(OSError):  # it may be seen late, and gone
-                    held.enter_context(open_(mount, path))
+                with suppress(OSError):  # A cached listing may include deleted files.
+                    held.enter_context(open_file(mount, path))
                     count += 1
         assert count, "nothing could be held open"
         for number in range(2):
-            village.talk(f"while files are held{by}, {number}", ROUGH)
-    took = village.settle(ROUGH)  # the server may still wait for whoever has gone
-    village.check()
-    gave_up = village.failed - failed
-    return f"{count} files held open{by}: {gave_up} ticks gave up, settled {took} after"
+            cluster.exchange_messages(
+                f"while files are held{label}, {number}", SUCCESS_OR_SHARE_FAILED
+            )
+    settle_rounds = cluster.settle(
+        SUCCESS_OR_SHARE_FAILED
+    )  # The server may still hold closed handles.
+    cluster.assert_consistent()
+    failed_ticks = cluster.failed_ticks - failed_before
+    return (
+        f"{count} files held open{label}: {failed_ticks} ticks failed, settled after "
+        f"{settle_rounds} rounds"
+    )
 
 
-def freeze(village: Village, stop: Callable[[], object], go: Callable[[], object]) -> str:
-    """The server stands still: ticks end by themselves and say so, and later nothing is missing."""
+def run_hung_server_scenario(
+    cluster: ProcessCluster, stop: Callable[[], object], resume: Callable[[], object]
+) -> str:
+    """Check that ticks time out while the server is stopped, and that nothing is lost."""
     for name in FIVE_PEERS:
         others = [other for other in FIVE_PEERS if other != name]
-        village.words.append((name, others, f"before the frost, from {name}"))
-    village.finish(
-        village.begin(
+        cluster.sent.append((name, others, f"before the hang, from {name}"))
+    cluster.finish_commands(
+        cluster.start_commands(
             [
-                (name, "send", ",".join(to), text)
-                for name, to, text in village.words[-len(FIVE_PEERS) :]
+                (name, "send", ",".join(recipients), text)
+                for name, recipients, text in cluster.sent[-len(FIVE_PEERS) :]
             ]
         )
     )
     stop()
-    village.words.append((FIVE_PEERS[0], FIVE_PEERS[1:2], "into the frost"))
+    cluster.sent.append((FIVE_PEERS[0], FIVE_PEERS[1:2], "during the hang"))
     try:
-        running = village.begin(
-            [(FIVE_PEERS[0], "send", FIVE_PEERS[1], "into the frost"), *ticks()]
+        running = cluster.start_commands(
+            [(FIVE_PEERS[0], "send", FIVE_PEERS[1], "during the hang"), *make_tick_commands()]
         )
-        until = time.monotonic() + MAX_STALL_MS / 1000 + 15
-        while time.monotonic() < until and not all(one.done() for _, one in running):
+        deadline = time.monotonic() + MAX_STALL_MS / 1000 + 15
+        while time.monotonic() < deadline and not all(item.done() for _, item in running):
             time.sleep(0.5)
     finally:
-        go()  # before that no signal ends whoever waits for a drive in user space
-    _, *said = village.finish(running, ROUGH)  # who writes does not wait: it is kept
-    gave_up = [
-        one for one in said if one.exit_code == SHARE_FAILED and "has not answered" in one.stderr
+        resume()  # A process blocked on a FUSE mount cannot exit until the server resumes.
+    _, *results = cluster.finish_commands(
+        running, SUCCESS_OR_SHARE_FAILED
+    )  # The first result is from `send`, which queues the message and returns.
+    timed_out = [
+        item
+        for item in results
+        if item.exit_code == SHARE_FAILED and "has not responded" in item.stderr
     ]
-    assert gave_up, said
-    took = village.settle()
-    village.check()
-    return f"{len(gave_up)} of {len(said)} ticks gave up on a frozen server, settled {took} after"
+    assert timed_out, results
+    settle_rounds = cluster.settle()
+    cluster.assert_consistent()
+    return (
+        f"{len(timed_out)} of {len(results)} ticks timed out, settled after {settle_rounds} rounds"
+    )
 
 
-def as_json(village: Village, told: str) -> str:
-    """One line for whoever started this elsewhere."""
-    return json.dumps({"told": told, "problems": sorted(set(village.problems))[:20]})
+def encode_result(cluster: ProcessCluster, summary: str) -> str:
+    """Encode the summary and problems as one line of JSON for the host."""
+    return json.dumps({"summary": summary, "problems": sorted(set(cluster.problems))[:20]})

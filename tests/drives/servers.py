@@ -1,4 +1,4 @@
-"""Servers of our own for a test: configuration, keys and ports in its folder, on 127.0.0.1 only."""
+"""A private SSH server for tests, listening on 127.0.0.1 only, and sshfs mounts of it."""
 
 from __future__ import annotations
 
@@ -7,13 +7,21 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.drives.mounts import Mounts, free_port, listens, needs_root, program, run, wait_for
+from tests.drives.mounts import (
+    Mounts,
+    find_free_port,
+    is_listening,
+    require_program,
+    require_root,
+    run_command,
+    wait_for,
+)
 
-SSHD = """
+SSHD_CONFIG = """
 ListenAddress 127.0.0.1
 Port {port}
 HostKey {folder}/host
-AuthorizedKeysFile {folder}/mine.pub
+AuthorizedKeysFile {folder}/client.pub
 PidFile {folder}/pid
 UsePAM no
 StrictModes no
@@ -24,60 +32,62 @@ Subsystem sftp internal-sftp
 
 
 @dataclass(frozen=True)
-class Ssh:
-    """An SSH server that lets us in with one key."""
+class SshServer:
+    """A running SSH server and the client key that it accepts."""
 
     pid: int
     port: int
     key: Path
     known_hosts: Path
 
-    def signal(self, number: int) -> None:
-        """Let the server and whoever serves a connection for it hear a signal."""
-        for pid in [self.pid, *_descendants(self.pid)]:
-            os.kill(pid, number)
+    def send_signal(self, signal_number: int) -> None:
+        """Send a signal to the server and its connection processes."""
+        for pid in [self.pid, *_list_descendants(self.pid)]:
+            os.kill(pid, signal_number)
 
 
-def _descendants(pid: int) -> list[int]:
-    done = subprocess.run(["ps", "-eo", "pid=,ppid="], capture_output=True, text=True, check=True)
-    rows = [line.split() for line in done.stdout.splitlines()]
+def _list_descendants(pid: int) -> list[int]:
+    result = subprocess.run(["ps", "-eo", "pid=,ppid="], capture_output=True, text=True, check=True)
+    rows = [line.split() for line in result.stdout.splitlines()]
     parents = {int(child): int(parent) for child, parent in rows}
-    found: list[int] = []
-    left = [pid]
-    while left:
-        children = [child for child, parent in parents.items() if parent in left]
-        found = found + children
-        left = children
-    return found
+    descendants: list[int] = []
+    generation = [pid]
+    while generation:
+        children = [child for child, parent in parents.items() if parent in generation]
+        descendants = descendants + children
+        generation = children
+    return descendants
 
 
-def sshd(mounts: Mounts) -> Ssh:
-    """Start one; it serves every file of this machine, to whoever holds the key."""
-    needs_root()
-    server = program("sshd", "openssh-server")
-    keygen = program("ssh-keygen", "openssh-client")
-    folder = mounts.folder("sshd")
-    port = free_port()
-    for name in ("host", "mine"):
-        run(keygen, "-q", "-t", "ed25519", "-N", "", "-f", folder / name)
-    (folder / "config").write_text(SSHD.format(port=port, folder=folder))
+def start_sshd(mounts: Mounts) -> SshServer:
+    """Start an SSH server that gives the holder of a new key access to all files."""
+    require_root()
+    server = require_program("sshd", "openssh-server")
+    keygen = require_program("ssh-keygen", "openssh-client")
+    folder = mounts.make_folder("sshd")
+    port = find_free_port()
+    for name in ("host", "client"):
+        run_command(keygen, "-q", "-t", "ed25519", "-N", "", "-f", folder / name)
+    (folder / "config").write_text(SSHD_CONFIG.format(port=port, folder=folder))
     kind, key = (folder / "host.pub").read_text().split()[:2]
     (folder / "known_hosts").write_text(f"[127.0.0.1]:{port} {kind} {key}\n")
-    os.makedirs("/run/sshd", mode=0o755, exist_ok=True)  # it insists on this empty folder
+    os.makedirs("/run/sshd", mode=0o755, exist_ok=True)  # sshd requires this directory.
     process = mounts.start(server, "-D", "-e", "-f", folder / "config")
-    wait_for("sshd", lambda: listens(port) or process.poll() is not None)
-    assert process.poll() is None, mounts.log(process)
-    return Ssh(process.pid, port, folder / "mine", folder / "known_hosts")
+    wait_for("sshd", lambda: is_listening(port) or process.poll() is not None)
+    assert process.poll() is None, mounts.read_log_tail(process)
+    return SshServer(process.pid, port, folder / "client", folder / "known_hosts")
 
 
-def sshfs(mounts: Mounts, server: Ssh, store: Path, at: Path, cache_seconds: int = 20) -> Path:
-    """Mount a folder of this machine through its SSH server; 20 s are what sshfs does unasked."""
-    return mounts.fuse(
-        at,
-        program("sshfs", "sshfs"),
+def mount_sshfs(
+    mounts: Mounts, server: SshServer, store: Path, mount_point: Path, cache_seconds: int = 20
+) -> Path:
+    """Mount a local directory through the SSH server. sshfs caches for 20 s by default."""
+    return mounts.mount_fuse(
+        mount_point,
+        require_program("sshfs", "sshfs"),
         "-f",
         f"root@127.0.0.1:{store}",
-        at,
+        mount_point,
         "-p",
         server.port,
         "-o",

@@ -1,4 +1,4 @@
-"""Two Syncthing instances of our own that keep two folders alike; on 127.0.0.1, known to nobody."""
+"""Two Syncthing instances that synchronize two folders over 127.0.0.1, without discovery."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.drives.mounts import Mounts, free_port, program, run, wait_for
+from tests.drives.mounts import Mounts, find_free_port, require_program, run_command, wait_for
 
-KEY = "only-for-this-test"
+API_KEY = "only-for-this-test"
 CONFIG = """
 <configuration version="36">
   <folder id="net" path="{folder}" type="sendReceive" rescanIntervalS="10" fsWatcherEnabled="true"
@@ -40,7 +40,7 @@ CONFIG = """
 
 @dataclass(frozen=True)
 class Instance:
-    """One of the two: its folder, its own directory, its ports, its device id."""
+    """A Syncthing instance with its folder, configuration directory, ports and device id."""
 
     folder: Path
     home: Path
@@ -48,81 +48,97 @@ class Instance:
     port: int
     device: str
 
-    def ask(self, path: str, method: str = "GET") -> object:
-        """A call of its interface; None while it does not answer."""
+    def call_api(self, path: str, method: str = "GET") -> object:
+        """Call the REST API and return the decoded response, or None if it is unreachable."""
         request = urllib.request.Request(
-            f"http://127.0.0.1:{self.gui}/rest/{path}", method=method, headers={"X-API-Key": KEY}
+            f"http://127.0.0.1:{self.gui}/rest/{path}",
+            method=method,
+            headers={"X-API-Key": API_KEY},
         )
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
-            with opener.open(request, timeout=10) as answer:
-                text = answer.read()
+            with opener.open(request, timeout=10) as response:
+                text = response.read()
         except (urllib.error.URLError, ConnectionError, TimeoutError):
             return None
         return json.loads(text) if text.strip() else {}
 
-    def connected(self) -> bool:
-        """Whether it talks to the other one."""
-        answer = self.ask("system/connections")
-        if not isinstance(answer, dict):
+    def is_connected(self) -> bool:
+        """Return whether this instance is connected to the other one."""
+        response = self.call_api("system/connections")
+        if not isinstance(response, dict):
             return False
-        return any(one["connected"] for one in answer["connections"].values())
+        return any(connection["connected"] for connection in response["connections"].values())
 
 
-def pair(mounts: Mounts) -> tuple[Instance, Instance]:
-    """Two that know each other and are connected."""
-    server = program("syncthing", "syncthing")
-    both = (_generate(mounts, server, "A"), _generate(mounts, server, "B"))
-    for one in both:
+def start_pair(mounts: Mounts) -> tuple[Instance, Instance]:
+    """Start two instances and wait until they are connected."""
+    executable = require_program("syncthing", "syncthing")
+    instances = (
+        _create_instance(mounts, executable, "A"),
+        _create_instance(mounts, executable, "B"),
+    )
+    for instance in instances:
         devices = "".join(
             f'<device id="{other.device}" name="{other.folder.name}" compression="never">'
             f"<address>tcp://127.0.0.1:{other.port}</address></device>"
-            for other in both
+            for other in instances
         )
-        members = "".join(f'<device id="{other.device}"></device>' for other in both)
+        members = "".join(f'<device id="{other.device}"></device>' for other in instances)
         text = CONFIG.format(
-            folder=one.folder, members=members, devices=devices, gui=one.gui, port=one.port, key=KEY
+            folder=instance.folder,
+            members=members,
+            devices=devices,
+            gui=instance.gui,
+            port=instance.port,
+            key=API_KEY,
         )
-        (one.home / "config.xml").write_text(text)
+        (instance.home / "config.xml").write_text(text)
         mounts.start(
-            server,
-            f"--home={one.home}",
+            executable,
+            f"--home={instance.home}",
             "--no-browser",
             "--no-restart",
             "--no-upgrade",
-            env={"HOME": str(one.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
+            env={"HOME": str(instance.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
         )
-    wait_for("two connected instances", lambda: all(one.connected() for one in both), 60)
-    return both
+    wait_for(
+        "two connected instances",
+        lambda: all(instance.is_connected() for instance in instances),
+        60,
+    )
+    return instances
 
 
-def part(both: tuple[Instance, Instance]) -> None:
-    """From now on they do not talk."""
-    for one in both:
-        assert one.ask("system/pause", "POST") is not None
-    wait_for("a partition", lambda: not any(one.connected() for one in both))
+def disconnect(instances: tuple[Instance, Instance]) -> None:
+    """Pause both instances and wait until they are disconnected."""
+    for instance in instances:
+        assert instance.call_api("system/pause", "POST") is not None
+    wait_for("a partition", lambda: not any(instance.is_connected() for instance in instances))
 
 
-def unite(both: tuple[Instance, Instance]) -> None:
-    """They talk again."""
-    for one in both:
-        assert one.ask("system/resume", "POST") is not None
-    wait_for("a connection", lambda: all(one.connected() for one in both), 60)
+def reconnect(instances: tuple[Instance, Instance]) -> None:
+    """Resume both instances and wait until they are connected."""
+    for instance in instances:
+        assert instance.call_api("system/resume", "POST") is not None
+    wait_for("a connection", lambda: all(instance.is_connected() for instance in instances), 60)
 
 
-def conflicts(both: tuple[Instance, Instance]) -> list[str]:
-    """The copies that conflicts left in the folders."""
+def list_conflicts(instances: tuple[Instance, Instance]) -> list[str]:
+    """Return the relative paths of the conflict copies in both folders."""
     return sorted(
-        os.path.relpath(file, one.folder)
-        for one in both
-        for file in one.folder.rglob("*.sync-conflict-*")
+        os.path.relpath(file, instance.folder)
+        for instance in instances
+        for file in instance.folder.rglob("*.sync-conflict-*")
     )
 
 
-def _generate(mounts: Mounts, server: str, name: str) -> Instance:
-    folder = mounts.folder(name)
-    home = mounts.folder(f"{name}-syncthing")
-    run(server, "generate", f"--home={home}", "--no-default-folder", "--skip-port-probing")
-    device = run(server, f"--home={home}", "--device-id").stdout.strip()
+def _create_instance(mounts: Mounts, executable: str, name: str) -> Instance:
+    folder = mounts.make_folder(name)
+    home = mounts.make_folder(f"{name}-syncthing")
+    run_command(
+        executable, "generate", f"--home={home}", "--no-default-folder", "--skip-port-probing"
+    )
+    device = run_command(executable, f"--home={home}", "--device-id").stdout.strip()
     (folder / ".stfolder").mkdir()
-    return Instance(folder, home, free_port(), free_port(), device)
+    return Instance(folder, home, find_free_port(), find_free_port(), device)

@@ -1,6 +1,6 @@
-"""Drives that are late and lie: folders that Syncthing keeps alike, and rclone mounts.
+"""Delivery over eventually consistent storage: Syncthing folders and rclone mounts.
 
-Only `make drives` plays these; they wait a lot.
+These tests are slow and run only in `make drives`.
 """
 
 from __future__ import annotations
@@ -10,63 +10,87 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.mounts import Mounts, needs_fuse, program, two, wait_for
-from tests.drives.process_cluster import ROUGH, Village, play
-from tests.drives.servers import Ssh, sshd
-from tests.drives.syncthing import conflicts, pair, part, unite
+from tests.drives.mounts import Mounts, make_mount_points, require_fuse, require_program, wait_for
+from tests.drives.process_cluster import (
+    SUCCESS_OR_SHARE_FAILED,
+    ProcessCluster,
+    run_delivery_scenario,
+)
+from tests.drives.servers import SshServer, start_sshd
+from tests.drives.syncthing import disconnect, list_conflicts, reconnect, start_pair
 from tests.support.network import FIVE_PEERS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 
 
-def test_syncthing(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
+def test_messages_are_delivered_over_syncthing(
+    mounts: Mounts, tmp_path: Path, report: Report
+) -> None:
     """Files arrive late and in any order."""
-    both = pair(mounts)
-    tell(play(Village(tmp_path, [one.folder for one in both], patience=12)))
+    instances = start_pair(mounts)
+    report(
+        run_delivery_scenario(
+            ProcessCluster(tmp_path, [instance.folder for instance in instances], cache_delay_s=12)
+        )
+    )
 
 
-def test_syncthing_parted_and_in_conflict(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
-    """While they are apart both sides write, and on one side old heartbeats and receipts return."""
-    both = pair(mounts)
-    village = Village(tmp_path, [one.folder for one in both], patience=12)
-    village.talk("together")
-    village.settle()
-    second = both[1].folder
-    old = {path: path.read_bytes() for path in _rewritten(second, village)}
-    village.talk("together again")
-    village.settle()
-    wait_for("new files", lambda: all(p.read_bytes() != old[p] for p in old), 60)
-    part(both)
-    village.talk("apart")
+def test_delivery_recovers_from_syncthing_partition_and_conflicts(
+    mounts: Mounts, tmp_path: Path, report: Report
+) -> None:
+    """Both sides write during the partition, and one restores old heartbeats and receipts."""
+    instances = start_pair(mounts)
+    cluster = ProcessCluster(
+        tmp_path, [instance.folder for instance in instances], cache_delay_s=12
+    )
+    cluster.exchange_messages("together")
+    cluster.settle()
+    second = instances[1].folder
+    old = {path: path.read_bytes() for path in _list_remote_state_files(second, cluster)}
+    cluster.exchange_messages("together again")
+    cluster.settle()
+    wait_for("new files", lambda: all(path.read_bytes() != old[path] for path in old), 60)
+    disconnect(instances)
+    cluster.exchange_messages("apart")
     for path, data in old.items():
         path.write_bytes(data)
-    village.talk("apart for long")
-    unite(both)
-    wait_for("a conflict", lambda: conflicts(both), 60)
-    took = village.settle()
-    village.check()
-    tell(f"settled {took} rounds after; conflict copies: {len(conflicts(both))}; {village.idle()}")
+    cluster.exchange_messages("apart for long")
+    reconnect(instances)
+    wait_for("a conflict", lambda: list_conflicts(instances), 60)
+    settle_rounds = cluster.settle()
+    cluster.assert_consistent()
+    report(
+        f"settled after {settle_rounds} rounds; conflict copies: {len(list_conflicts(instances))}; "
+        f"{cluster.measure_idle_tick()}"
+    )
 
 
-def _rewritten(folder: Path, village: Village) -> list[Path]:
-    """Heartbeats and receipts whose authors live on the other side."""
-    theirs = [folder / "peers" / name for name in FIVE_PEERS if village.at[name] != folder]
-    receipts = [file for one in theirs for file in one.glob("receipts/**/*") if file.is_file()]
-    return [one / "heartbeat.json" for one in theirs] + receipts
+def _list_remote_state_files(folder: Path, cluster: ProcessCluster) -> list[Path]:
+    """Return the heartbeats and receipts in `folder` written by peers on the other side."""
+    remote_folders = [
+        folder / "peers" / name for name in FIVE_PEERS if cluster.mount_by_peer[name] != folder
+    ]
+    receipts = [
+        file
+        for remote_folder in remote_folders
+        for file in remote_folder.glob("receipts/**/*")
+        if file.is_file()
+    ]
+    return [remote_folder / "heartbeat.json" for remote_folder in remote_folders] + receipts
 
 
-def _rclone(mounts: Mounts, server: Ssh, store: Path, at: Path) -> Path:
+def _mount_rclone(mounts: Mounts, server: SshServer, store: Path, mount_point: Path) -> Path:
     remote = (
         f":sftp,host=127.0.0.1,port={server.port},user=root,key_file={server.key},"
         f"known_hosts_file={server.known_hosts},shell_type=none:{store}"
     )
-    return mounts.fuse(
-        at,
-        program("rclone", "rclone"),
+    return mounts.mount_fuse(
+        mount_point,
+        require_program("rclone", "rclone"),
         "mount",
         remote,
-        at,
+        mount_point,
         "--config",
         mounts.base / "none",
         "--vfs-cache-mode",
@@ -78,17 +102,24 @@ def _rclone(mounts: Mounts, server: Ssh, store: Path, at: Path) -> Path:
         "--vfs-write-back",
         "1s",
         "--cache-dir",
-        mounts.base / f"{at.name}-cache",
+        mounts.base / f"{mount_point.name}-cache",
         env={"GOMAXPROCS": "1"},
     )
 
 
-def test_rclone(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
-    """It says that data is safe before it is, and shows what is new some seconds late."""
-    needs_fuse()
-    program("rclone", "rclone")
-    server = sshd(mounts)
-    store = mounts.folder("store")
-    places = [_rclone(mounts, server, store, at) for at in two(mounts)]
-    village = Village(tmp_path, places, patience=6, codes=ROUGH)
-    tell("\n  ! ".join([play(village), *sorted(set(village.problems))]))
+def test_messages_are_delivered_over_rclone_mounts(
+    mounts: Mounts, tmp_path: Path, report: Report
+) -> None:
+    """An rclone mount acknowledges writes before uploading them and shows new files late."""
+    require_fuse()
+    require_program("rclone", "rclone")
+    server = start_sshd(mounts)
+    store = mounts.make_folder("store")
+    mount_points = [
+        _mount_rclone(mounts, server, store, mount_point)
+        for mount_point in make_mount_points(mounts)
+    ]
+    cluster = ProcessCluster(
+        tmp_path, mount_points, cache_delay_s=6, exit_codes=SUCCESS_OR_SHARE_FAILED
+    )
+    report("\n  ! ".join([run_delivery_scenario(cluster), *sorted(set(cluster.problems))]))

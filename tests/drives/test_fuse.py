@@ -1,4 +1,4 @@
-"""Drives in user space: SSH mounts, and exFAT and NTFS in an image file."""
+"""Delivery on FUSE file systems: sshfs, and exFAT and NTFS in an image file."""
 
 from __future__ import annotations
 
@@ -10,58 +10,81 @@ from signal import SIGCONT, SIGSTOP
 
 import pytest
 
-from tests.drives.mounts import Mounts, needs_fuse, program, run, two
-from tests.drives.process_cluster import Village, freeze, play
-from tests.drives.servers import sshd, sshfs
+from tests.drives.mounts import (
+    Mounts,
+    make_mount_points,
+    require_fuse,
+    require_program,
+    run_command,
+)
+from tests.drives.process_cluster import (
+    ProcessCluster,
+    run_delivery_scenario,
+    run_hung_server_scenario,
+)
+from tests.drives.servers import mount_sshfs, start_sshd
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 IMAGE_BYTES = 32 << 20
 
 
-def image(mounts: Mounts) -> Path:
-    """An empty file to make a file system in."""
-    made = mounts.base / "image"
-    with made.open("wb") as file:
-        file.truncate(IMAGE_BYTES)
-    return made
+def create_image(mounts: Mounts) -> Path:
+    """Create an empty disk image."""
+    path = mounts.base / "image"
+    with path.open("wb") as image:
+        image.truncate(IMAGE_BYTES)
+    return path
 
 
-def test_ssh_mounts(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
-    """Two mounts with a cache each: new names are seen late, by 20 s where we have time."""
-    needs_fuse()
-    program("sshfs", "sshfs")
-    server = sshd(mounts)
-    store = mounts.folder("store")
-    late = 20 if os.environ.get("DRIVES") == "all" else 4
-    places = [sshfs(mounts, server, store, at, late) for at in two(mounts)]
-    village = Village(tmp_path, places, signing=store, patience=late)
-    tell(play(village))
-    if os.environ.get("DRIVES") == "all":  # a frozen process is given up after a minute
-        tell(freeze(village, *(partial(server.signal, one) for one in (SIGSTOP, SIGCONT))))
+def test_messages_are_delivered_over_sshfs(mounts: Mounts, tmp_path: Path, report: Report) -> None:
+    """Each mount has its own cache and sees new files late: 20 s in `make drives`, else 4 s."""
+    require_fuse()
+    require_program("sshfs", "sshfs")
+    server = start_sshd(mounts)
+    store = mounts.make_folder("store")
+    cache_seconds = 20 if os.environ.get("DRIVES") == "all" else 4
+    mount_points = [
+        mount_sshfs(mounts, server, store, mount_point, cache_seconds)
+        for mount_point in make_mount_points(mounts)
+    ]
+    cluster = ProcessCluster(
+        tmp_path, mount_points, steward_mount=store, cache_delay_s=cache_seconds
+    )
+    report(run_delivery_scenario(cluster))
+    if os.environ.get("DRIVES") == "all":  # This takes a minute, the timeout for a hung drive.
+        report(
+            run_hung_server_scenario(
+                cluster,
+                *(
+                    partial(server.send_signal, signal_number)
+                    for signal_number in (SIGSTOP, SIGCONT)
+                ),
+            )
+        )
 
 
-def test_exfat(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
-    """No links, no modes, no upper and lower case, dates to the second."""
-    needs_fuse()
-    serve = program("mount.exfat-fuse", "exfat-fuse")
-    make = program("mkfs.exfat", "exfatprogs")
-    file = image(mounts)
-    run(make, file)
-    store = mounts.folder("store")
-    mounts.fuse(store, serve, "-d", mounts.block_device(file), store)
-    places = [mounts.bind(store, at) for at in two(mounts)]
-    tell(play(Village(tmp_path, places)))
+def test_messages_are_delivered_on_exfat(mounts: Mounts, tmp_path: Path, report: Report) -> None:
+    """exFAT has no links or file modes, ignores case and has coarse timestamps."""
+    require_fuse()
+    fuse_program = require_program("mount.exfat-fuse", "exfat-fuse")
+    mkfs = require_program("mkfs.exfat", "exfatprogs")
+    image = create_image(mounts)
+    run_command(mkfs, image)
+    store = mounts.make_folder("store")
+    mounts.mount_fuse(store, fuse_program, "-d", mounts.attach_loop_device(image), store)
+    mount_points = [mounts.bind(store, mount_point) for mount_point in make_mount_points(mounts)]
+    report(run_delivery_scenario(ProcessCluster(tmp_path, mount_points)))
 
 
-def test_ntfs(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
-    """Names as Windows allows them; a file may be missing for a moment while it is replaced."""
-    needs_fuse()
-    serve = program("ntfs-3g", "ntfs-3g")
-    make = program("mkntfs", "ntfs-3g")
-    file = image(mounts)
-    run(make, "-q", "-F", file)
-    store = mounts.folder("store")
-    mounts.fuse(store, serve, "-o", "no_detach,windows_names", file, store)
-    places = [mounts.bind(store, at) for at in two(mounts)]
-    tell(play(Village(tmp_path, places)))
+def test_messages_are_delivered_on_ntfs(mounts: Mounts, tmp_path: Path, report: Report) -> None:
+    """NTFS restricts file names, and a file may briefly disappear while it is replaced."""
+    require_fuse()
+    fuse_program = require_program("ntfs-3g", "ntfs-3g")
+    mkfs = require_program("mkntfs", "ntfs-3g")
+    image = create_image(mounts)
+    run_command(mkfs, "-q", "-F", image)
+    store = mounts.make_folder("store")
+    mounts.mount_fuse(store, fuse_program, "-o", "no_detach,windows_names", image, store)
+    mount_points = [mounts.bind(store, mount_point) for mount_point in make_mount_points(mounts)]
+    report(run_delivery_scenario(ProcessCluster(tmp_path, mount_points)))

@@ -1,4 +1,4 @@
-"""A home whose own disk takes nothing: every command says so in one line, and what to do."""
+"""Commands report a full or read-only home disk in one line that includes the fix."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.mounts import Mounts, needs_root, run
+from tests.drives.mounts import Mounts, require_root, run_command
 from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = pytest.mark.slow
 
-READING = (
+READ_COMMANDS = (
     "inbox --as core",
     "outbox --as core",
     "feed --as core",
@@ -27,7 +27,7 @@ READING = (
     "recall --for-restart --as core",
     "network show --as core",
 )
-WRITING = (
+WRITE_COMMANDS = (
     "send --as core librarian hello",
     "tick --as core",
     "share --as core known",
@@ -41,11 +41,11 @@ WRITING = (
 )
 
 
-def _read_only(home: Path) -> None:
-    run("mount", "-o", "remount,ro", home)
+def _make_read_only(home: Path) -> None:
+    run_command("mount", "-o", "remount,ro", home)
 
 
-def _full(home: Path) -> None:
+def _fill_disk(home: Path) -> None:
     file = os.open(home / "filling", os.O_WRONLY | os.O_CREAT)
     try:
         while os.write(file, b"x" * 4096):
@@ -54,15 +54,15 @@ def _full(home: Path) -> None:
         os.close(file)
 
 
-def _without_names(home: Path) -> None:
+def _exhaust_inodes(home: Path) -> None:
     disk = os.statvfs(home)
-    run("mount", "-o", f"remount,nr_inodes={disk.f_files - disk.f_ffree}", home)
+    run_command("mount", "-o", f"remount,nr_inodes={disk.f_files - disk.f_ffree}", home)
 
 
 @pytest.fixture
 def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
-    """A typist whose home is a small disk of its own."""
-    needs_root()
+    """Return a CLI whose home is on its own small tmpfs."""
+    require_root()
     base = tmp_path / "base"
     base.mkdir()
     peer = make_network(base)
@@ -70,35 +70,35 @@ def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
     peer.home.rename(base / "before")
     peer.home.mkdir()
     mounts.mount(peer.home, "-t", "tmpfs", "-o", "size=4m,mode=700", "drive")
-    for part in (base / "before").iterdir():
-        shutil.move(part, peer.home)
+    for entry in (base / "before").iterdir():
+        shutil.move(entry, peer.home)
     return peer
 
 
 @pytest.mark.parametrize(
-    ("refuse", "mend"),
-    [(_read_only, "mount it"), (_full, "make room"), (_without_names, "make room")],
+    ("break_disk", "fix"),
+    [(_make_read_only, "mount it"), (_fill_disk, "free up"), (_exhaust_inodes, "free up")],
 )
-def test_a_home_whose_disk_takes_nothing_says_what_to_do(
-    peer: PeerCli, refuse: Callable[[Path], None], mend: str
+def test_commands_on_unwritable_home_fail_with_a_fix_and_change_nothing(
+    peer: PeerCli, break_disk: Callable[[Path], None], fix: str
 ) -> None:
-    """SEND-1: nothing is called done, and a sound database is not called damaged."""
+    """No command reports success, and the intact database is not reported as damaged (SEND-1)."""
     before = {path: path.read_bytes() for path in peer.home.rglob("home.db")}
-    refuse(peer.home)
-    for command in (*WRITING, *(READING if refuse != _read_only else ())):
-        said = peer(*command.split(), code=1)
-        assert said.stderr.startswith("peer: "), said.stderr
-        assert said.stderr.count("\n") == 1, said.stderr
-        assert mend in said.stderr, (command, said.stderr)
-        assert "damaged" not in said.stderr
+    break_disk(peer.home)
+    for command in (*WRITE_COMMANDS, *(READ_COMMANDS if break_disk != _make_read_only else ())):
+        result = peer(*command.split(), code=1)
+        assert result.stderr.startswith("peer: "), result.stderr
+        assert result.stderr.count("\n") == 1, result.stderr
+        assert fix in result.stderr, (command, result.stderr)
+        assert "damaged" not in result.stderr
     doctor = peer("doctor", "--as", "core", code=1)
-    assert "nothing can be written" in doctor.stdout
-    assert mend in doctor.stdout
+    assert "is not writable" in doctor.stdout
+    assert fix in doctor.stdout
     halted = peer("halt", "librarian", code=1)
-    assert "stands in the shared folder, and holds" in halted.stderr
-    assert mend in halted.stderr
+    assert "was published and is in effect" in halted.stderr
+    assert fix in halted.stderr
     assert {path: path.read_bytes() for path in peer.home.rglob("home.db")} == before
-    run("mount", "-o", "remount,rw,size=8m,nr_inodes=1000", peer.home)
+    run_command("mount", "-o", "remount,rw,size=8m,nr_inodes=1000", peer.home)
     assert "halted" in peer("tick", "--as", "librarian").stdout
     peer("resume", "librarian")
     peer("send", "--as", "core", "librarian", "hello")
@@ -106,15 +106,15 @@ def test_a_home_whose_disk_takes_nothing_says_what_to_do(
     assert len(peer("inbox", "--as", "librarian", "--json").json) == 1
 
 
-def test_a_home_that_cannot_be_written_is_read_all_the_same(peer: PeerCli) -> None:
-    """So it is in the sandbox of an agent; what a person has to mend is said."""
+def test_read_commands_work_on_a_read_only_home(peer: PeerCli) -> None:
+    """An agent's sandbox sees the home this way."""
     peer("send", "--as", "librarian", "core", "known to all")
     peer("inbox", "--as", "core")
-    _read_only(peer.home)
-    for command in READING:
+    _make_read_only(peer.home)
+    for command in READ_COMMANDS:
         peer(*command.split())
     assert "known to all" in peer("search", "--as", "core", "known").stdout
     assert "paused: its disk is read-only" in peer("status", "--as", "core").stdout
-    shown = peer("inbox", "--as", "core", "--mark-read", code=1)
-    assert "known to all" in shown.stdout
-    assert "mount it" in shown.stderr
+    result = peer("inbox", "--as", "core", "--mark-read", code=1)
+    assert "known to all" in result.stdout
+    assert "mount it" in result.stderr

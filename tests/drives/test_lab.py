@@ -1,6 +1,6 @@
-"""CIFS, NFS and FAT by the kernel itself, two mounts each, inside the lab machine.
+"""Delivery on the kernel's CIFS, NFS and FAT drivers, with two mounts each, in a virtual machine.
 
-Only `make drives` plays these; they take minutes.
+These tests take minutes and run only in `make drives`.
 """
 
 from __future__ import annotations
@@ -10,50 +10,52 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.machine import MINUTES_MAX, live_on
-from tests.drives.mounts import Mounts, program, run
+from tests.drives.machine import TIMEOUT_MINUTES, run_in_vm
+from tests.drives.mounts import Mounts, require_program, run_command
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 * MINUTES_MAX + 60)]
-Tell = Callable[[str], None]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 * TIMEOUT_MINUTES + 60)]
+Report = Callable[[str], None]
 
 
-def disk(mounts: Mounts, *maker: object) -> Path:
-    """An image file with a file system."""
-    made = mounts.base / "disk"
-    with made.open("wb") as file:
+def create_disk(mounts: Mounts, *mkfs_argv: object) -> Path:
+    """Create a disk image and format it with the given command."""
+    image = mounts.base / "disk"
+    with image.open("wb") as file:
         file.truncate(64 << 20)
-    run(*maker, made)
-    return made
+    run_command(*mkfs_argv, image)
+    return image
 
 
-def test_cifs(mounts: Mounts, tell: Tell) -> None:
-    """A replaced file is seen old for half a minute."""
-    program("smbd", "samba")
-    program("smbpasswd", "samba-common-bin")
-    program("mount.cifs", "cifs-utils")
-    tell(live_on(mounts.base, "cifs", PATIENCE=12))
+def test_messages_are_delivered_over_cifs(mounts: Mounts, report: Report) -> None:
+    """A CIFS client may serve the old content of a replaced file for 30 s."""
+    require_program("smbd", "samba")
+    require_program("smbpasswd", "samba-common-bin")
+    require_program("mount.cifs", "cifs-utils")
+    report(run_in_vm(mounts.base, "cifs", CACHE_DELAY=12))
 
 
 @pytest.mark.parametrize("version", ["4.2", "3"])
-def test_nfs(mounts: Mounts, tell: Tell, version: str) -> None:
-    """Names that were looked for too soon are seen half a minute late; handles get stale."""
-    program("exportfs", "nfs-kernel-server")
-    program("mount.nfs", "nfs-common")
-    program("rpcbind", "rpcbind")
-    made = disk(mounts, program("mkfs.ext4", "e2fsprogs"), "-q")
-    tell(live_on(mounts.base, "nfs", disk=made, VERSION=version, PATIENCE=20))
+def test_messages_are_delivered_over_nfs(mounts: Mounts, report: Report, version: str) -> None:
+    """An NFS client caches failed lookups for 30 s, and file handles can become stale."""
+    require_program("exportfs", "nfs-kernel-server")
+    require_program("mount.nfs", "nfs-common")
+    require_program("rpcbind", "rpcbind")
+    image = create_disk(mounts, require_program("mkfs.ext4", "e2fsprogs"), "-q")
+    report(run_in_vm(mounts.base, "nfs", disk=image, VERSION=version, CACHE_DELAY=20))
 
 
-def test_vfat(mounts: Mounts, tell: Tell) -> None:
-    """No links, no modes, dates to two seconds."""
-    made = disk(mounts, program("mkfs.vfat", "dosfstools"))
-    tell(live_on(mounts.base, "vfat", disk=made, PATIENCE=0))
+def test_messages_are_delivered_on_vfat(mounts: Mounts, report: Report) -> None:
+    """FAT has no links or file modes, and its timestamps have a resolution of 2 s."""
+    image = create_disk(mounts, require_program("mkfs.vfat", "dosfstools"))
+    report(run_in_vm(mounts.base, "vfat", disk=image, CACHE_DELAY=0))
 
 
-def test_three_clusters_on_cifs_nats_and_nfs(mounts: Mounts, tell: Tell) -> None:
-    """Mail, its receipts and knowledge cross all three."""
-    program("smbd", "samba")
-    program("mount.cifs", "cifs-utils")
-    program("exportfs", "nfs-kernel-server")
-    made = disk(mounts, program("mkfs.ext4", "e2fsprogs"), "-q")
-    tell(live_on(mounts.base, "three", disk=made, PLAY="tests.drives.clusters"))
+def test_mail_receipts_and_knowledge_cross_clusters_on_cifs_nats_and_nfs(
+    mounts: Mounts, report: Report
+) -> None:
+
+    require_program("smbd", "samba")
+    require_program("mount.cifs", "cifs-utils")
+    require_program("exportfs", "nfs-kernel-server")
+    image = create_disk(mounts, require_program("mkfs.ext4", "e2fsprogs"), "-q")
+    report(run_in_vm(mounts.base, "three", disk=image, MODULE="tests.drives.three_clusters"))

@@ -1,24 +1,26 @@
-"""Whatever a test mounted and started is gone after it, also what is busy or has died."""
+"""Tests for the cleanup of the `Mounts` helper."""
 
 from __future__ import annotations
 
 import subprocess
 from pathlib import Path
 
-from tests.drives.mounts import Mounts, is_mount, needs_root
+from tests.drives.mounts import Mounts, is_mount, require_root
 
 
-def test_nothing_is_left(tmp_path: Path) -> None:
-    needs_root()
+def test_close_removes_busy_mounts_and_stops_processes(tmp_path: Path) -> None:
+    require_root()
     mounts = Mounts(tmp_path)
     process = mounts.start("sleep", "100")
-    places = [mounts.folder(name) for name in ("a disk", "the same disk", "the same folder")]
-    mounts.mount(places[0], "-t", "tmpfs", "drive")
-    mounts.bind(places[0], places[1])
-    mounts.bind(tmp_path, places[2])
-    assert [is_mount(at) for at in places] == [True, True, True]
-    with subprocess.Popen(["sleep", "100"], cwd=places[0]) as busy:
+    mount_points = [
+        mounts.make_folder(name) for name in ("a disk", "the same disk", "the same folder")
+    ]
+    mounts.mount(mount_points[0], "-t", "tmpfs", "drive")
+    mounts.bind(mount_points[0], mount_points[1])
+    mounts.bind(tmp_path, mount_points[2])
+    assert [is_mount(path) for path in mount_points] == [True, True, True]
+    with subprocess.Popen(["sleep", "100"], cwd=mount_points[0]) as busy:
         mounts.close()
-        assert [is_mount(at) for at in places] == [False, False, False]
+        assert [is_mount(path) for path in mount_points] == [False, False, False]
         assert process.poll() is not None
         busy.kill()

@@ -1,4 +1,4 @@
-"""The village's own eyes: on a plain folder all is well, and whatever is amiss is found."""
+"""Checks that `ProcessCluster` passes on a plain folder and detects each kind of violation."""
 
 from __future__ import annotations
 
@@ -7,54 +7,63 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.process_cluster import Village, play
+from tests.drives.process_cluster import ProcessCluster, run_delivery_scenario
 from tests.support import homes
 from tests.support.network import FIVE_PEERS
 
 pytestmark = pytest.mark.slow
 
 
-def _lost(village: Village) -> None:
-    village.words.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "never sent"))
+def _fake_lost_message(cluster: ProcessCluster) -> None:
+    cluster.sent.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "never sent"))
 
 
-def _doubled(village: Village) -> None:
-    village.processed += 1
+def _fake_duplicate(cluster: ProcessCluster) -> None:
+    cluster.processed += 1
 
 
-def _unexpected(village: Village) -> None:
-    village.words.pop()
+def _fake_unexpected_message(cluster: ProcessCluster) -> None:
+    cluster.sent.pop()
 
 
-def _waiting(village: Village) -> None:
-    village.finish(village.begin([(FIVE_PEERS[0], "send", FIVE_PEERS[1], "one more")]))
+def _leave_message_pending(cluster: ProcessCluster) -> None:
+    cluster.finish_commands(
+        cluster.start_commands([(FIVE_PEERS[0], "send", FIVE_PEERS[1], "one more")])
+    )
 
 
-def _blamed(village: Village) -> None:
-    peer = village.peer(FIVE_PEERS[0])
+def _add_resolved_notice(cluster: ProcessCluster) -> None:
+    peer = cluster.open_peer(FIVE_PEERS[0])
     with peer.home.transaction():
         homes.open_notice(peer, "frozen:somebody", "human", "a fork", "look", 0)
         homes.resolve_notice(peer, "frozen:somebody", 1)
     peer.home.close()
 
 
-def test_it_sees_what_is_amiss(tmp_path: Path, tell: Callable[[str], None]) -> None:
+def test_consistency_check_detects_each_violation(
+    tmp_path: Path, report: Callable[[str], None]
+) -> None:
     share = tmp_path / "share"
     share.mkdir()
-    village = Village(tmp_path, [share])
-    tell(play(village, rounds=1))
-    words = list(village.words)
-    done = village.processed
-    assert done == sum(len(village.expected(name)) for name in FIVE_PEERS)
-    for amiss in (_lost, _doubled, _unexpected, _waiting):
-        amiss(village)
+    cluster = ProcessCluster(tmp_path, [share])
+    report(run_delivery_scenario(cluster, rounds=1))
+    sent = list(cluster.sent)
+    processed = cluster.processed
+    assert processed == sum(len(cluster.list_expected(name)) for name in FIVE_PEERS)
+    for violate in (
+        _fake_lost_message,
+        _fake_duplicate,
+        _fake_unexpected_message,
+        _leave_message_pending,
+    ):
+        violate(cluster)
         with pytest.raises(AssertionError):
-            village.check()
-        village.words = list(words)
-        village.processed = done
-    village.words.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "one more"))
-    village.settle()
-    village.check()
-    _blamed(village)
+            cluster.assert_consistent()
+        cluster.sent = list(sent)
+        cluster.processed = processed
+    cluster.sent.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "one more"))
+    cluster.settle()
+    cluster.assert_consistent()
+    _add_resolved_notice(cluster)
     with pytest.raises(AssertionError):
-        village.check()
+        cluster.assert_consistent()

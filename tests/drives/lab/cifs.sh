@@ -1,4 +1,4 @@
-# A Samba server and two mounts by the kernel's client, each with a connection and cache of its own.
+# Start a Samba server and mount its share twice, with separate connections and caches.
 /run/load cifs
 [ -z "$store" ] && [ -b /dev/ubda ] && mount /dev/ubda /run/store
 mkdir -m 777 "${store:=/run/store}/drive"
@@ -23,14 +23,14 @@ read only = no
 END
 printf '%s\n' lab lab | smbpasswd -c /run/smb.conf -s -a root >/dev/null
 smbd -D -s /run/smb.conf
-for try in 1 2 3 4 5 6 7 8 9 10; do
+for attempt in 1 2 3 4 5 6 7 8 9 10; do
   mount -t cifs //127.0.0.1/drive /run/A \
     -o vers=3.1.1,username=root,password=lab,nosharesock 2>/dev/null && break
   sleep 0.5
 done
 mount -t cifs //127.0.0.1/drive /run/B -o vers=3.1.1,username=root,password=lab,nosharesock
-# At times its smbd serves one mount nothing for 5 s to a minute, while it sleeps in epoll_wait and all
-# requests wait: a wakeup between its processes was lost. A tick ends itself then.
+# In this VM, smbd occasionally misses a wakeup between its processes and sleeps in epoll_wait for
+# 5 to 60 s, which stalls one mount and can make a tick time out. Tolerate that many failed ticks.
 export STALLS=3
 export FREEZE='pkill -STOP smbd' THAW='pkill -CONT smbd'
 export SMB=root:lab@127.0.0.1:445/drive

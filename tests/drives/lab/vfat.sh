@@ -1,4 +1,4 @@
-# A FAT disk, as on a memory stick; the kernel's own file system, shown at two places.
+# Mount a FAT disk, like a USB stick, with the kernel's driver and bind-mount it twice.
 /run/load vfat
 mount -t vfat /dev/ubda /run/store
-for at in A B; do mount --bind /run/store "/run/$at"; done
+for name in A B; do mount --bind /run/store "/run/$name"; done
