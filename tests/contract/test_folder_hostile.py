@@ -71,7 +71,7 @@ class TestLinks:
     def test_link_in_any_path_component_is_not_followed(
         self, rig: FolderRig, tmp_path: Path, depth: int
     ) -> None:
-
+        """SHARE-2, SHARE-11."""
         outside = tmp_path / "outside"
         (outside / path).parent.mkdir(parents=True)
         (outside / path).write_bytes(b"secret")
@@ -275,7 +275,7 @@ class TestSizes:
         assert rig.share.read("a", 10) == b"0123456789"
 
     def test_listing_huge_folder_uses_bounded_memory_and_is_stable(self, rig: FolderRig) -> None:
-
+        """SHARE-3."""
         (rig.root / "inbox").mkdir()
         for number in range(20_000):
             os.mknod(rig.root / "inbox" / f"{number * 7919 % 20_000:05}.page")
@@ -349,7 +349,7 @@ class TestSizes:
     def test_failed_rmdir_raises_and_next_remove_retries(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-
+        """SHARE-13."""
         (rig.root / "x" / "y").mkdir(parents=True)
         for code, error in ((errno.EPERM, ShareDeniedError), (errno.ENOTEMPTY, ShareError)):
             with monkeypatch.context() as patch:

@@ -94,7 +94,7 @@ WRITE_STEPS = [
 def test_write_syncs_file_then_renames_then_syncs_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-
+    """SHARE-9, SHARE-10."""
     tracer = Tracer(monkeypatch)
     rig.share.write("f/a", b"new content")
     assert tracer.calls == WRITE_STEPS
@@ -153,7 +153,7 @@ def test_interrupt_leaves_no_temporary_file(
 
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
 def test_kill_at_any_step_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
-
+    """SHARE-9."""
     child = os.fork()
     if child == 0:
         with pytest.MonkeyPatch.context() as patch:
@@ -170,7 +170,7 @@ def test_kill_at_any_step_leaves_old_or_new_content(rig: FolderRig, step: int) -
 
 
 def test_short_writes_are_continued(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
-
+    """SHARE-9."""
     real_write = os.write
     monkeypatch.setattr(os, "write", lambda fd, data: real_write(fd, bytes(data)[:3]))
     rig.share.write("f/a", b"0123456789")
@@ -181,7 +181,7 @@ def test_short_writes_are_continued(rig: FolderRig, monkeypatch: pytest.MonkeyPa
 def test_write_succeeds_when_fsync_is_unsupported(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-
+    """SHARE-10."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", lambda fd: make_raiser(OSError(code, os.strerror(code)))())
         rig.share.write("f/a", b"new")
@@ -192,7 +192,7 @@ def test_write_succeeds_when_fsync_is_unsupported(
 def test_make_folder_syncs_parent_of_each_new_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-
+    """SHARE-10."""
     tracer = Tracer(monkeypatch)
     rig.share.make_folder("f/g/h")
     assert tracer.calls.count("fsync folder") == 2
@@ -226,7 +226,7 @@ def test_lost_temporary_file_is_not_reported_as_missing_folder(
 
 
 def test_taken_temporary_name_is_retried_and_never_overwritten(tmp_path: Path) -> None:
-
+    """SHARE-9."""
     nonces = itertools.chain("1112", itertools.repeat("1"))
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: next(nonces))
     taken = tmp_path / "s/.core.1"
@@ -284,7 +284,7 @@ class TestModes:
 def test_write_succeeds_when_drive_rejects_chmod(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-
+    """SHARE-12."""
     denied = make_raiser(OSError(errno.EPERM, "Operation not permitted"))
     with monkeypatch.context() as patch:
         patch.setattr(os, "fchmod", lambda fd, mode: denied())

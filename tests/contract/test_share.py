@@ -154,7 +154,7 @@ class TestListings:
         assert rig.share.list_entries("f", 1) == [Entry("z", 1)]
 
     def test_rank_function_sees_unsafe_names_but_cannot_include_them(self, rig: Rig) -> None:
-
+        """SHARE-3."""
         rig.share.make_folder("f")
         rig.put_unlisted("f")
         rig.share.write("f/z", b"x")
@@ -269,7 +269,7 @@ class TestReading:
             share.read_many(["a"], 9, [])
 
     def test_read_range_returns_slice_truncated_at_end_of_file(self, share: Share) -> None:
-
+        """SHARE-21."""
         share.write("a", b"0123456789")
         parts = [share.read_range("a", offset, 4) for offset in (0, 4, 8, 10, 99)]
         assert parts == [b"0123", b"4567", b"89", b"", b""]
@@ -289,7 +289,7 @@ class TestReading:
 
 class TestWriting:
     def test_write_chunks_behaves_like_write(self, rig: Rig) -> None:
-
+        """SHARE-20."""
         share = rig.share
         share.write_chunks("a", [])
         assert share.read("a", 9) == b""
@@ -306,7 +306,7 @@ class TestWriting:
         assert share.list_names("", 9) == ["a", "f", "special"]
 
     def test_failing_chunk_iterator_propagates_and_changes_nothing(self, share: Share) -> None:
-
+        """SHARE-20."""
         share.write("a", b"old")
 
         def failing() -> Iterator[bytes]:
@@ -394,7 +394,7 @@ class TestWriting:
     def test_remove_many_rejects_escaping_name_before_deleting_anything(
         self, share: Share, name: str
     ) -> None:
-
+        """SHARE-19."""
         for path in ("f/a/b", "f/c", "neighbour"):
             share.make_folder(path.rpartition("/")[0] or "f")
             share.write(path, b"x")

@@ -183,7 +183,7 @@ PAIRS = [
 def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_continues(
     network: FolderNetwork, kind: str, location: str
 ) -> None:
-    """PAGE-13, LAYOUT-9, TICK-3."""
+    """PAGE-13, LAYOUT-9, TICK-3, SHARE-2, SHARE-6, SHARE-7."""
     for author, recipient in (("core", "scout"), ("scout", "core")):
         files = [AttachmentSource("data", lambda: [DATA])]
         send_items(network.peers[author], [recipient], [Note(text="message")], files=files)

@@ -667,7 +667,7 @@ def test_admit_requires_matching_fingerprint_or_user_confirmation(tmp_path) -> N
 
 
 def test_repeating_admit_restores_roster_lost_by_the_drive(tmp_path) -> None:
-    """JOIN-2."""
+    """JOIN-2, SHARE-10."""
     network = FolderNetwork(tmp_path, ("core",))
     join_network(network.home, network.share, "scout", None, FakeClock(), SeededEntropy("s"))
     before = set(Path(network.share, "charter").iterdir())

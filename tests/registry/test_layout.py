@@ -60,7 +60,7 @@ def test_document_name_is_recognised_only_for_its_folder(
 def test_every_generated_path_is_safe(
     name: str, other: str, cluster: str, epoch: str, seq: int
 ) -> None:
-    """LAYOUT-1."""
+    """LAYOUT-1, SHARE-1."""
     page = PageName(name, epoch[:8], seq)
     for path in (
         layout.card_path(name),

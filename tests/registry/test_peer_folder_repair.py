@@ -70,7 +70,7 @@ def test_nothing_is_created_in_empty_mount_point(share: MemoryShare) -> None:
 
 
 def test_unremovable_obstacle_raises_denied_error(share: MemoryShare) -> None:
-
+    """SHARE-18."""
     share.remove("peers/core/outbox")
     share.write("peers/core/outbox", b"in the way")
     faulty = FaultyShare(share, [Fault(name="denied", op="remove", times=-1)])

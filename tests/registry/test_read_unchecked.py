@@ -19,7 +19,7 @@ def directory(tmp_path: Path) -> DirectoryHandle:
 def test_oversized_or_partly_read_file_gives_none(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-
+    """SHARE-7, SHARE-8."""
     assert read_unchecked(directory, "beat", 5) == b"known"
     assert read_unchecked(directory, "beat", 4) is None
     monkeypatch.setattr(os, "read", lambda descriptor, size: b"know")
@@ -36,7 +36,7 @@ def test_missing_file_or_folder_gives_none(directory: DirectoryHandle, tmp_path:
 def test_io_error_gives_none_and_closes_descriptor(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-
+    """SHARE-8, SHARE-18."""
     closed: list[int] = []
     close = os.close
 
