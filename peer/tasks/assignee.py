@@ -85,21 +85,7 @@ def accept_offer(peer: Context, item: Item) -> str | None:
         previous if previous and permissions.can_resume_remote_task(peer, previous, offer) else None
     )
     task_id = previous.id if previous else canonical.encode_base32(peer.entropy.random_bytes(16))
-    level: Level = next((name for name in LEVELS if name == offer.level), "normal")
-    files = item.head.attachments
-    repo = os.path.join(get_task_dir(peer, task_id), WORKSPACE) if has_commits(files) else ""
-    tokens, micro_usd = _total_budgets(peer, coordinator, offer)
-    options = TaskOptions(
-        keeper=coordinator,
-        level=level,
-        budget=micro_usd,
-        tokens=tokens,
-        lease=offer.lease,
-        repo=repo,
-        files=list_file_names(files),
-        by_agent=offer.by_agent,
-        submitter_checks=bool(offer.check),
-    )
+    options = _build_options(peer, item, offer, task_id)
     try:
         if offer.method not in list_methods(peer) or offer.method in LOCAL_ONLY_METHODS:
             raise UsageError(f"method {offer.method[:40]!r} is not available to other peers")
@@ -134,6 +120,26 @@ def accept_offer(peer: Context, item: Item) -> str | None:
     if offer.before:
         peer.home.tasks.add_note(peer.home.tasks.get(task_id), coordinator, offer.before, now_ms)
     return None
+
+
+def _build_options(peer: Context, item: Item, offer: TaskOffer, task_id: str) -> TaskOptions:
+    """Return the options for running an offered task locally."""
+    coordinator = item.head.author
+    level: Level = next((name for name in LEVELS if name == offer.level), "normal")
+    files = item.head.attachments
+    repo = os.path.join(get_task_dir(peer, task_id), WORKSPACE) if has_commits(files) else ""
+    tokens, micro_usd = _total_budgets(peer, coordinator, offer)
+    return TaskOptions(
+        keeper=coordinator,
+        level=level,
+        budget=micro_usd,
+        tokens=tokens,
+        lease=offer.lease,
+        repo=repo,
+        files=list_file_names(files),
+        by_agent=offer.by_agent,
+        submitter_checks=bool(offer.check),
+    )
 
 
 def _list_early_cancels(peer: Context, coordinator: str) -> list[str]:
