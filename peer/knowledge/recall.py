@@ -10,6 +10,7 @@ every item counts as new.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
@@ -265,7 +266,6 @@ class KnowledgeSearch:
         except embedding.ModelError as error:
             if query.meaning or query.embed_all:
                 raise
-            import logging  # Slow to import. Unless configured otherwise, it writes to stderr.
 
             logging.getLogger(__name__).warning(
                 "peer: using full-text search only, because %s", error

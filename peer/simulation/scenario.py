@@ -48,8 +48,7 @@ MAX_FILE_BYTES = 64 * 1024
 
 # Peer names used when a scenario does not provide enough.
 DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
-# Names of the peers that the `join` fault adds.
-NEWCOMERS = ("newcomer-1", "newcomer-2", "newcomer-3")
+
 
 CLUSTER = "lab"  # The cluster name in a scenario without links.
 BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.
@@ -332,7 +331,7 @@ class _ScenarioParser:
 
     def check_fault_targets(self, scenario: Scenario) -> None:
         """Check that every scheduled fault names an initial peer or a possible newcomer."""
-        peer_names = [*scenario.list_peer_names(scenario.peers[0]), *NEWCOMERS]
+        peer_names = [*scenario.list_peer_names(scenario.peers[0]), *faults.NEWCOMERS]
         if scenario.links:
             peer_names = [
                 f"{name}@{cluster}"

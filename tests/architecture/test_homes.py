@@ -1,4 +1,7 @@
-"""Only `tests.support.homes` knows how a home is stored, so that a change of a table touches one place."""
+"""Checks that tests access a home's tables only through `tests.support.homes`.
+
+A schema change then affects one helper instead of many tests.
+"""
 
 from __future__ import annotations
 
@@ -16,36 +19,36 @@ STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
     "close",
 }
 SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \w+ )?INTO) ")
-# Free are planted bugs, which quote the program, and tests whose very subject is one store.
-FREE = (
-    "homes/",
+# Exempt are the helpers, planted bugs (which quote product code) and tests of the storage itself.
+EXEMPT = (
+    "support/homes/",
     "simulation/bugs/",
-    "crash/planted.py",
-    "integration/test_encrypted.py::test_send_keeps_its_own_encrypted_messages_as_long_as_the_item",
-    "integration/test_erasing.py::test_a_member_who_takes_back_without_end_is_believed_so_often",
-    "integration/test_knowledge.py::test_of_too_much_the_oldest_of_those_go_who_said_most",
-    "integration/test_knowledge.py::test_what_is_old_is_known_no_more_unless_somebody_speaks_of_it",
-    "integration/test_outbox_floods.py::test_of_too_many_files_to_look_at_again_the_bound_stays",
-    "integration/test_outbox_floods.py::test_the_bytes_of_others_stay_in_a_flood_of_large_files",
-    "integration/test_retention.py::test_a_floor_beyond_all_measure_costs_nothing",
-    "integration/test_retention.py::test_what_a_hostile_member_makes_up_does_not_pile_up",
-    "integration/test_retention.py::test_what_was_put_away_is_known_for_a_year",
-    "integration/test_struck_files.py::test_the_quarantine_keeps_its_bound_while_a_flood_is_read",
-    "integration/test_terms.py::test_a_damaged_database_of_an_earlier_version_loses_no_table",
-    "property/test_knowledge.py::test_who_says_much_makes_no_topic_a_main_one",
-    "unit/test_census.py",
-    "unit/test_held.py",
-    "unit/test_home_files.py",
-    "unit/test_home_log.py",
-    "unit/test_home_migrations.py",
-    "unit/test_quarantine_bounds.py",
-    "unit/test_recalled.py",
-    "unit/test_search.py",
-    "unit/test_vectors.py",
+    "crash/planted_bugs.py",
+    "knowledge/test_full_text_search.py",
+    "storage/test_mail_index.py",
+    "storage/test_migrations.py",
+    "storage/test_paths.py",
+    "storage/test_quarantine_limits.py",
+    "storage/test_query_cache.py",
+    "storage/test_statistics.py",
+    "storage/test_vectors.py",
+    "storage/test_wal_preallocation.py",
+    "delivery/test_outbox_floods.py::test_quarantine_byte_limit_keeps_another_authors_content",
+    "delivery/test_outbox_floods.py::test_number_of_files_awaiting_a_second_read_is_limited",
+    "fuzz/test_regressions.py::test_quarantine_stays_bounded_while_a_flood_is_being_read",
+    "knowledge/test_beliefs.py::test_pruning_deletes_old_claims_unless_they_were_recently_endorsed",
+    "knowledge/test_beliefs.py::test_pruning_to_size_limit_deletes_oldest_claims_of_most_prolific",
+    "mail/test_encryption.py::test_stored_plaintext_of_sent_message_is_deleted_with_its_item",
+    "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
+    "property/test_knowledge.py::test_topics_are_ranked_by_author_count_not_item_count",
+    "tick/test_message_ttl.py::test_salvaging_database_with_older_schema_keeps_rows_and_fills_new",
+    "tick/test_retention.py::test_records_of_bogus_epochs_and_damaged_pages_are_pruned",
+    "tick/test_retention.py::test_huge_feed_floor_affects_only_its_authors_stream",
+    "tick/test_retention.py::test_cancelled_message_keeps_only_its_id_and_is_deleted_after_a_year",
 )
 
 
-def _reaches(node: ast.AST) -> bool:
+def accesses_storage(node: ast.AST) -> bool:
     match node:
         case ast.Attribute(ast.Attribute(attr=owner) | ast.Name(id=owner), store):
             return owner.lstrip("_") == "home" and store in STORES
@@ -54,19 +57,25 @@ def _reaches(node: ast.AST) -> bool:
     return False
 
 
-def _places() -> Iterator[str]:
-    """`file::function:line` of whatever names a store of a home, or a table."""
+def find_storage_accesses() -> Iterator[str]:
+    """Yield `file::function:line` for each use of a home's stores or of SQL in the tests."""
     for file in sorted(TESTS.rglob("*.py")):
         text = file.read_text(encoding="utf-8")
         if not re.search(rf"home\.(?:{'|'.join(STORES)})\b(?!\")", text) and not SQL.search(text):
-            continue  # to parse them all takes seconds
-        for top in ast.parse(text).body:
-            place = f"{file.relative_to(TESTS).as_posix()}::{getattr(top, 'name', '')}"
-            for node in filter(_reaches, ast.walk(top)):
-                yield f"{place}:{getattr(node, 'lineno', 0)}"
+            continue  # Parsing every file would take seconds.
+        for definition in ast.parse(text).body:
+            location = f"{file.relative_to(TESTS).as_posix()}::{getattr(definition, 'name', '')}"
+            for node in filter(accesses_storage, ast.walk(definition)):
+                yield f"{location}:{getattr(node, 'lineno', 0)}"
 
 
-def test_tests_reach_stores_and_tables_through_named_helpers() -> None:
-    places = list(_places())
-    assert [one for one in places if not one.startswith(FREE)] == [], "ask `tests.support.homes`"
-    assert [one for one in FREE if not any(place.startswith(one) for place in places)] == []
+def test_tests_access_storage_only_through_helpers() -> None:
+    locations = list(find_storage_accesses())
+    violations = [location for location in locations if not location.startswith(EXEMPT)]
+    assert not violations, "use a helper from `tests.support.homes`"
+    unused = [
+        prefix
+        for prefix in EXEMPT
+        if not any(location.startswith(prefix) for location in locations)
+    ]
+    assert not unused, "remove these entries from EXEMPT"

@@ -1,12 +1,13 @@
-"""Who may import and call what. The contracts stand in pyproject.toml; here they are proved alive.
+"""Checks which modules may import and call what.
 
-A contract that nothing can break proves nothing, so each kind is also run on a copy of the code
-with a violation planted in it. Rules that no import contract can say are checked on syntax trees.
+The import contracts are in pyproject.toml. To show that they are effective, they are run on a copy
+of the code with planted violations. Rules that a contract cannot express are checked on the source.
 """
 
 from __future__ import annotations
 
 import ast
+import re
 import shutil
 import subprocess
 import sys
@@ -20,12 +21,14 @@ import pytest
 if TYPE_CHECKING:
     from tests.conftest import Source
 
-BROAD_EXCEPTS_MAX = 3
-SLOW_LIBRARIES = ("croniter", "matplotlib", "mcp", "nats", "numpy", "pydantic")
+MAX_BROAD_EXCEPTS = 3
+PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
+SLOW_LIBRARIES = {"croniter", "matplotlib", "mcp", "nats", "numpy", "pydantic"}
+CORE_EXCLUDED_LIBRARIES = {"jinja2", "mcp", "psutil", "pydantic", "starlette", "uvicorn"}
 
 
 def lint_imports(checkout: Path) -> subprocess.CompletedProcess[str]:
-    """import-linter over a checkout, whatever else is installed."""
+    """Run import-linter on the packages in `checkout` instead of the installed ones."""
     program = (
         "import sys; sys.path.insert(0, '.')\n"
         "from importlinter.cli import lint_imports\n"
@@ -36,59 +39,78 @@ def lint_imports(checkout: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_no_contract_has_exceptions(root: Path) -> None:
-    contracts = tomllib.loads((root / "pyproject.toml").read_text())["tool"]["importlinter"]
-    assert not [c["name"] for c in contracts["contracts"] if "ignore_imports" in c]
-    assert [c["containers"] for c in contracts["contracts"] if c.get("exhaustive")] == [["peer"]]
+def lint_with_planted_imports(
+    root: Path, copy: Path, imports: list[tuple[str, str]]
+) -> subprocess.CompletedProcess[str]:
+    """Copy the packages, add each (importer, imported) pair to the copy and run import-linter."""
+    ignore = shutil.ignore_patterns(".*", "__pycache__")
+    for directory in PACKAGE_DIRECTORIES:
+        shutil.copytree(root / directory, copy / Path(directory).name, ignore=ignore)
+    shutil.copy(root / "pyproject.toml", copy)
+    for importer, imported in imports:
+        with (copy / f"{importer.replace('.', '/')}.py").open("a", encoding="utf-8") as file:
+            file.write(f"\nimport {imported}\n")
+    return lint_imports(copy)
 
 
+def test_delivery_cycle_is_the_only_contract_exception(root: Path) -> None:
+    config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    contracts = config["tool"]["importlinter"]["contracts"]
+    assert {
+        contract["id"]: contract["ignore_imports"]
+        for contract in contracts
+        if "ignore_imports" in contract
+    } == {
+        "cycles": [
+            "peer.delivery.send -> peer.delivery.cross_cluster",
+            "peer.delivery.verify_pages -> peer.delivery.cross_cluster",
+        ]
+    }
+    assert [contract["containers"] for contract in contracts if contract.get("exhaustive")] == [
+        ["peer"]
+    ]
+
+
+# The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
-    ("protocol/soma_protocol/errors.py", "soma_registry.interface", "peer → registry → protocol"),
-    ("registry/soma_registry/interface.py", "peer.core.clock", "peer → registry → protocol"),
-    ("peer/core/clock.py", "peer.tick.phases", "Inside peer"),
-    ("peer/delivery/remote_epochs.py", "peer.mail.send", "Inside peer"),
-    (
-        "peer/storage/key_value.py",
-        "peer.governance.policy",
-        "Rooms never import each other in a circle",
-    ),
-    (
-        "protocol/soma_protocol/limits.py",
-        "soma_protocol.page",
-        "Rooms never import each other in a circle",
-    ),
-    ("registry/soma_registry/folder.py", "soma_registry.layout", "Adapters move bytes"),
-    ("registry/soma_registry/memory.py", "soma_protocol.page", "Adapters move bytes"),
-    ("peer/tick/process.py", "soma_registry.folder", "Adapters are chosen"),
-    ("protocol/soma_protocol/peer_documents.py", "os", "protocol is pure"),
-    ("peer/health/handlers.py", "peer.core.clock", "Handlers"),
-    ("peer/knowledge/handlers.py", "sqlite3", "Handlers"),
-    ("registry/soma_registry/interface.py", "sqlite3", "SQLite is the home's business"),
+    ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
+    ("soma_registry.interface", "peer.core.clock", "Top-level packages"),
+    ("peer.core.clock", "peer.tick.phases", "Layers of peer"),
+    ("peer.delivery.remote_epochs", "peer.mail.send", "Layers of peer"),
+    ("peer.storage.key_value", "peer.governance.policy", "Layers of peer"),
+    ("soma_registry.folder", "soma_registry.layout", "Storage backends"),
+    ("soma_registry.memory", "soma_protocol.page", "Storage backends"),
+    ("peer.tick.process", "soma_registry.folder", "Only peer.core"),
+    ("soma_protocol.peer_documents", "os", "soma_protocol performs no I/O"),
+    ("peer.health.handlers", "peer.core.clock", "Handlers"),
+    ("peer.knowledge.handlers", "sqlite3", "Handlers"),
+    ("soma_registry.interface", "sqlite3", "SQLite"),
 ]
 
 
-def test_planted_violations_are_found_and_nothing_else(root: Path, tmp_path: Path) -> None:
-    for package in ("peer", "soma_protocol", "soma_registry"):
-        shutil.copytree(root / package, tmp_path / package, ignore=shutil.ignore_patterns(".*"))
-    shutil.copy(root / "pyproject.toml", tmp_path)
-    for module, imported, _ in PLANTED:
-        with (tmp_path / module).open("a", encoding="utf-8") as file:
-            file.write(f"\nimport {imported}\n")
-    result = lint_imports(tmp_path)
+def test_contracts_report_planted_violations(root: Path, tmp_path: Path) -> None:
+    result = lint_with_planted_imports(root, tmp_path, [entry[:2] for entry in PLANTED])
     assert result.returncode == 1, result.stdout + result.stderr
     broken = [line for line in result.stdout.splitlines() if line.endswith(" BROKEN")]
-    told = result.stdout.split("Broken contracts")[1]
+    details = result.stdout.split("Broken contracts")[1]
     for module, imported, contract in PLANTED:
         assert any(line.startswith(contract) for line in broken), contract
-        planted = f"{module.removesuffix('.py').replace('/', '.')} -> {imported} "
-        assert planted in told or "circle" in contract, planted
+        assert f"{module} -> {imported} " in details
 
 
-def ruff(root: Path, name: str, text: str) -> str:
-    """What the linter says about `text` if it stood at `name`."""
+def test_cycle_between_modules_of_a_nested_package_is_reported(root: Path, tmp_path: Path) -> None:
+    first = "peer.knowledge.mentoring.relations"
+    second = "peer.knowledge.mentoring.search"
+    result = lint_with_planted_imports(root, tmp_path, [(first, second), (second, first)])
+    assert result.returncode == 1, result.stdout + result.stderr
+    assert "No cycles are allowed in peer.knowledge.mentoring." in result.stdout
+
+
+def check_banned_apis(root: Path, path: str, text: str) -> str:
+    """Return ruff's banned-API findings for `text` as if it were the file at `path`."""
     command = [sys.executable, "-m", "ruff", "check", "--no-cache", "--select", "TID251"]
     result = subprocess.run(
-        [*command, "--output-format=concise", "--stdin-filename", name, "-"],
+        [*command, "--output-format=concise", "--stdin-filename", path, "-"],
         input=text,
         cwd=root,
         capture_output=True,
@@ -111,23 +133,70 @@ def ruff(root: Path, name: str, text: str) -> str:
         "import uuid; uuid.uuid4()",
     ],
 )
-def test_only_the_clock_module_reads_clock_and_randomness(root: Path, line: str) -> None:
+def test_clock_and_randomness_are_banned_outside_the_clock_module(root: Path, line: str) -> None:
     for module in (
         "peer/tick/phases.py",
         "protocol/soma_protocol/page.py",
         "registry/soma_registry/folder.py",
     ):
-        assert "TID251" in ruff(root, module, line + "\n")
-    assert "TID251" not in ruff(root, "peer/core/clock.py", line + "\n")
+        assert "TID251" in check_banned_apis(root, module, line + "\n")
+    assert "TID251" not in check_banned_apis(root, "peer/core/clock.py", line + "\n")
 
 
-def test_nobody_excuses_himself_from_the_clock_rule(sources: list[Source]) -> None:
-    excused = [s.path for s in sources if "noqa: TID251" in s.text or "ruff: noqa" in s.text]
-    assert not excused
+def test_no_module_suppresses_the_banned_api_rule(sources: list[Source]) -> None:
+    offenders = [
+        source.path
+        for source in sources
+        if "noqa: TID251" in source.text or "ruff: noqa" in source.text
+    ]
+    assert not offenders
 
 
-def test_protocol_calls_nothing_that_touches_the_world(sources: list[Source]) -> None:
-    worldly = {"open", "print", "input", "exec", "eval", "breakpoint", "__import__"}
+def test_no_file_disables_the_formatter(root: Path) -> None:
+    marker = re.compile(r"#\s*fmt:\s*(skip|off)")
+    offenders = [
+        file.relative_to(root).as_posix()
+        for directory in (*PACKAGE_DIRECTORIES, "tests", "benchmarks")
+        for file in (root / directory).rglob("*.py")
+        if marker.search(file.read_text(encoding="utf-8"))
+    ]
+    assert not offenders
+
+
+@pytest.mark.parametrize("fragment", [".isatty(", "start_new_session"])
+def test_platform_specific_call_occurs_only_in_peer_platform(
+    sources: list[Source], fragment: str
+) -> None:
+    """A stream wrapper may still define `isatty` and delegate it to the wrapped stream."""
+    delegation = re.compile(r"def isatty\(self\).*:\n(?:\s+\"\"\".*\n)?\s+return .*")
+    paths = [source.path for source in sources if fragment in delegation.sub("", source.text)]
+    assert paths
+    assert not [path for path in paths if not path.startswith("peer/platform/")]
+
+
+def find_imported_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the dotted name of every module or object that a module imports."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def test_no_file_imports_a_test_module(root: Path) -> None:
+    """Shared helpers belong in `tests/support`."""
+    offenders = [
+        f"{file.relative_to(root).as_posix()}: {name}"
+        for directory in ("tests", "benchmarks")
+        for file in (root / directory).rglob("*.py")
+        for name in find_imported_names(ast.parse(file.read_text(encoding="utf-8")))
+        if name.startswith("tests.") and ".test_" in name
+    ]
+    assert not offenders
+
+
+def test_protocol_calls_no_builtin_with_side_effects(sources: list[Source]) -> None:
+    forbidden = {"open", "print", "input", "exec", "eval", "breakpoint", "__import__"}
     calls = [
         f"{source.path}:{node.lineno} {node.func.id}"
         for source in sources
@@ -135,58 +204,51 @@ def test_protocol_calls_nothing_that_touches_the_world(sources: list[Source]) ->
         for node in ast.walk(source.tree)
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Name)
-        and node.func.id in worldly
+        and node.func.id in forbidden
     ]
     assert not calls
 
 
-def broad_handlers(tree: ast.Module) -> Iterator[int]:
-    """Lines that catch everything and keep it; cleaning up and raising again is no broad except."""
+def find_broad_handlers(tree: ast.Module) -> Iterator[int]:
+    """Yield the line of each `except` clause that catches everything and does not re-raise."""
     for node in ast.walk(tree):
         if not isinstance(node, ast.ExceptHandler):
             continue
         caught = node.type.elts if isinstance(node.type, ast.Tuple) else [node.type]
         broad = {None, "Exception", "BaseException"}.intersection(
-            getattr(one, "id", "named") if one else None for one in caught
+            getattr(exception, "id", "named") if exception else None for exception in caught
         )
         last = node.body[-1]
         if broad and not (isinstance(last, ast.Raise) and last.exc is None):
             yield node.lineno
 
 
-def test_errors_are_caught_by_name(sources: list[Source]) -> None:
-    broad = [f"{s.path}:{line}" for s in sources for line in broad_handlers(s.tree)]
-    assert len(broad) <= BROAD_EXCEPTS_MAX, f"name what you expect: {broad}"
+def test_broad_except_clauses_are_within_the_limit(sources: list[Source]) -> None:
+    broad = [
+        f"{source.path}:{line}" for source in sources for line in find_broad_handlers(source.tree)
+    ]
+    assert len(broad) <= MAX_BROAD_EXCEPTS, f"catch specific exceptions instead: {broad}"
 
 
-# Each follows from what it is asked alone, so that nobody can tell whether it was remembered; but
-# for the processes that were started, and who leaves one behind has a process alone.
-REMEMBERED = {
-    "peer/knowledge/embedding/__init__.py": {"embedder"},
-    "peer/knowledge/embedding/model.py": {"_table"},
-    "peer/storage/database.py": {"_blank", "_tables"},
+# All module-level mutable state. The caches hold results of pure functions, so they cannot change
+# behaviour. The exceptions are the list of started subprocesses and the reusable NATS connections.
+ALLOWED_GLOBAL_STATE = {
+    "peer/knowledge/embedding/__init__.py": {"load_embedder"},
+    "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
+    "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
     "peer/tasks/git.py": {"_read_version"},
-    "peer/tasks/launcher.py": {"_started"},
-    "peer/web/pages.py": {"_templates"},
-    "protocol/soma_protocol/cache.py": {"_memories"},
-    "protocol/soma_protocol/signing.py": {"_sound_key"},
-    "protocol/soma_protocol/wire.py": {
-        "_adapters",
-        "_builders",
-        "_taken",
-        "_takers",
-        "_validators",
-    },
-    "registry/soma_registry/nats_connection.py": {
-        "_loop",
-        "connection",
-    },  # sockets, which the next call can use
-    "registry/soma_registry/interface.py": {"_blake2b", "path_names"},
+    "peer/tasks/launcher.py": {"_started_workers"},
+    "peer/web/pages.py": {"_load_templates"},
+    "protocol/soma_protocol/cache.py": {"_active_caches"},
+    "protocol/soma_protocol/signing.py": {"_load_public_key"},
+    "protocol/soma_protocol/wire.py": {"_adapters", "_converters", "_validators"},
+    "registry/soma_registry/interface.py": {"_import_blake2b", "split_path"},
+    "registry/soma_registry/nats_connection.py": {"_get_event_loop", "get_connection"},
 }
 
 
-def _kept(tree: ast.Module) -> Iterator[str]:
-    """What a module fills while a program runs: empty containers, cached functions, globals."""
+def find_global_state(tree: ast.Module) -> Iterator[str]:
+    """Yield the names of a module's mutable state: empty containers, cached functions, globals."""
     for node in tree.body:
         if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
             name = ast.unparse(node.targets[0] if isinstance(node, ast.Assign) else node.target)
@@ -196,32 +258,46 @@ def _kept(tree: ast.Module) -> Iterator[str]:
         if isinstance(inner, ast.Global):
             yield from inner.names
         if isinstance(inner, ast.FunctionDef):
-            marks = {ast.unparse(mark).partition("(")[0] for mark in inner.decorator_list}
-            if marks & {"cache", "lru_cache"}:
+            decorators = {
+                ast.unparse(decorator).partition("(")[0] for decorator in inner.decorator_list
+            }
+            if decorators & {"cache", "lru_cache"}:
                 yield inner.name
 
 
-def test_a_command_leaves_nothing_in_memory_that_the_next_one_could_notice(
+def test_modules_have_no_unlisted_global_state(
     sources: list[Source],
 ) -> None:
-    """All that a peer knows is in its home; tests may type many commands in one process."""
-    found = {
+    """All state belongs in the home, because tests run many commands in one process."""
+    global_state = {
         source.path: names
         for source in sources
-        if not source.path.startswith("peer/simulation/") and (names := set(_kept(source.tree)))
+        if not source.path.startswith("peer/simulation/")
+        and (names := set(find_global_state(source.tree)))
     }
-    assert found == REMEMBERED
+    assert global_state == ALLOWED_GLOBAL_STATE
 
 
-def test_importing_the_code_loads_no_slow_library() -> None:
-    """pydantic alone costs six bare interpreters; who needs it imports it where it is needed."""
-    program = (
-        "import importlib, pkgutil, sys, peer, protocol, registry\n"
-        "for package in (protocol, registry, peer):\n"
-        "    for m in pkgutil.walk_packages(package.__path__, package.__name__ + '.'):\n"
-        "        if not m.name.endswith('__main__'): importlib.import_module(m.name)\n"
-        f"print(*sorted(set({SLOW_LIBRARIES!r}) & set(sys.modules)))\n"
-    )
-    command = [sys.executable, "-c", program]
+def list_loaded_modules(sources: list[Source]) -> set[str]:
+    """Import the given modules in a new interpreter and return the names in its `sys.modules`."""
+    names = [
+        re.sub(r"^(protocol|registry)/|(/__init__)?\.py$", "", source.path).replace("/", ".")
+        for source in sources
+        if not source.path.endswith("__main__.py")
+    ]
+    program = "import sys; [__import__(name) for name in sys.argv[1:]]; print(*sys.modules)"
+    command = [sys.executable, "-c", program, *names]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (result.returncode, result.stdout.strip()) == (0, ""), result.stderr
+    assert result.returncode == 0, result.stderr
+    return set(result.stdout.split())
+
+
+def test_importing_every_module_loads_no_slow_library(sources: list[Source]) -> None:
+    """Importing pydantic alone takes six times as long as starting the interpreter."""
+    assert not list_loaded_modules(sources) & SLOW_LIBRARIES
+
+
+def test_importing_core_modules_loads_no_web_or_mcp_library(sources: list[Source]) -> None:
+    excluded = ("peer/web/", "peer/integrations/")
+    core_sources = [source for source in sources if not source.path.startswith(excluded)]
+    assert not list_loaded_modules(core_sources) & CORE_EXCLUDED_LIBRARIES

@@ -1,7 +1,7 @@
-"""What is installed is what stands here: three packages from one place, with all their data.
+"""Checks the repository layout, the pinned versions and the contents of the wheel.
 
-Other distributions own the names `peer`, `protocol` and `registry`; one of them installed over
-ours would break us silently, which is why the place is a test.
+The libraries are installed as `soma_protocol` and `soma_registry`, because names as generic as
+`protocol` and `registry` would clash with other distributions and with users' own modules.
 """
 
 from __future__ import annotations
@@ -16,7 +16,12 @@ from pathlib import Path
 
 import pytest
 
-PACKAGES = ("peer", "soma_protocol", "soma_registry")
+# The directory of each installed package in the repository.
+PACKAGES = {
+    "peer": "peer",
+    "soma_protocol": "protocol/soma_protocol",
+    "soma_registry": "registry/soma_registry",
+}
 TOP_LEVEL = {
     ".ci",
     ".git-blame-ignore-revs",
@@ -41,8 +46,8 @@ TOP_LEVEL = {
 }
 
 
-def python(*arguments: str, cwd: Path, path: Path | None = None) -> str:
-    """Standard output of this interpreter, run elsewhere."""
+def run_python(*arguments: str, cwd: Path, path: Path | None = None) -> str:
+    """Run Python in `cwd` with only `path` as PYTHONPATH, and return its standard output."""
     command = [sys.executable, *arguments]
     environment = {"PYTHONPATH": str(path)} if path else {}
     result = subprocess.run(
@@ -52,29 +57,31 @@ def python(*arguments: str, cwd: Path, path: Path | None = None) -> str:
     return result.stdout
 
 
-def test_all_three_packages_come_from_this_checkout(root: Path) -> None:
-    for package in PACKAGES:
+def test_packages_are_imported_from_this_checkout(root: Path) -> None:
+    for package, directory in PACKAGES.items():
         spec = importlib.util.find_spec(package)
         assert spec is not None
-        assert spec.origin == str(root / package / "__init__.py")
+        assert spec.origin == str(root / directory / "__init__.py")
 
 
-def test_no_other_distribution_claims_our_names() -> None:
+def test_no_other_distribution_provides_the_same_packages() -> None:
     owners = importlib.metadata.packages_distributions()
     assert {package: set(owners.get(package, [])) - {"soma-network"} for package in PACKAGES} == {
         package: set() for package in PACKAGES
     }
 
 
-def test_both_commands_are_installed() -> None:
+def test_both_console_scripts_are_installed() -> None:
     scripts = importlib.metadata.distribution("soma-network").entry_points
-    assert {s.name: s.value for s in scripts if s.group == "console_scripts"} == {
+    assert {
+        script.name: script.value for script in scripts if script.group == "console_scripts"
+    } == {
         "peer": "peer.__main__:main",
         "soma-peer": "peer.__main__:main",
     }
 
 
-def test_the_top_level_is_as_given(root: Path) -> None:
+def test_repository_root_has_only_the_expected_entries(root: Path) -> None:
     listed = subprocess.run(
         ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
         cwd=root,
@@ -82,54 +89,69 @@ def test_the_top_level_is_as_given(root: Path) -> None:
         text=True,
         check=True,
     )
-    found = {name.split("/")[0] for name in listed.stdout.split("\0") if name}
-    assert found == TOP_LEVEL
+    entries = {name.split("/")[0] for name in listed.stdout.split("\0") if name}
+    assert entries == TOP_LEVEL
 
 
-def test_pins_name_no_place_and_cover_what_we_ask_for(root: Path) -> None:
+def test_constraints_pin_every_dependency_without_urls_or_paths(root: Path) -> None:
     lines = (root / "constraints.txt").read_text(encoding="utf-8").splitlines()
     pins = [line for line in lines if line and not line.startswith("#")]
     assert not [pin for pin in pins if "==" not in pin or "/" in pin or "@" in pin]
     project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    sets = [project["dependencies"], *project["optional-dependencies"].values()]
-    asked = [line for one in sets for line in one]
+    groups = [project["dependencies"], *project["optional-dependencies"].values()]
+    requirements = [line for group in groups for line in group]
     pinned = {pin.split("==")[0].lower().replace("_", "-") for pin in pins}
-    assert not {name for line in asked if (name := line.split(">")[0].lower()) not in pinned}
+    assert not {name for line in requirements if (name := line.split(">")[0].lower()) not in pinned}
 
 
 @pytest.fixture(scope="module")
 def wheel(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, built from this checkout."""
+    """Build the wheel from this checkout."""
     folder = tmp_path_factory.mktemp("wheel")
-    python("-m", "hatchling", "build", "-t", "wheel", "-d", str(folder), cwd=root)
+    run_python("-m", "hatchling", "build", "-t", "wheel", "-d", str(folder), cwd=root)
     (built,) = folder.glob("*.whl")
     return built
 
 
-def test_the_wheel_holds_the_three_packages_and_all_their_files(root: Path, wheel: Path) -> None:
+def test_wheel_contains_every_package_file(root: Path, wheel: Path) -> None:
     packed = set(zipfile.ZipFile(wheel).namelist())
-    assert {name.split("/")[0].split("-")[0] for name in packed} == {*PACKAGES, "soma_network"}
-    here = {
-        file.relative_to(root).as_posix()
-        for package in PACKAGES
-        for file in (root / package).rglob("*")
+    expected = {
+        f"{package}/{file.relative_to(root / directory).as_posix()}"
+        for package, directory in PACKAGES.items()
+        for file in (root / directory).rglob("*")
         if file.is_file()
         and "__pycache__" not in file.parts
         and not any(part.startswith(".") for part in file.relative_to(root).parts)
     }
-    assert not sorted(here - packed)
+    assert not sorted(expected - packed)
     assert {f"{package}/py.typed" for package in PACKAGES} <= packed
     assert [name for name in packed if name.startswith("peer/storage/migrations/")]
-    assert [name for name in packed if name.startswith("protocol/schemas/")]
+    assert [name for name in packed if name.startswith("soma_protocol/schemas/")]
 
 
-def test_the_wheel_works_where_there_is_no_checkout(wheel: Path, tmp_path: Path) -> None:
+def test_wheel_installs_only_three_top_level_names(wheel: Path) -> None:
+    names = {path.split("/")[0] for path in zipfile.ZipFile(wheel).namelist()}
+    importable = {name for name in names if not name.endswith(".dist-info")}
+    assert importable == {"peer", "soma_protocol", "soma_registry"}
+
+
+def test_api_imports_next_to_user_modules_named_protocol_and_registry(tmp_path: Path) -> None:
+    (tmp_path / "protocol.py").write_text("OWNER = 'user'\n")
+    (tmp_path / "registry").mkdir()
+    (tmp_path / "registry" / "__init__.py").write_text("OWNER = 'user'\n")
+    (tmp_path / "script.py").write_text(
+        "from peer import Peer\n"
+        "import protocol, registry\n"
+        "print(Peer.__name__, protocol.OWNER, registry.OWNER)\n"
+    )
+    assert run_python("script.py", cwd=tmp_path).split() == ["Peer", "user", "user"]
+
+
+def test_wheel_works_without_a_checkout(wheel: Path, tmp_path: Path) -> None:
     site = tmp_path / "site"
     zipfile.ZipFile(wheel).extractall(site)
-    found = (
-        "import peer, protocol, registry as r; print(peer.__file__, protocol.__file__, r.__file__)"
-    )
-    origins = python("-c", found, cwd=tmp_path, path=site).split()
+    print_origins = f"for name in {list(PACKAGES)}: print(__import__(name).__file__)"
+    origins = run_python("-c", print_origins, cwd=tmp_path, path=site).split()
     assert origins == [str(site / package / "__init__.py") for package in PACKAGES]
-    call = "import sys; sys.argv = ['peer', '--help']; from peer.cli import main; main()"
-    assert "Usage: peer" in python("-c", call, cwd=tmp_path, path=site)
+    print_help = "import sys; sys.argv = ['peer', '--help']; from peer.cli import main; main()"
+    assert "Usage: peer" in run_python("-c", print_help, cwd=tmp_path, path=site)

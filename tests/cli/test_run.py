@@ -18,11 +18,14 @@ import pytest
 
 from peer.core import lock
 from peer.core.clock import SystemClock
+from peer.core.context import open_peer
 from peer.daemon.supervisor import DAEMON_COMMAND, DaemonSpec, Supervisor, SupervisorTimeouts
 from peer.health.log import read_recent_entries
+from peer.mail.send import send_items
 from peer.storage import open_home_in
 from peer.storage.paths import select_identity
 from peer.web.auth import sync_dashboard_address
+from soma_protocol.messages import Note
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
@@ -332,10 +335,6 @@ def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) ->
 
 def test_stop_during_long_tick_processes_no_message_twice(cli: PeerCli) -> None:
     """RUN-6, TICK-2."""
-    from peer.core.context import open_peer
-    from peer.mail.send import send_items
-    from soma_protocol.messages import Note
-
     core = open_peer(*select_identity(str(cli.home), "peers", "core", None))
     send_items(core, ["librarian"], [Note(text=f"{index:04}") for index in range(1_000)])
     core.home.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from itertools import pairwise
@@ -11,6 +12,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from peer.core import lock
 from peer.core.settings import ScheduleSettings, Settings
 from peer.daemon.due_ticks import LAST_SLOT_KEY
 from peer.daemon.loop import (
@@ -383,10 +385,6 @@ def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network
 
 def test_tick_blocked_by_lock_is_retried(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """TICK-1."""
-    from contextlib import contextmanager
-
-    from peer.core import lock
-
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
     taken = [False]

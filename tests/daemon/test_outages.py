@@ -25,6 +25,7 @@ from peer.daemon.supervisor import DaemonSpec, Supervisor
 from peer.health import metrics
 from peer.health.log import LogEntry, read_recent_entries
 from peer.tick import phases
+from peer.tick.runner import run_monitored_tick
 from peer.views.status import build_status
 from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests.support import homes
@@ -310,7 +311,6 @@ def test_event_handler_reports_outage_once_and_then_recovery() -> None:
 
 
 def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetwork) -> None:
-    from peer.tick.runner import run_monitored_tick
 
     core = network.peers["core"]
     make_share_mover(network)()

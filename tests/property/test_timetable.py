@@ -5,6 +5,7 @@ The reference implementation visits every minute of several days and does no tim
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import pairwise
@@ -225,8 +226,6 @@ def test_system_zone_is_used_when_none_is_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """RUN-1."""
-    import time
-
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:

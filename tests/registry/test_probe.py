@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from watchdog.observers import Observer
 
 from peer.health.doctor.drives import classify_drive, list_drive_weaknesses, select_watch_mode
 from soma_protocol.errors import ShareDeniedError, ShareError
@@ -189,7 +190,6 @@ def test_folder_sync_is_assumed_on_non_posix_systems(
 def test_polling_is_selected_when_watch_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from watchdog.observers import Observer
 
     def refuse(self: object) -> None:
         raise OSError(errno.ENOSPC, "inotify watch limit reached")

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 FAULT_MODULES = ("drive", "files", "machines", "byzantine", "outsiders", "membership", "stewards")
 MIN_HONEST_PEERS = 3  # No fault reduces the number of honest members below this.
+# Names of the peers that the `join` fault adds.
+NEWCOMERS = ("newcomer-1", "newcomer-2", "newcomer-3")
 _injectors: dict[str, FaultInjector] = {}
 
 
@@ -52,5 +54,5 @@ def load_faults() -> dict[str, FaultInjector]:
 
 
 def describe_fault(name: str) -> str:
-    """Return the one-line description of a fault for `peer simulate --list`."""
+    """Return the one-line description of a fault for `peer simulate run --list`."""
     return (load_faults()[name].__doc__ or "").partition("\n")[0]
