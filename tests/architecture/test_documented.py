@@ -19,7 +19,7 @@ import click
 import pytest
 
 from peer.cli import cli
-from tests.docs.reference import leaves
+from tests.docs.reference import walk_commands
 
 if TYPE_CHECKING:
     from tests.conftest import Source
@@ -109,7 +109,7 @@ def commands() -> dict[str, click.Command]:
     """Return all commands by path, such as `peer outbox cancel`."""
     by_path = {
         context.command_path: context.command
-        for context in leaves(cli, click.Context(cli, info_name="peer"))
+        for context in walk_commands(cli, click.Context(cli, info_name="peer"))
     }
     assert len(by_path) > 1
     return by_path

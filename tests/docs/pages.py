@@ -1,15 +1,16 @@
-"""The pages that people read, and what a reader types there.
+"""Parse the commands in documentation pages and match their documented output.
 
-A page is README.md or one below docs/. Its blocks are marked by their first line:
+A page is README.md or a Markdown file under docs/. This markup is recognised:
 
-    ```console             commands behind `$ `, each followed by what it prints: run and compared
-    ```toml charter.toml   a file that the reader makes, under that name
-    ```sh                  commands that no test can run; a comment before the block says why
-    <!-- $ command -->     what brings about the trouble that a page is about; no reader sees it
+    ```console             Commands after `$ `, each followed by its output. Run and compared.
+    ```toml charter.toml   A file that the reader creates. Written under that name.
+    ```sh                  Commands that are not run. Needs `<!-- not run: REASON -->` above it.
+    <!-- $ command -->     A hidden setup command, usually a function from fixtures.sh.
 
-What a page shows need not be the very bytes of a run. Ids, keys, times and measured values may be
-others, as long as one id stays one id. `…` stands for the rest of a line, alone for any lines. A
-command without output below it may print what it likes.
+Documented output need not match byte for byte. IDs, keys, times and measurements may differ, as
+long as each documented ID always stands for the same actual ID. `…` matches the rest of a line, or
+any number of lines if it is alone on its line. If a command has no documented output, its output is
+not checked. A command may fail only if its documented output has a line that starts with `peer: `.
 """
 
 from __future__ import annotations
@@ -20,135 +21,195 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
-NOT_RUN = re.compile(r"<!-- not run: .+ -->")
-# What differs from run to run, by its form; the last one is told from words by `_words`.
-_VOLATILE = (
+NOT_RUN_COMMENT = re.compile(r"<!-- not run: .+ -->")
+HIDDEN_COMMAND = re.compile(r"<!-- \$ (.+) -->")
+
+# These values differ between runs. Each pattern is one group of `_TOKEN`, counted from 1.
+_VOLATILE_PATTERNS = (
     r"(?:(?<=\": )|(?<=_ms=))-?\d+(?:\.\d+)?",  # numbers in JSON and logs
-    r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?",  # times
-    r"\d+ (?:s|min)(?= ago\b)"  # how long the reader took to get there
-    r"|\d+(?:\.\d+)?(?= (?:s|ms|min|h|bytes|kB|MB|GB|KiB|MiB|GiB|%)\b)",  # measured values
+    r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?",  # timestamps
+    r"\d+ (?:s|min)(?= ago\b)"  # ages, whose unit depends on the speed of the machine
+    r"|\d+(?:\.\d+)?(?= (?:s|ms|min|h|bytes|kB|MB|GB|KiB|MiB|GiB|%)\b)",  # measurements
     r"[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}-[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}",  # fingerprints
-    r"(?<![\w-])(?:[\w-]{43}|[\w-]{50})(?![\w-])",  # keys, and the codes of invitations
-    r"\b(?:[a-z0-9]{64}|[a-z0-9]{26}|[a-z0-9]{16}|[a-z0-9]{8})\b",  # hashes and ids
+    r"(?<![\w-])(?:[\w-]{43}|[\w-]{50})(?![\w-])",  # keys and invitation codes
+    r"\b(?:[a-z0-9]{64}|[a-z0-9]{26}|[a-z0-9]{16}|[a-z0-9]{8})\b",  # hashes and IDs
 )
-# Then spaces, lines that are left out in between and at the end, the rest of a line, anything else.
-_OTHERS = (r" +", r"(?<![^\n])…\n", r"\n…\Z", r"…", r"(?s:.)")
-_TOKEN = re.compile("|".join(f"({form})" for form in _VOLATILE + _OTHERS))
-_IDS = len(_VOLATILE)
-_MATCHED_BY = {_IDS + 1: " +", _IDS + 2: r"(?:.*\n)*?", _IDS + 3: r"(?:\n.*)*", _IDS + 4: ".*"}
+_FIRST_ID_GROUP = 4
+_LAST_ID_GROUP = len(_VOLATILE_PATTERNS)
+# Each key is a wildcard in documented output, and its value is the text that it matches.
+_WILDCARDS = {
+    r" +": r" +",
+    r"(?<![^\n])…\n": r"(?:.*\n)*?",  # lines omitted at the start or in the middle
+    r"\n…\Z": r"(?:\n.*)*",  # lines omitted at the end
+    r"…": r".*",  # the rest of a line
+}
+_WILDCARD_BY_GROUP = dict(enumerate(_WILDCARDS.values(), _LAST_ID_GROUP + 1))
+_TOKEN = re.compile(
+    "|".join(f"({pattern})" for pattern in (*_VOLATILE_PATTERNS, *_WILDCARDS, r"(?s:.)"))
+)
+
+
+class Block(NamedTuple):
+    """A fenced code block, or a hidden command in the form of a `console` block.
+
+    Attributes:
+        line_number: The line of the page on which the content starts, counted from 1.
+        preceding_line: The line above the opening fence.
+        info: The text after the opening fence, such as `console` or `toml charter.toml`.
+        lines: The content.
+    """
+
+    line_number: int
+    preceding_line: str
+    info: str
+    lines: list[str]
 
 
 @dataclass
 class Step:
-    """Something that a reader does: a command with the lines that it shows, or a file."""
+    """A command to run or a file to create.
 
-    line: int  # of the page, from 1
-    command: str
-    shown: list[str]
-    makes: str = ""
+    Attributes:
+        line_number: The line of the page on which the step starts, counted from 1.
+        text: The command, or the content of the file.
+        expected_lines: The documented output of the command.
+        file_name: The name of the file, or an empty string for a command.
+    """
+
+    line_number: int
+    text: str
+    expected_lines: list[str]
+    file_name: str = ""
 
 
-def pages() -> list[Path]:
-    """Every page, as a reader finds them."""
+def list_pages() -> list[Path]:
+    """Return README.md and all pages under docs/."""
     return [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 
 
-def blocks(text: str) -> Iterator[tuple[int, str, str, list[str]]]:
-    """Line number of its first line, what stands before it, its marking, its lines."""
-    lines = text.split("\n")
-    at = 0
-    while at < len(lines):
-        if hidden := re.fullmatch(r"<!-- (\$ .+) -->", lines[at]):
-            yield at + 1, "", "console", [hidden[1]]
-        elif lines[at].startswith("```"):
-            end = lines.index("```", at + 1)
-            yield at + 2, lines[at - 1], lines[at][3:], lines[at + 1 : end]
-            at = end
-        at += 1
+def parse_blocks(markdown: str) -> Iterator[Block]:
+    """Yield the code blocks and hidden commands of a page, in order."""
+    lines = markdown.split("\n")
+    index = 0
+    while index < len(lines):
+        if hidden := HIDDEN_COMMAND.fullmatch(lines[index]):
+            yield Block(index + 1, "", "console", [f"$ {hidden[1]}"])
+        elif lines[index].startswith("```"):
+            end = lines.index("```", index + 1)
+            yield Block(index + 2, lines[index - 1], lines[index][3:], lines[index + 1 : end])
+            index = end
+        index += 1
 
 
-def steps(text: str) -> list[Step]:
-    """What a reader of this text does, in order."""
-    found = []
-    for start, _, marking, lines in blocks(text):
-        kind, _, name = marking.partition(" ")
-        if name:
-            found.append(Step(start, "\n".join(lines) + "\n", [], makes=name))
-        if kind != "console":
+def parse_steps(markdown: str) -> list[Step]:
+    """Return the commands and files of a page, in order."""
+    steps = []
+    for block in parse_blocks(markdown):
+        language, _, file_name = block.info.partition(" ")
+        if file_name:
+            steps.append(Step(block.line_number, "\n".join(block.lines) + "\n", [], file_name))
+        if language != "console":
             continue
-        for at, line in enumerate(lines, start):
+        for line_number, line in enumerate(block.lines, block.line_number):
             if line.startswith("$ "):
-                found.append(Step(at, line[2:], []))
-            elif line.startswith("> ") and not found[-1].shown:
-                found[-1].command += "\n" + line[2:]
+                steps.append(Step(line_number, line[2:], []))
+            elif line.startswith("> ") and not steps[-1].expected_lines:
+                steps[-1].text += "\n" + line[2:]
             else:
-                found[-1].shown.append(line)
-    return found
+                steps[-1].expected_lines.append(line)
+    return steps
 
 
-def same(shown: str, printed: str, known: dict[str, str]) -> bool:
-    """Whether a page may show this of what was printed; notes in `known` what its ids are there."""
-    parts = []
-    names = []
-    for token in _TOKEN.finditer(shown):
-        kind = token.lastindex or 0
-        word = token[0]
-        if kind in _MATCHED_BY:
-            parts.append(_MATCHED_BY[kind])
-        elif kind < _IDS or (kind == _IDS and word not in _words()):
-            parts.append(f"({_VOLATILE[kind - 1]})")
-            names.append(word)
+def output_matches(expected: str, actual: str, id_map: dict[str, str]) -> bool:
+    """Return whether documented output matches actual output.
+
+    Args:
+        expected: The output that the page shows.
+        actual: The output of this run.
+        id_map: The actual ID for each documented ID. Newly matched IDs are added to it.
+    """
+    patterns = []
+    placeholders = []
+    for token in _TOKEN.finditer(expected):
+        group = token.lastindex or 0
+        if group in _WILDCARD_BY_GROUP:
+            patterns.append(_WILDCARD_BY_GROUP[group])
+        elif group < _FIRST_ID_GROUP or _is_id(token):
+            patterns.append(f"({_VOLATILE_PATTERNS[group - 1]})")
+            placeholders.append(token[0])
         else:
-            parts.append(re.escape(word))
-    match = re.fullmatch("".join(parts), printed)
+            patterns.append(re.escape(token[0]))
+    match = re.fullmatch("".join(patterns), actual)
     if match is None:
         return False
-    fits = [learn(name, real, known) for name, real in zip(names, match.groups(), strict=True)]
-    return all(fits)
-
-
-def learn(name: str, real: str, known: dict[str, str]) -> bool:
-    """Note that what a page calls `name` is `real` in this run; False if it was something else."""
-    if " " in name or not re.search("[a-z]", name):
-        return True  # a time or a measured value
-    known.setdefault(name[:8], real[:8])
-    return known.setdefault(name, real) == real
-
-
-def ids(text: str) -> list[str]:
-    """The ids, keys and hashes in a text, in order."""
-    return [
-        token[0]
-        for token in _TOKEN.finditer(text)
-        if 3 < (token.lastindex or 0) <= _IDS and token[0] not in _words()
+    # Build a list, so that the IDs after a conflict are still recorded.
+    is_consistent = [
+        record_id(placeholder, value, id_map)
+        for placeholder, value in zip(placeholders, match.groups(), strict=True)
     ]
+    return all(is_consistent)
 
 
-def renamed(text: str, names: dict[str, str]) -> str:
-    """The text with these ids for those."""
-    return "".join(names.get(token[0], token[0]) for token in _TOKEN.finditer(text))
+def record_id(documented: str, actual: str, id_map: dict[str, str]) -> bool:
+    """Map a documented ID and its 8-character short form to their values in this run.
+
+    Args:
+        documented: The value on the page. Times and measurements are ignored.
+        actual: The value in this run.
+        id_map: The mapping to update.
+
+    Returns:
+        False if the ID is already mapped to a different value.
+    """
+    if " " in documented or not re.search("[a-z]", documented):
+        return True
+    id_map.setdefault(documented[:8], actual[:8])
+    return id_map.setdefault(documented, actual) == actual
 
 
-def refreshed(shown: list[str], printed: str) -> str:
-    """What a page should show: what is printed, but for what it leaves out with `…`."""
-    if "…" not in "".join(shown):
-        return printed
-    lines = printed.split("\n")
-    kept = []
-    for line in shown:
-        fitting = [one for one in lines if line != "…" and same(line, one, {})]
-        near = fitting or difflib.get_close_matches(line, lines, 1, 0.4)
-        if near and line != "…":
-            lines = lines[lines.index(near[0]) + 1 :]
-        if near or line == "…":
-            kept.append(line if line == "…" or fitting else near[0])
-    return "\n".join(kept)
+def find_ids(text: str) -> list[str]:
+    """Return the IDs, keys, fingerprints and hashes in a text, in order."""
+    return [token[0] for token in _TOKEN.finditer(text) if _is_id(token)]
+
+
+def replace_ids(text: str, replacements: dict[str, str]) -> str:
+    """Replace each ID that is a key of `replacements` with its value."""
+    return "".join(replacements.get(token[0], token[0]) for token in _TOKEN.finditer(text))
+
+
+def refresh_output(expected_lines: list[str], actual: str) -> str:
+    """Return the output that a page should show, keeping its `…` omissions.
+
+    If the page omits anything, each documented line is replaced with the most similar actual line,
+    and dropped if there is none. Review the result.
+    """
+    if "…" not in "".join(expected_lines):
+        return actual
+    remaining = actual.split("\n")
+    refreshed = []
+    for expected in expected_lines:
+        if expected == "…":
+            refreshed.append(expected)
+            continue
+        matching = [line for line in remaining if output_matches(expected, line, {})]
+        similar = matching or difflib.get_close_matches(expected, remaining, n=1, cutoff=0.4)
+        if similar:
+            refreshed.append(expected if matching else similar[0])
+            remaining = remaining[remaining.index(similar[0]) + 1 :]
+    return "\n".join(refreshed)
+
+
+def _is_id(token: re.Match[str]) -> bool:
+    """Return whether a token is an ID, key, fingerprint or hash rather than a word."""
+    group = token.lastindex or 0
+    return _FIRST_ID_GROUP <= group <= _LAST_ID_GROUP and token[0] not in _load_source_words()
 
 
 @lru_cache
-def _words() -> frozenset[str]:
-    """The program's words that are as long as an id."""
-    texts = (file.read_text(encoding="utf-8") for file in (ROOT / "peer").rglob("*.py"))
-    return frozenset(word for text in texts for word in re.findall(r"\b[a-z]{8}\b", text))
+def _load_source_words() -> frozenset[str]:
+    """Return the eight-letter words in the source, which could be mistaken for short IDs."""
+    sources = (path.read_text(encoding="utf-8") for path in (ROOT / "peer").rglob("*.py"))
+    return frozenset(word for source in sources for word in re.findall(r"\b[a-z]{8}\b", source))

@@ -1,4 +1,4 @@
-"""README.md and docs/ tell people to type what works, and show what it prints."""
+"""Tests that the commands, output and links in README.md and docs/ are correct."""
 
 from __future__ import annotations
 
@@ -10,84 +10,110 @@ import pytest
 
 from peer.cli import cli
 from tests.docs import reference
-from tests.docs.pages import NOT_RUN, ROOT, blocks, pages, same
-from tests.docs.reader import read
+from tests.docs.pages import (
+    HIDDEN_COMMAND,
+    NOT_RUN_COMMENT,
+    ROOT,
+    list_pages,
+    output_matches,
+    parse_blocks,
+)
+from tests.docs.runner import run_page
 
-PAGES = [pytest.param(page, id=str(page.relative_to(ROOT))) for page in pages()]
-README_LINES_MAX = 200
-AGAIN = "`make reference` writes what is printed today"
-
-
-@pytest.mark.parametrize("page", PAGES)
-def test_a_page_shows_what_its_commands_print(page: Path) -> None:
-    wrong = read(page)
-    assert not wrong, "\n\n".join([*wrong, AGAIN])
-
-
-@pytest.mark.parametrize("page", PAGES)
-def test_whatever_is_not_run_says_why(page: Path) -> None:
-    for line, before, marking, lines in blocks(page.read_text(encoding="utf-8")):
-        assert marking != "sh" or NOT_RUN.fullmatch(before), f"line {line}: no reason above it"
-        commands = [one for one in lines if one.startswith("$ ")]
-        assert marking == "console" or not commands, f"line {line}: commands that nobody runs"
+PAGES = [pytest.param(page, id=str(page.relative_to(ROOT))) for page in list_pages()]
+MAX_README_LINES = 200
+MAX_HIDDEN_COMMAND_CHARS = 80
+UPDATE_HINT = "run `make reference` to update the documentation"
 
 
-@pytest.mark.parametrize("page", PAGES)
-def test_links_lead_somewhere(page: Path) -> None:
-    for place, _, heading in re.findall(
-        r"\]\((?!https?:)([^)#]*)(#([^)]*))?\)", page.read_text(encoding="utf-8")
-    ):
-        there = (page.parent / place).resolve() if place else page
-        assert there.exists(), place
-        if heading:
-            titles = re.findall(r"^#+ (.*)$", there.read_text(encoding="utf-8"), re.MULTILINE)
-            assert heading in {re.sub(r"[^\w -]", "", t.lower()).replace(" ", "-") for t in titles}
+def list_anchors(page: Path) -> set[str]:
+    """Return the anchors that GitHub generates for the headings of a page."""
+    headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_commands_within_sentences_exist(page: Path) -> None:
-    for typed in re.findall(r"`peer ([^`]+)`", page.read_text(encoding="utf-8")):
+def test_documented_output_matches_actual_output(page: Path) -> None:
+    problems = run_page(page)
+    assert not problems, "\n\n".join([*problems, UPDATE_HINT])
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_command_blocks_are_run_or_state_a_reason(page: Path) -> None:
+    for block in parse_blocks(page.read_text(encoding="utf-8")):
+        location = f"line {block.line_number}"
+        if block.info == "sh":
+            assert NOT_RUN_COMMENT.fullmatch(block.preceding_line), f"{location}: no reason given"
+        if any(line.startswith("$ ") for line in block.lines):
+            assert block.info == "console", f"{location}: commands outside a console block"
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_hidden_commands_are_short(page: Path) -> None:
+    for command in HIDDEN_COMMAND.findall(page.read_text(encoding="utf-8")):
+        assert len(command) <= MAX_HIDDEN_COMMAND_CHARS, f"move to fixtures.sh: {command}"
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_relative_links_resolve(page: Path) -> None:
+    links = re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text(encoding="utf-8"))
+    for path, anchor in links:
+        target = (page.parent / path).resolve() if path else page
+        assert target.exists(), path
+        if anchor:
+            assert anchor in list_anchors(target)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_inline_commands_and_options_exist(page: Path) -> None:
+    for command_line in re.findall(r"`peer ([^`]+)`", page.read_text(encoding="utf-8")):
         command: click.Command = cli
         context = click.Context(cli)
-        words = typed.split()
-        while words and isinstance(command, click.Group) and not words[0].startswith("-"):
-            found = command.get_command(context, words[0])
-            assert found is not None, typed
-            command = found
-            words.pop(0)
+        args = command_line.split()
+        while args and isinstance(command, click.Group) and not args[0].startswith("-"):
+            subcommand = command.get_command(context, args.pop(0))
+            assert subcommand is not None, command_line
+            command = subcommand
         options = {"--help", *(name for option in command.params for name in option.opts)}
-        assert {word for word in words if word.startswith("--")} <= options, typed
+        assert {arg for arg in args if arg.startswith("--")} <= options, command_line
 
 
-def test_every_page_is_in_the_index() -> None:
-    index = ROOT / "docs" / "README.md"
-    text = index.read_text(encoding="utf-8")
-    below = [page.relative_to(index.parent) for page in pages() if index.parent in page.parents]
-    assert [
-        str(page) for page in below if page.name != "README.md" and f"({page})" not in text
-    ] == []
+def test_index_links_to_every_page() -> None:
+    docs = ROOT / "docs"
+    index = (docs / "README.md").read_text(encoding="utf-8")
+    paths = [page.relative_to(docs) for page in docs.rglob("*.md") if page.name != "README.md"]
+    assert [path for path in paths if f"({path})" not in index] == []
 
 
-def test_the_readme_stays_short() -> None:
-    assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= README_LINES_MAX
+def test_readme_is_within_line_limit() -> None:
+    assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= MAX_README_LINES
 
 
-@pytest.mark.parametrize("name", reference.texts())
-def test_the_reference_is_current(name: str) -> None:
-    written = (ROOT / "docs" / "reference" / name).read_text(encoding="utf-8")
-    assert written == reference.texts()[name], AGAIN
+@pytest.mark.parametrize("name", reference.render_pages())
+def test_generated_reference_is_up_to_date(name: str) -> None:
+    committed = (ROOT / "docs" / "reference" / name).read_text(encoding="utf-8")
+    assert committed == reference.render_pages()[name], UPDATE_HINT
 
 
-def test_a_page_may_show_other_ids_but_not_other_words() -> None:
-    known: dict[str, str] = {}
-    assert same("sent 6mzn53hr to core", "sent k3vab2c7 to core", known)
-    assert known == {"6mzn53hr": "k3vab2c7"}
-    assert not same("sent 6mzn53hr to core", "sent w4kvyi7f to core", known), "one id stays one"
-    assert not same("sent 6mzn53hr to core", "sent k3vab2c7 to scout", known)
-    assert not same("2 received", "3 received", known)
-    assert same("2026-11-21 09:00, 5 s ago", "2027-01-02 10:11, 12 s ago", known)
-    assert same("seen 68 s ago  idle", "seen 2 min ago idle", known), "on a busy machine"
-    assert not same("seen 68 s ago", "seen 2 days ago", known)
-    assert same("…\nb …\n…", "a\nb c\nd", known)
-    assert same("…\nb\n…", "b", known)
-    assert not same("…\nb\n…", "a\nc", known)
+def test_documented_id_matches_exactly_one_actual_id() -> None:
+    id_map: dict[str, str] = {}
+    assert output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to core", id_map)
+    assert id_map == {"6mzn53hr": "k3vab2c7"}
+    assert not output_matches("sent 6mzn53hr to core", "sent w4kvyi7f to core", id_map)
+
+
+def test_different_words_and_counts_do_not_match() -> None:
+    assert not output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to scout", {})
+    assert not output_matches("2 received", "3 received", {})
+
+
+def test_timestamps_and_short_ages_may_differ() -> None:
+    assert output_matches("2026-11-21 09:00, 5 s ago", "2027-01-02 10:11, 12 s ago", {})
+    assert output_matches("seen 68 s ago  idle", "seen 2 min ago idle", {})
+    assert not output_matches("seen 68 s ago", "seen 2 days ago", {})
+
+
+def test_ellipsis_matches_omitted_text() -> None:
+    assert output_matches("…\nb …\n…", "a\nb c\nd", {})
+    assert output_matches("…\nb\n…", "b", {})
+    assert not output_matches("…\nb\n…", "a\nc", {})

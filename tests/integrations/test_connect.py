@@ -15,7 +15,7 @@ import click
 import pytest
 
 from peer.cli import cli as root_command
-from tests.docs.reference import leaves
+from tests.docs.reference import walk_commands
 from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
@@ -61,7 +61,7 @@ def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
 
 def list_commands() -> Iterator[click.Context]:
     """Return the context of every leaf command of the CLI."""
-    return leaves(root_command, click.Context(root_command, info_name="peer"))
+    return walk_commands(root_command, click.Context(root_command, info_name="peer"))
 
 
 USER_FILES = {

@@ -1,0 +1,131 @@
+# shellcheck shell=bash
+# Fixtures for the documentation tests. Each page's shell sources this file, and a page calls a
+# fixture from a comment that readers do not see: <!-- $ install_fake_claude "Done." -->
+
+# --- Machines ---
+
+# Run the following commands on a second machine, which has its own home.
+on_second_machine() {
+    export PEER_HOME=$HOME/laptop
+}
+
+# Run the following commands on the first machine again.
+on_first_machine() {
+    unset PEER_HOME
+}
+
+# Move the second machine's peers into the default home, so that `--as` can select any peer.
+merge_machines() {
+    mv "$HOME"/laptop/peers/* "$HOME/.local/share/soma-network/peers/" && rm -r "$HOME/laptop"
+}
+
+# Usage: create_other_cluster CLUSTER STEWARD
+# Create another team's network in CLUSTER/net. Its steward's home is the directory STEWARD.
+create_other_cluster() {
+    mkdir "$1" && PEER_HOME=$2 LOGNAME=$2 peer init "$1/net" --cluster "$1" --no-passphrase
+}
+
+# Usage: restore_outdated_backup PEER
+# Back up the home, run a tick, and restore the backup, which does not know about that tick.
+restore_outdated_backup() {
+    local peers=$HOME/.local/share/soma-network/peers
+    cp -r "$peers" backup && peer tick --as "$1" && rm -r "$peers" && mv backup "$peers"
+}
+
+# --- Agents ---
+
+# Usage: install_fake_claude RESULT [COMMAND]
+# Put a `claude` on PATH that reads its prompt, runs COMMAND in the task's directory, and reports
+# RESULT at a cost of $0.03.
+install_fake_claude() {
+    _install_claude <<SCRIPT
+read -r prompt
+${2:-}
+echo '$(_result_event 0.03 "\"result\":\"$1\"")'
+SCRIPT
+}
+
+# Put a `claude` on PATH that plays the overnight session of docs/guides/brain.md. As the brain it
+# proposes a README review and, once it has seen the result, a risky release. It also runs the
+# review and one task of the user.
+install_fake_claude_for_brain() {
+    _install_claude <<SCRIPT
+read -r prompt
+case \$prompt in
+    *"line 12"*) echo '$(_proposal_event release high "Publish the corrected README.")' ;;
+    *GOALS_PROMPT*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
+    *README*) echo '$(_result_event 0.12 '"result":"Fixed the old version number in line 12."')' ;;
+    *) echo '$(_result_event 0.2 '"result":"Sorted all 41. Two were paid twice: 1017 and 1032."')' ;;
+esac
+SCRIPT
+}
+
+# Install the shell script on standard input as `claude`.
+_install_claude() {
+    mkdir -p "$HOME/bin"
+    { echo '#!/bin/sh' && cat; } > "$HOME/bin/claude"
+    chmod +x "$HOME/bin/claude"
+    export PATH=$HOME/bin:$PATH
+}
+
+# Usage: _result_event COST_USD JSON_FIELDS
+# Print the event with which Claude Code ends a turn.
+_result_event() {
+    printf '{"type":"result","usage":{"output_tokens":1800},"total_cost_usd":%s,%s}' "$1" "$2"
+}
+
+# Usage: _proposal_event SUBJECT RISK DETAILS
+# Print a result event in which the brain proposes a task for the goal `docs`.
+_proposal_event() {
+    local common='"action":"do","goal":"docs","method":"agent","because":["docs"]'
+    local task="\"on\":\"$1\",\"risk\":\"$2\",\"details\":\"$3\",\"progress\":\"just started\""
+    _result_event 0.01 "\"structured_output\":{$common,$task}"
+}
+
+# --- Tasks ---
+
+# Tick all peers twice, so that each of them sees the others' responses.
+sync_all() {
+    peer tick --all && peer tick --all
+}
+
+# Usage: wait_for_task PEER PATTERN
+# Tick all peers until a line of PEER's task list matches PATTERN. Fail after two minutes.
+wait_for_task() {
+    local deadline=$((SECONDS + 120))
+    while ((SECONDS < deadline)); do
+        peer tick --all
+        peer tasks --all --as "$1" | grep -q "$2" && return
+        sleep 0.2
+    done
+    return 1
+}
+
+# Usage: occupy_workers PEER...
+# Fill the only worker slot of each peer with a long task.
+occupy_workers() {
+    local name
+    for name in "$@"; do
+        peer config set work.slots 1 --as "$name" &&
+            peer do --as "$name" "sleep 9 minutes" > "$name.task" &&
+            wait_for_task "$name" 'running.*sleep' || return
+    done
+    peer tick --all
+}
+
+# Usage: release_workers PEER...
+# Stop the tasks that occupy_workers started.
+release_workers() {
+    local name
+    for name in "$@"; do
+        peer task stop --as "$name" "$(cat "$name.task")" || return
+    done
+}
+
+# Create the git repository `shop`, whose only file holds a wrong price.
+create_shop_repository() {
+    git init -q -b main shop &&
+        echo 1 > shop/price.txt &&
+        git -C shop add . &&
+        git -C shop -c user.name=Kay -c user.email=kay@example.org commit -qm "Add the price"
+}
