@@ -171,7 +171,7 @@ def _make_claim_trial(peer: Context) -> Trial:
         seconds = measure_median(claim, CLAIMS)
         with peer.home.transaction():
             for task in claimed:
-                peer.home.tasks.apply_event(task, "let go", 0)
+                peer.home.tasks.apply_event(task, "released", 0)
             peer.home.tasks.promote_due(0)
         claimed.clear()
         return seconds

@@ -160,9 +160,8 @@ class Locator:
                 subject += f" for {self.network}"
             raise NotFoundError(f"no {subject} in {self.home}; {self._suggest_remedy(role, name)}")
         if len(names := sorted({identity.name for _, identity in matches})) > 1:
-            names = sorted(
-                {identity.name for _, identity in candidates}
-            )  # Also offer the stewards' mailboxes.
+            # Also offer the stewards' mailboxes.
+            names = sorted({identity.name for _, identity in candidates})
             raise UsageError(f"several {noun}s match; select one with --as: {', '.join(names)}")
         if len(addresses := sorted({identity.address for _, identity in matches})) > 1:
             raise UsageError(
@@ -264,10 +263,10 @@ class Locator:
 def _read_marker_ids(path: str) -> tuple[str | None, str]:
     """Return the network id and cluster in a folder's marker, or (None, "") if it is invalid."""
     from peer.core.shared_folder import fetch_marker
-    from peer.governance.verify_documents import open_marker
+    from peer.governance.verify_documents import verify_network_marker
 
     try:
-        cluster, root = open_marker(fetch_marker(path), None)
+        cluster, root = verify_network_marker(fetch_marker(path), None)
     except (ShareError, UsageError):  # UsageError means that the path is not a folder.
         return None, ""
     return root.digest, cluster

@@ -278,7 +278,8 @@ class DeadlineShare(WatchdogShare):
     def run_operation(self, verb: str, path: str, operation: Callable[[], T]) -> T:
         """Run a shared-folder operation in a thread, and abandon it at the deadline.
 
-        An abandoned write has the same effect as one that was interrupted by a crash.
+        An abandoned write has the same effect as one that was interrupted by a crash. The arguments
+        are those of `WatchdogShare.run_operation`.
         """
         remaining_ms = self._deadline_ms - self._clock.monotonic_ms()
         return call_with_timeout(

@@ -70,12 +70,14 @@ def rank_bridges(
         tie_breaker = sha256(f"{seed} {member.name}".encode()).digest()
         for link in linked_clusters(member.roles) if member.active else ():
             if link not in visited:
-                kind, length = route_sort_key(link, cluster_of(destination), peer.identity.cluster)
+                route_class, specificity = route_sort_key(
+                    link, cluster_of(destination), peer.identity.cluster
+                )
                 candidates.append(
-                    (kind, is_dead, length, tie_breaker, peer.full_address(member.name))
+                    (route_class, is_dead, specificity, tie_breaker, peer.full_address(member.name))
                 )
     # Any less direct kind of route would lead away from the destination.
-    closest = min((kind for kind, *_ in candidates), default=0)
+    closest = min((route_class for route_class, *_ in candidates), default=0)
     return list(
         dict.fromkeys(candidate[-1] for candidate in sorted(candidates) if candidate[0] == closest)
     )
@@ -101,7 +103,7 @@ def queue_relay(
         peer: The local peer.
         recipient: The full address of the next hop.
         page: The signed page or receipt, decoded.
-        path: The clusters that it has passed through.
+        path: The addresses of the bridges that it has passed through.
         card: The author's card. Defaults to the local peer's.
         files: The attachments that travel with it.
         thread: The thread in which to file the relay.
@@ -215,7 +217,7 @@ def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | No
     return bridge
 
 
-def open_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
+def verify_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
     """Verify a relay that arrived as a direct message, and return the mail inside it.
 
     Args:
@@ -246,7 +248,7 @@ def receive_relay(peer: Context, relay: Item, key: str) -> None:
         RuleError: The relay is invalid, or needs forwarding although the local peer is not a
             bridge.
     """
-    mail = open_relayed_mail(peer, relay, key)
+    mail = verify_relayed_mail(peer, relay, key)
     if mail.to == peer.address:
         ingest_remote_mail(peer, mail, relay, relay.head.author)
     elif not get_authorization(peer).linked_clusters:

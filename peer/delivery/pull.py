@@ -1,4 +1,4 @@
-"""Read other peers' outboxes: their feeds, and the messages that they could not push to our inbox.
+"""Read other peers' outboxes: their feeds, and the messages that they could not push to this peer.
 
 The work per outbox and tick is bounded, whatever the outbox contains. Expected pages that were
 never found damaged are read first. Then follows a rotating sample of damaged pages, which their

@@ -218,7 +218,7 @@ def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:
 
 
 def _check_witnessed_page(peer: Context, witnessed: dict[str, Any], compared: set[bytes]) -> None:
-    """Detect a forked feed by comparing a page that another peer saw with ours (STREAM-1).
+    """Detect a forked feed by comparing the local page with the one another peer saw (STREAM-1).
 
     An attacker who controls the drive can show each reader a different feed. Only the author's two
     signatures are trusted, never the witness.

@@ -132,7 +132,7 @@ def delete_inbox_pages(peer: Context, names: list[PageName], report: TickReport)
 
 
 def _schedule_receipt(peer: Context, author: str) -> None:
-    """Rewrite the receipt for an author that still offers mail, since it has not seen it."""
+    """Rewrite the receipt for an author that still resends mail, since it has not seen it."""
     with peer.home.transaction(durable=False):
         peer.home.received.schedule_receipt(peer.full_address(author))
 

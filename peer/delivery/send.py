@@ -174,7 +174,7 @@ def _count_fitting_items(peer: Context, items: list[bytes], audience: str) -> in
     return min(len(items), max_items)
 
 
-InboxListing = dict[PageName, int | None]
+InboxListing = dict[PageName, int | None]  # The size of each page file, if known.
 AUDITED_PAGES_PER_TICK = 8
 MAX_UNKNOWN_PAGES = 2_000  # Checked per tick.
 MAX_RECEIPT_CHECKS = 3
@@ -359,7 +359,7 @@ def _upload_page_attachments(peer: Context, pages: list[SentPage]) -> None:
 def _record_write_results(
     peer: Context, pages: list[SentPage], pulled_by_page: dict[int, bool]
 ) -> None:
-    """Record the pages that were not pushed at once, which is what `build_pages` assumed."""
+    """Record which pages were not written, were left for pulling, or were written on a retry."""
     unwritten = [page.row_id for page in pages if page.row_id not in pulled_by_page]
     pulled = [row_id for row_id, is_pulled in pulled_by_page.items() if is_pulled]
     rewritten = [

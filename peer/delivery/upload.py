@@ -18,7 +18,7 @@ from soma_registry import blobs
 
 if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
-    from peer.storage.attachments import OfferedFile
+    from peer.storage.attachments import RequiredFile
 
 MAX_STRAY_FILES = 256
 # Per tick, because an attacker can delete the files again and again.
@@ -65,19 +65,19 @@ def reconcile_attachments(peer: Context, report: TickReport) -> None:
     report.problems += problems
     _track_lost_files(peer, lost)
     has_leftovers = _remove_unneeded(peer, remote_sizes, {file.sha256 for file in needed}, report)
-    flag = int(bool(needed) or has_leftovers)
-    if flag != home.state.get_int("blobs"):
+    has_blobs = int(bool(needed) or has_leftovers)
+    if has_blobs != home.state.get_int("blobs"):
         with home.transaction(durable=False):
-            home.state.put("blobs", flag)
+            home.state.put("blobs", has_blobs)
 
 
-def _list_required_files(peer: Context) -> list[OfferedFile]:
-    return peer.home.attachments.list_offered(limits.stream_pages_unreceipted_max)
+def _list_required_files(peer: Context) -> list[RequiredFile]:
+    return peer.home.attachments.list_required(limits.stream_pages_unreceipted_max)
 
 
 def _upload_missing(
     peer: Context,
-    needed: list[OfferedFile],
+    needed: list[RequiredFile],
     remote_sizes: dict[str, int | None],
     max_bytes: int | None,
 ) -> tuple[set[str], list[str]]:

@@ -43,7 +43,7 @@ class PageFile:
         path: The path within the shared folder.
         name: The author, epoch and sequence number that the file name states.
         audience: The local peer's address, or `ALL` for a feed.
-        in_author_folder: Whether the file is in its author's outbox, where we cannot remove it.
+        in_author_folder: Whether the file is in its author's outbox, which is read-only here.
         report_damage: Whether the next receipt should tell the author if the file is invalid.
     """
 
@@ -105,7 +105,7 @@ def accept_page(
 ) -> PageResult:
     """Verify a page file, and store or quarantine it in one transaction.
 
-    The transaction need not be durable. The author keeps offering the page until a receipt covers
+    The transaction need not be durable. The author keeps resending the page until a receipt covers
     it, and a receipt's number is committed durably, with all earlier writes, before it is shared.
 
     Args:

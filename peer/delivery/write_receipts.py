@@ -93,7 +93,7 @@ def _send_remote_receipt(peer: Context, author: str) -> None:
         require_not_exported(peer)
         number = peer.home.received.allocate_receipt_number(author)
         data = _sign_within_limit(
-            peer, build_receipt(peer, author, number), limits.carried_bytes_max
+            peer, build_receipt(peer, author, number), limits.relayed_bytes_max
         )
         bridge = queue_remote_receipt(peer, author, data)
         if bridge is not None:

@@ -5,7 +5,7 @@ is the recipient or another bridge; a retry goes to the next candidate. The auth
 recipient's receipt arrives, and the recipient discards duplicates by their position in the stream.
 
 Forwarded relays and the scan position are committed in one transaction. Forwarding is rate limited
-per day: to `limits.handed_daily_max` for each author, and to `limits.cluster_daily_max` for each
+per day: to `limits.author_daily_max` for each author, and to `limits.cluster_daily_max` for each
 previous hop.
 """
 
@@ -83,7 +83,7 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
     local_cluster = link.peer.identity.cluster
     assert isinstance(relay.body, Relay)
     try:
-        mail = cross_cluster.open_relayed_mail(link.remote, relay, key)
+        mail = cross_cluster.verify_relayed_mail(link.remote, relay, key)
     except RuleError:
         return False  # The linked identity reported the error on arrival.
     sender = relay.head.author
@@ -191,7 +191,7 @@ def _consume_rate_limit(link: Link, author: str, sender: str) -> bool:
         days = str(min(today - int(last_day), 7))
     daily_limits = {
         sender: limits.cluster_daily_max * int(days),
-        author: limits.handed_daily_max * int(days),
+        author: limits.author_daily_max * int(days),
     }
     counts = {}
     for address in daily_limits:

@@ -20,7 +20,7 @@ from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint
 from peer.governance.refresh import refresh_documents
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.membership.join import JoinResult, join_network
 from peer.stewards.admission import make_link_role
 from peer.storage import outages
@@ -90,7 +90,7 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
         UsageError: The two clusters cannot be linked. Errors of `join_network` also propagate.
     """
     local_identity = local[1]
-    cluster, _ = open_marker(fetch_marker(path), None)
+    cluster, _ = verify_network_marker(fetch_marker(path), None)
     if cluster == local_identity.cluster:
         raise UsageError(
             f"the cluster in {path} and the cluster of {local_identity.name} are both called "

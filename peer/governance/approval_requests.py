@@ -54,9 +54,9 @@ _STALE_NOTICE_KEY = "approvals-stale"
 
 def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
     """Return the reason why approval cannot be requested for these items, or None if it can."""
-    if any(len(item.data) > limits.asked_bytes_max for item in items):
+    if any(len(item.data) > limits.request_bytes_max for item in items):
         return (
-            f"items over {limits.asked_bytes_max} bytes are too large for an approval request; "
+            f"items over {limits.request_bytes_max} bytes are too large for an approval request; "
             "shorten it"
         )
     if is_request_queue_full(peer, len(items)):

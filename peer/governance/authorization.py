@@ -75,12 +75,12 @@ def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> Effec
         HomeError: The home does not contain the network's root document.
     """
     effective = home.documents.get_derived(
-        "ruling", lambda: _compute_effective_documents(home, network, now_ms)
+        "effective", lambda: _compute_effective_documents(home, network, now_ms)
     )
     if is_outdated(home, effective, now_ms):
         home.documents.invalidate_derived()
         effective = home.documents.get_derived(
-            "ruling", lambda: _compute_effective_documents(home, network, now_ms)
+            "effective", lambda: _compute_effective_documents(home, network, now_ms)
         )
     return effective
 
@@ -169,7 +169,7 @@ def get_effective_document(
         home: The home that stores the documents.
         network: The network id.
         type_: The document type, such as `CHARTER`.
-        scope: The document's exact scope, such as `*` or a cluster address.
+        scope: The document's exact scope, such as `*` or a cluster name.
         now_ms: The wall-clock time, if known.
     """
     digest = load_effective_documents(home, network, now_ms).newest.get((type_, scope))
@@ -182,7 +182,7 @@ def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 
     Args:
         home: The home that stores the documents.
         network: The network id.
-        cluster: The cluster's address.
+        cluster: The cluster's name.
         now_ms: The wall-clock time, if known.
     """
     trust = load_effective_documents(home, network, now_ms).trust
@@ -226,7 +226,8 @@ def get_voting_documents(home: Home, network: str) -> frozenset[str]:
     """Return the digests of the charters and rosters that are needed to validate votes."""
     effective = load_effective_documents(home, network)
     return home.documents.get_derived(
-        "for votes", lambda: find_voting_dependencies(_summarize_all_documents(home), effective)
+        "voting_documents",
+        lambda: find_voting_dependencies(_summarize_all_documents(home), effective),
     )
 
 
@@ -241,7 +242,9 @@ def find_reissue_candidates(
         currently outranks, and those that votes depend on.
     """
     effective = load_effective_documents(home, network)
-    return home.documents.get_derived("anew", lambda: _find_reissue_candidates(home, effective))
+    return home.documents.get_derived(
+        "reissue_candidates", lambda: _find_reissue_candidates(home, effective)
+    )
 
 
 def _find_reissue_candidates(
@@ -404,7 +407,7 @@ class Authorization:
 
     @property
     def may_act(self) -> bool:
-        """Whether the local peer is admitted, not halted, and missing no order and no charter.
+        """Whether the local peer is admitted, is not halted, and has all orders and a charter.
 
         Without a charter every effect is forbidden, so items processed then would permanently lose
         their effects.
@@ -421,13 +424,13 @@ def get_authorization(peer: Context) -> Authorization:
     Uses only the documents stored in the home and never accesses the shared folder.
     """
     documents = peer.home.documents
-    effective, auth = documents.get_derived("standing", lambda: _compute_authorization(peer))
+    effective, auth = documents.get_derived("authorization", lambda: _compute_authorization(peer))
     pause_end_ms = auth.next_pause_end_ms
     if is_outdated(peer.home, effective, peer.clock.wall_ms()) or (
         pause_end_ms is not None and peer.age_ms >= pause_end_ms
     ):
         documents.invalidate_derived()
-        _, auth = documents.get_derived("standing", lambda: _compute_authorization(peer))
+        _, auth = documents.get_derived("authorization", lambda: _compute_authorization(peer))
     return auth
 
 
@@ -570,7 +573,7 @@ def list_effective_documents(peer: Context) -> list[StoredDocument]:
     """Return the effective version of each type and scope, plus all orders and revocations."""
     effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
-        "in force", lambda: _list_effective_documents(peer, effective)
+        "effective_list", lambda: _list_effective_documents(peer, effective)
     )
 
 
@@ -591,7 +594,7 @@ def list_supporting_documents(peer: Context) -> list[StoredDocument]:
     """
     effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
-        "also kept", lambda: _list_supporting_documents(peer, effective)
+        "supporting", lambda: _list_supporting_documents(peer, effective)
     )
 
 

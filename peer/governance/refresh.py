@@ -109,9 +109,8 @@ def read_local_documents(peer: Context) -> list[str]:
         trust = get_authorization(peer).trust
         made_progress = False
         round_problems = []
-        for path in sorted(
-            new_paths, key=_trust_order_key
-        ):  # One document can make a later one valid.
+        # The order matters, because one document can make a later one valid.
+        for path in sorted(new_paths, key=_trust_order_key):
             try:
                 _, file_problems, document = _ingest_bytes(peer, trust, path, loaders[path]())
             except HomeError as error:  # A steward's unreadable directory must not stop the peer.
@@ -174,9 +173,9 @@ def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
     has_root = peer.identity.network in peer.home.documents.get_digests()
     if has_root and data == peer.home.state.get_bytes("marker"):
         return
-    from peer.governance.verify_documents import open_marker
+    from peer.governance.verify_documents import verify_network_marker
 
-    _, document = open_marker(data, peer.identity.network, peer.identity.cluster)
+    _, document = verify_network_marker(data, peer.identity.network, peer.identity.cluster)
     with peer.home.transaction():
         peer.home.documents.save(document, peer.clock.wall_ms())
         peer.home.state.put("marker", data)
@@ -301,14 +300,14 @@ def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
 
 def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> IngestResult:
     """Store or quarantine the content of a file, and return the same as `_ingest_file`."""
-    from peer.governance.verify_documents import open_document_at
+    from peer.governance.verify_documents import verify_document_at
 
     if peer.home.quarantine.contains(path, data):
         return len(data), [], None
     document = None
     now = peer.clock.wall_ms()
     try:
-        document = open_document_at(data, path, trust)
+        document = verify_document_at(data, path, trust)
         quotas.check_quota(peer, document, trust)
     except RuleError as error:
         with peer.home.transaction(durable=False):
@@ -413,13 +412,13 @@ def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: b
     from peer.governance.verify_documents import (
         has_same_signed_content,
         is_document_valid,
-        open_document_at,
+        verify_document_at,
     )
 
     trust = get_authorization(peer).trust
     is_local_valid = is_document_valid(stored.data, path, trust)
     try:
-        shared = open_document_at(data, path, trust)
+        shared = verify_document_at(data, path, trust)
     except RuleError:
         # If neither copy verifies, peers must not keep overwriting each other's.
         return not is_local_valid and has_same_signed_content(data, stored.data)

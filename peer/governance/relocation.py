@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from peer.core.clock import Entropy
 from peer.core.shared_folder import call_with_timeout, open_share
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.storage.paths import Identity, is_nats_url, list_identities, save_identity
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_protocol.governance.documents import Roster
@@ -44,7 +44,7 @@ def find_new_location(
     try:
         share = open_share(destination, identity.name, entropy)
         marker = call_with_timeout(partial(steward_documents.fetch_marker, share))
-        open_marker(marker, identity.network, identity.cluster)
+        verify_network_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
         remedy = error.remedy
         if not (is_nats_url(destination) and remedy):

@@ -79,7 +79,7 @@ def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
 
     Args:
         peer: The local peer.
-        cluster: The address of the remote cluster.
+        cluster: The name of the remote cluster.
         bridge: The name or address of the local member that publishes the roster.
     """
     if cluster == peer.identity.cluster:
@@ -103,7 +103,7 @@ def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
         state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{name} {state.age_days}")
 
 
-def _should_store_chain(peer: Context, cluster: str, data: bytes, known_ms: int) -> bool:
+def _should_store_chain(peer: Context, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
     """Return whether a verified chain may be stored without a rollback or exceeding the limit."""
     from soma_protocol.governance.remote_roster import can_replace_chain
 
@@ -116,7 +116,7 @@ def _should_store_chain(peer: Context, cluster: str, data: bytes, known_ms: int)
             bool(local_roster.get_linked_root(cluster))
             or len(peer.home.state.list_suffixes(MEMBERS_PREFIX)) < MAX_REMOTE_CLUSTERS
         )
-    return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), known_ms)
+    return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
 
 
 def publish_remote_rosters(

@@ -20,10 +20,10 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_registry import layout
 
 
-def open_marker(
+def verify_network_marker(
     data: bytes, network: str | None, cluster: str | None = None
 ) -> tuple[str, StewardDocument]:
-    """Verify a NETWORK.json marker and return its cluster address and first root document.
+    """Verify a NETWORK.json marker and return its cluster name and first root document.
 
     Args:
         data: The content of the marker file.
@@ -45,7 +45,7 @@ def open_marker(
         ) from error
 
 
-def open_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
+def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     """Verify a steward document and check that it is stored under its canonical path.
 
     Args:
@@ -63,7 +63,7 @@ def open_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     return document
 
 
-def open_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
+def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
     """Verify a signed document head taken from a heartbeat.
 
     Raises:
@@ -90,7 +90,7 @@ def is_document_valid(data: bytes, path: str, trust: Trust) -> bool:
         trust: The stewards' current signing permissions.
     """
     try:
-        open_document_at(data, path, trust)
+        verify_document_at(data, path, trust)
     except RuleError:
         return False
     return True

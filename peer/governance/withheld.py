@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 MAX_WITHHELD_PER_STEWARD = 16
 _OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
 
-_signed = itemgetter("signed")
-_hash = itemgetter("hash")
+_get_signed = itemgetter("signed")
+_get_hash = itemgetter("hash")
 
 
 class VerifiedHead(NamedTuple):
@@ -51,7 +51,7 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
     """Return the validly signed heads whose documents are neither stored locally nor superseded."""
     known_digests = peer.home.documents.get_digests()
     with suppress(KeyError, TypeError):  # Fast path: usually every document is already stored.
-        if known_digests.issuperset(map(_hash, map(_signed, heads))):
+        if known_digests.issuperset(map(_get_hash, map(_get_signed, heads))):
             return []
     unknown: dict[str, VerifiedHead] = {}
     for value in heads:
@@ -59,7 +59,7 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
             digest = value["signed"]["hash"]
             if digest in known_digests or digest in unknown:
                 continue
-            head = _open_head(peer, value)
+            head = _verify_head(peer, value)
         except (RuleError, KeyError, TypeError):
             continue  # A head without a valid steward signature proves nothing.
         if not _is_superseded(peer, head):
@@ -67,11 +67,11 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
     return list(unknown.values())
 
 
-def _open_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
+def _verify_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
     """Verify a head, importing the validator only when it is needed."""
-    from peer.governance.verify_documents import open_head
+    from peer.governance.verify_documents import verify_announced_head
 
-    return open_head(value, get_authorization(peer).trust)
+    return verify_announced_head(value, get_authorization(peer).trust)
 
 
 def _is_superseded(peer: Context, head: DocumentHead) -> bool:
@@ -90,14 +90,14 @@ def get_document_path(head: DocumentHead) -> str:
 
 
 def record_withheld(
-    peer: Context, heads: Sequence[VerifiedHead], named_by: Mapping[str, str]
+    peer: Context, heads: Sequence[VerifiedHead], announcers: Mapping[str, str]
 ) -> list[str]:
     """Record announced documents that are missing from the shared folder, and open notices.
 
     Args:
         peer: The local peer.
         heads: Verified heads of documents that could not be found.
-        named_by: For each document hash, the peer whose heartbeat announced it.
+        announcers: For each document hash, the peer whose heartbeat announced it.
 
     Returns:
         Descriptions of the problems found.
@@ -117,7 +117,9 @@ def record_withheld(
                 problems += _report_overflow(peer, signers_over_limit)
                 continue
             peer.home.documents.record_withheld(verified.head, verified.data, peer.clock.wall_ms())
-            problems.append(_report_withheld(peer, verified.head, named_by.get(verified.head.hash)))
+            problems.append(
+                _report_withheld(peer, verified.head, announcers.get(verified.head.hash))
+            )
     return problems
 
 

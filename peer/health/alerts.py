@@ -75,7 +75,7 @@ def _update_issue(peer: Context, key: str, issue: HealthIssue | None) -> str | N
     )
     if issue is not None:
         store.record(issue, age_ms)
-    if action == "over":
+    if action == "resolve":
         assert previous is not None
         return _resolve_issue(peer, previous)
     summary = None

@@ -48,7 +48,7 @@ def decrypt_for_peer(peer: Context, item: Item, audience: str) -> DecryptedItem 
 def decrypt_with_keys(
     home: Home, item: Item, network: str, audience: str, decryption_keys: list[DecryptionKey]
 ) -> DecryptedItem | None:
-    """Decrypt an item with the given keys, or load the stored plaintext of an own item.
+    """Decrypt an item with the given keys, or load the stored plaintext of a locally written item.
 
     Args:
         home: The local home.

@@ -88,9 +88,9 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
         folder = identity.share
         return PollResult(f"cannot reach {folder} ({error}); showing locally stored messages", b"")
     if scan.marker != home.state.get_bytes("marker"):
-        from peer.governance.verify_documents import open_marker
+        from peer.governance.verify_documents import verify_network_marker
 
-        open_marker(scan.marker, identity.network, identity.cluster)
+        verify_network_marker(scan.marker, identity.network, identity.cluster)
     if scan.change_digest == home.state.get_bytes(RECEIVED_CHANGES_KEY):
         return PollResult(None, b"")
     return PollResult(None, scan.change_digest)

@@ -191,7 +191,7 @@ def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], Store
         return [message.author], message
     if is_from_other_cluster(peer, message) and message.audience == ALL:
         return [ALL], message
-    return [ALL], get_others_publication(peer, prefix)
+    return [ALL], get_publication_by_other_peer(peer, prefix)
 
 
 def is_from_other_cluster(peer: Context, message: StoredMessage) -> bool:
@@ -199,7 +199,7 @@ def is_from_other_cluster(peer: Context, message: StoredMessage) -> bool:
     return not message.author.endswith(f"@{peer.identity.cluster}")
 
 
-def get_others_publication(peer: Context, prefix: str) -> StoredMessage:
+def get_publication_by_other_peer(peer: Context, prefix: str) -> StoredMessage:
     """Look up an item by id prefix and check that another peer published it.
 
     Raises:
@@ -242,7 +242,7 @@ def get_retractable_item(peer: Context, prefix: str) -> StoredMessage:
 
 
 def retract_item(peer: Context, prefix: str, reason: str) -> Sent | Cancelled:
-    """Publish a retraction of an own item, or cancel the item if no peer can have seen it.
+    """Publish a retraction of a locally written item, or cancel it if no peer can have seen it.
 
     An item is unseen while it awaits approval or is not in a page yet.
 
@@ -290,7 +290,7 @@ def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
             f"{short_id} is not an alert that you published; list your alerts with `peer feed "
             f"{peer.name}`"
         )
-    # It may have been erased.
+    # Reply to the first alert by id, without loading it, because it may have been erased.
     first_alert_id = canonical.decode(message.data).get("re") or message.id
     return send_items(
         peer,

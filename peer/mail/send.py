@@ -736,11 +736,11 @@ def _check_cross_cluster_size(
         ),
         default=0,
     )
-    if largest > limits.carried_bytes_max:
+    if largest > limits.relayed_bytes_max:
         raise _make_size_error(
             ValueError(
                 f"the message has {largest} bytes, but the limit between clusters is "
-                f"{limits.carried_bytes_max}"
+                f"{limits.relayed_bytes_max}"
             )
         )
 

@@ -25,7 +25,7 @@ from peer.governance.pinning import (
 )
 from peer.governance.refresh import refresh_documents, verify_marker
 from peer.governance.relocation import NewLocation, find_new_location
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
 from peer.platform.shell import quote_argument
 from peer.stewards.catalog import build_catalog
@@ -105,7 +105,7 @@ def create_network_with_mailbox(
     Args:
         home: The `PEER_HOME` directory.
         share_path: The new or empty shared folder.
-        cluster: The address of the first cluster.
+        cluster: The name of the first cluster.
         steward: The name of the first steward.
         passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
         clock: The source of time.
@@ -131,13 +131,26 @@ def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluste
     Args:
         signing: The steward's session.
         share_path: The new or empty shared folder for the cluster.
-        cluster: The address of the new cluster.
+        cluster: The name of the new cluster.
     """
     create_cluster(signing, share_path, cluster, signing.entropy.random_bytes(limits.seed_bytes))
     steward = signing.identity
     join_network(
         signing.home, share_path, steward.name, steward.network, signing.clock, signing.entropy
     )
+
+
+def mark_share_removable(home: str, name: str, share_path: str) -> None:
+    """Record that a peer's shared folder is on removable media, so its absence is not an error.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        name: The peer's name.
+        share_path: The peer's shared folder.
+    """
+    for _, identity in list_identities(home, "peers", name):
+        if identity.share == share_path:
+            save_identity(home, "peers", replace(identity, for_link=True))
 
 
 def join_network(
@@ -182,7 +195,7 @@ def join_network(
     marker = steward_documents.fetch_marker(share)
     # The marker is read first, so that the home is only compared with a real shared folder.
     warning = check_home_location(home, path)
-    cluster, first_root = open_marker(marker, None)
+    cluster, first_root = verify_network_marker(marker, None)
     check_root_fingerprint(first_root.digest, root)
     check_pinned_root(home, path, first_root.digest, root)
     roster = _load_verified_roster(share, first_root, cluster, clock)
@@ -327,7 +340,7 @@ def find_name_conflict(
         A phrase such as "is already a member", or None if the name is available.
     """
     share = open_share(path, name, entropy)
-    cluster, first_root = open_marker(steward_documents.fetch_marker(share), None)
+    cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     roster = _load_verified_roster(share, first_root, cluster, clock)
     return _find_name_conflict(home, share, roster, name, first_root.digest)
 
@@ -392,7 +405,7 @@ def register_peer(
         next_signer: The key that the peer has asked to change to, if any.
     """
     marker = steward_documents.fetch_marker(share)
-    _, first_root = open_marker(marker, identity.network, identity.cluster)
+    _, first_root = verify_network_marker(marker, identity.network, identity.cluster)
     with home.transaction():
         home.documents.save(first_root, clock.wall_ms())
         home.state.put("marker", marker)

@@ -133,22 +133,22 @@ def _repair_database(
     """Start a new epoch in the existing database, or rebuild it if it is corrupt."""
     path = os.path.join(folder, DATABASE_FILE)
     share = open_share(identity.share, identity.name, entropy)
-    epochs = load_epoch_history(share, identity, keys.list_public_keys(folder))
+    history = load_epoch_history(share, identity, keys.list_public_keys(folder))
     try:
         if not os.path.exists(path) and os.path.exists(path + _RESCUED_SUFFIX):
             # An earlier repair crashed between two renames; its copy is complete.
             _swap_in_rescued(path)
         with closing(open_home(path)) as home:
             home.db.check_integrity()
-            epoch, requeued = start_new_epoch(home, epochs, clock, entropy)
+            epoch, requeued = start_new_epoch(home, history, clock, entropy)
             return RepairResult(epoch, requeued, None, None)
     except DamagedHomeError:
         pass  # Release the exception first: Windows cannot rename a file that it keeps open.
-    return _rebuild_database(path, epochs, clock, entropy)
+    return _rebuild_database(path, history, clock, entropy)
 
 
 def _rebuild_database(
-    path: str, epochs: EpochHistory, clock: Clock, entropy: Entropy
+    path: str, history: EpochHistory, clock: Clock, entropy: Entropy
 ) -> RepairResult:
     """Copy all readable rows to a new database, then replace the corrupt one with it.
 
@@ -157,7 +157,7 @@ def _rebuild_database(
     delete_database(path + _RESCUED_SUFFIX)
     with closing(create_home(path + _RESCUED_SUFFIX, entropy.random_bytes)) as home:
         salvaged = _salvage_rows(path, home.db) if os.path.exists(path) else 0
-        epoch, requeued = start_new_epoch(home, epochs, clock, entropy)
+        epoch, requeued = start_new_epoch(home, history, clock, entropy)
         home.db.merge_wal()  # Closing would hide a failure to merge the write-ahead log.
     return RepairResult(epoch, requeued, salvaged, _swap_in_rescued(path))
 

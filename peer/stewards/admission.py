@@ -162,7 +162,7 @@ def add_linked_root(draft: Roster, cluster: str, root: str) -> tuple[LinkedClust
 
     Args:
         draft: The roster being edited.
-        cluster: The address of the linked cluster.
+        cluster: The name of the linked cluster.
         root: The root fingerprint of that cluster's network.
 
     Raises:
@@ -507,7 +507,7 @@ def make_link_role(cluster: str, local_cluster: str) -> str:
     """Return the roster role that lets a member forward knowledge from `cluster`.
 
     Raises:
-        UsageError: The cluster address is invalid, too long, or the same as `local_cluster`.
+        UsageError: The cluster name is invalid, too long, or the same as `local_cluster`.
     """
     try:
         names.check_cluster(cluster)

@@ -17,7 +17,7 @@ from itertools import chain
 from typing import Any
 
 from peer.core.text import collapse_whitespace, format_timestamp
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.catalog import (
     DocumentCatalog,
     build_catalog,
@@ -92,7 +92,7 @@ def read_history(
     Raises:
         ShareError: The shared folder cannot be read or belongs to another network.
     """
-    _, first_root = open_marker(steward_documents.fetch_marker(share), network)
+    _, first_root = verify_network_marker(steward_documents.fetch_marker(share), network)
     catalog = build_catalog((), share, first_root, now_ms)
     trusts = list_former_trusts(catalog.documents, catalog.effective)
     by_digest = {first_root.digest: first_root}
@@ -100,7 +100,7 @@ def read_history(
     paths = list(steward_documents.iter_document_paths(share))
     for path in paths:
         try:
-            document = _open_under_any_root(steward_documents.fetch_document(share, path), trusts)
+            document = _verify_under_any_root(steward_documents.fetch_document(share, path), trusts)
         except (RuleError, ShareError) as error:
             problems.append(f"{path}: {error}")
             continue
@@ -177,7 +177,7 @@ def _get_path(document: StewardDocument) -> str:
     return layout.document_path(document.type, document.number, document.digest)
 
 
-def _open_under_any_root(data: bytes, trusts: Iterable[Trust]) -> StewardDocument:
+def _verify_under_any_root(data: bytes, trusts: Iterable[Trust]) -> StewardDocument:
     """Verify a document under the first root that accepts it, or raise the first root's error."""
     first_error: RuleError | None = None
     for trust in trusts:

@@ -155,21 +155,23 @@ def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocu
     for file in catalog.files:
         if (
             file.key not in verified_files
-            and (part := _try_open_part(catalog, file.key, trust)) is not None
+            and (part := _try_verify_part(catalog, file.key, trust)) is not None
         ):
             by_digest.setdefault(part.digest, {})[file.key] = None
     for file in catalog.files:
         if file.key in verified_files and file.digest in by_digest:
             by_digest[file.digest][file.key] = None
     for files in by_digest.values():
-        parts = [part for key in files if (part := _try_open_part(catalog, key, trust)) is not None]
+        parts = [
+            part for key in files if (part := _try_verify_part(catalog, key, trust)) is not None
+        ]
         if len(parts) == 1:
             yield parts[0]
         elif parts:
             yield verify_partial_document(merge_partial_documents(parts), trust)
 
 
-def _try_open_part(
+def _try_verify_part(
     catalog: DocumentCatalog, file_key: bytes, trust: Trust
 ) -> StewardDocument | None:
     """Verify a cached file as a part, or return None if it is invalid or gone."""

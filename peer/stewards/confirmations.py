@@ -42,7 +42,7 @@ def collect_confirmations(
 
     Args:
         share: The shared folder.
-        cluster: The cluster's address.
+        cluster: The cluster's name.
         roster: The cluster's effective roster.
         scopes: The scope of each document, by digest.
 

@@ -189,7 +189,7 @@ def cosign_pending(
     ]
 
 
-def _open_file_part(
+def _verify_file_part(
     signing: SigningSession, catalog: DocumentCatalog, data: bytes
 ) -> tuple[StewardDocument, Trust]:
     """Verify a part under the current root or the pending one, and return it with that trust."""
@@ -212,7 +212,7 @@ def cosign_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, 
     """
     signing.files.append(data)
     catalog = signing.load_catalog()
-    part, trust = _open_file_part(signing, catalog, data)
+    part, trust = _verify_file_part(signing, catalog, data)
     _check_fully_understood(part)
     signing.preview(part.body, catalog)
     parts = signing.sign_parts(part.body, trust, [signing.unlock()])
@@ -288,7 +288,7 @@ def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDo
         RuleError: Peers would reject the document.
     """
     catalog = signing.load_catalog()
-    part, trust = _open_file_part(signing, catalog, data)
+    part, trust = _verify_file_part(signing, catalog, data)
     for single_part in split_by_signer(part, trust):
         steward_documents.publish_partial_document(signing.share, single_part)
     return part, part.digest in assemble_ready_documents(
@@ -314,7 +314,7 @@ def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
                 "document": format_title(document.body),
                 "hash": document.digest,
                 "signed": sorted(pending.trust.get_steward_name(key) for key in document.keys),
-                "more": pending.missing.more,
+                "more": pending.missing.needed,
                 "missing": sorted(pending.missing.names),
                 "lines": lines,
             }

@@ -12,7 +12,7 @@ from contextlib import suppress
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import create_share, fetch_marker, open_share
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.platform.shell import quote_argument
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import DocumentArchive, FolderArchive
@@ -82,7 +82,7 @@ def create_network(
     Args:
         home: The `PEER_HOME` directory.
         share_path: The new or empty shared folder.
-        cluster: The address of the first cluster.
+        cluster: The name of the first cluster.
         steward: The name of the first steward.
         passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
         clock: The source of time.
@@ -129,7 +129,7 @@ def create_cluster(
     Args:
         signing: The steward's session.
         share_path: The new or empty shared folder.
-        cluster: The address of the new cluster.
+        cluster: The name of the new cluster.
         mailbox_seed: The key seed for the steward's mailbox peer in the new cluster.
 
     Raises:
@@ -175,7 +175,9 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
     catalog = signing.load_catalog()
     share = open_share(path, steward.name, signing.entropy)
     try:
-        open_marker(steward_documents.fetch_marker(share), steward.network, steward.cluster)
+        verify_network_marker(
+            steward_documents.fetch_marker(share), steward.network, steward.cluster
+        )
     except ShareError:
         if _has_marker(path):
             raise UsageError(
@@ -193,7 +195,7 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
 
 
 def _check_names(cluster: str, steward: str) -> None:
-    """Raise UsageError if the cluster address or the steward name is invalid."""
+    """Raise UsageError if the cluster name or the steward name is invalid."""
     try:
         names.check_cluster(cluster)
         names.check_name(steward)
@@ -220,9 +222,9 @@ def _create_empty_share(
     return path, share
 
 
-def _make_mailbox_member(steward: str, agent: Signer) -> Member:
+def _make_mailbox_member(steward: str, signer: Signer) -> Member:
     """Return the roster entry for a steward's mailbox."""
-    key = MemberKey(key=agent.key, encryption=derive_decryption_key(agent).key)
+    key = MemberKey(key=signer.key, encryption=derive_decryption_key(signer).key)
     return Member(name=steward, keys=(key,), roles=(STEWARD_ROLE,))
 
 
@@ -283,7 +285,7 @@ def initialize_share(
     Args:
         share: The empty shared folder.
         archive: The steward's archive, which receives a copy of each document.
-        cluster: The address of the first cluster.
+        cluster: The name of the first cluster.
         signed_root: The encoded and signed first root.
         signer: The steward's key.
         now_ms: The time of signing.

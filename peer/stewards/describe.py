@@ -107,6 +107,11 @@ class Statement(NamedTuple):
 Statements = dict[tuple[object, int], Statement]
 
 
+def is_warning(line: str) -> bool:
+    """Return whether a line of a document's description is marked as a warning."""
+    return line.startswith(WARNING)
+
+
 def format_title(body: StewardBody) -> str:
     """Return a document's title, such as "members of lab, version 2"."""
     target = _describe_target(get_document_scope(body))
@@ -332,10 +337,10 @@ def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
     if isinstance(body, Delegation):
         member_limit = body.members_max
         yield Statement(
-            ("most",), "maximum active members per cluster", f"{member_limit}", member_limit
+            ("members_max",), "maximum active members per cluster", f"{member_limit}", member_limit
         )
     expiry_ms = float("inf") if body.until is None else body.until
-    yield Statement(("end",), "expires", _format_expiry(expiry_ms), expiry_ms)
+    yield Statement(("until",), "expires", _format_expiry(expiry_ms), expiry_ms)
     for digest in (body.disowned or ()) if isinstance(body, Root) else ():
         yield Statement(("disowned", digest), "disowned and never re-signed", digest[:16])
 

@@ -15,7 +15,7 @@ from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import open_share
 from peer.governance.pinning import check_pinned_root, check_root_fingerprint
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.delegation import RootChange, sign_next_root
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
@@ -81,7 +81,7 @@ def create_steward(
     path = normalize_share_path(share_path)
     check_home_location(home, path)
     share = open_share(path, name, entropy)
-    cluster, first_root = open_marker(steward_documents.fetch_marker(share), None)
+    cluster, first_root = verify_network_marker(steward_documents.fetch_marker(share), None)
     check_root_fingerprint(first_root.digest, root)
     check_pinned_root(home, path, first_root.digest, root)
     for _, existing in list_identities(home, "stewards", name):
@@ -217,7 +217,7 @@ class KeyRing:
 
 def rotate_root(
     signing: SigningSession,
-    ring: KeyRing,
+    keyring: KeyRing,
     change: RootChange,
     disown: Collection[str],
     *,
@@ -227,7 +227,7 @@ def rotate_root(
 
     Args:
         signing: The steward's session.
-        ring: The steward's keys.
+        keyring: The steward's keys.
         change: The changes to stewards, thresholds and expiry.
         disown: The file names or paths of the documents that a thief signed.
         new_key: Whether to replace this steward's own key.
@@ -237,12 +237,10 @@ def rotate_root(
         HumanNeededError: `new_key` is set, but this steward is not part of the root.
     """
     catalog = signing.load_catalog()
-    digest_by_file = {
-        layout.document_path(document.type, document.number, document.digest).rpartition("/")[
-            2
-        ]: document.digest
-        for document in catalog.documents.values()
-    }
+    digest_by_file = {}
+    for document in catalog.documents.values():
+        document_path = layout.document_path(document.type, document.number, document.digest)
+        digest_by_file[document_path.rpartition("/")[2]] = document.digest
     names = [path.rpartition("/")[2] for path in disown]
     if unknown := [name for name in names if name not in digest_by_file]:
         raise NotFoundError(
@@ -256,10 +254,10 @@ def rotate_root(
                 "you are not a steward of the root; the steward who delegated to you must "
                 "delegate to your new key"
             )
-        new_signer = ring.ensure_next_key(signing.entropy)
+        new_signer = keyring.ensure_next_key(signing.entropy)
         change = replace(change, add={**change.add, signing.identity.name: new_signer.key})
     body = sign_next_root(
         signing, replace(change, disown={digest_by_file[name] for name in names}), new_signer
     )
-    ring.promote_next_key([steward.key for steward in body.stewards])
+    keyring.promote_next_key([steward.key for steward in body.stewards])
     return body

@@ -20,13 +20,11 @@ class MoveResult:
     """The outcome of moving a cluster's shared folder.
 
     Attributes:
-        before: The previous location.
-        now: The current location.
         changed: Whether a new roster was signed.
     """
 
-    before: str
-    now: str
+    old_location: str
+    new_location: str
     changed: bool
 
 

@@ -49,7 +49,13 @@ MAX_VERSION = 2**32
 
 
 def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
-    """Return whether a key may sign a document; for a root, under the old or the new root."""
+    """Return whether a key may sign a document.
+
+    Args:
+        document: The document to sign. A root may also be signed by the keys that it introduces.
+        trust: The current trust.
+        key: The steward's public key.
+    """
     action = get_document_action(document.body)
     if trust.may_sign(action, document.scope, key):
         return True
@@ -73,7 +79,13 @@ def predict_next_trust(catalog: DocumentCatalog, now_ms: int) -> Trust:
 
 
 def compute_trust_after(catalog: DocumentCatalog, part: StewardDocument, now_ms: int) -> Trust:
-    """Return the trust that will apply once a pending root or delegation is fully signed."""
+    """Return the trust that will apply once a pending root or delegation is fully signed.
+
+    Args:
+        catalog: The known steward documents.
+        part: The partially signed root or delegation.
+        now_ms: The current wall-clock time.
+    """
     all_keys = {key for grant in catalog.trust.grants for key in grant.keys}
     keys = frozenset(key for key in all_keys if may_sign(part, catalog.trust, key))
     completed = StoredDocument(
@@ -92,9 +104,15 @@ def list_documents_to_reissue(
     now_ms: int,
     done: Collection[str] = (),
 ) -> list[StewardDocument]:
-    """Return the documents that still matter but whose signatures are invalid under `trust`.
+    """Return the documents that are still needed but whose signatures are invalid under `trust`.
 
-    These are the effective documents and those that votes depend on, except the digests in `done`.
+    These are the effective documents and those that votes depend on.
+
+    Args:
+        catalog: The known steward documents.
+        trust: The trust that applies after the change of root or delegation.
+        now_ms: The current wall-clock time.
+        done: The digests of documents to leave out because they are already reissued.
     """
     disowned = frozenset(trust.root.disowned or ())
     remaining = [

@@ -18,7 +18,7 @@ from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.governance.quotas import StewardQuota
 from peer.governance.relocation import find_new_location, relocate_stewards
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.describe import WARNING, describe_new_version, format_title
 from peer.stewards.reissue import MAX_VERSION, is_signed_by_stolen_key
@@ -163,7 +163,9 @@ class SigningSession:
         share: Share | None = self.share
         try:
             identity = self.identity
-            _, first_root = open_marker(self._read_marker(), identity.network, identity.cluster)
+            _, first_root = verify_network_marker(
+                self._read_marker(), identity.network, identity.cluster
+            )
         except ShareError as error:
             is_wrong = isinstance(error, WrongShareError)
             if not self.allow_offline and (is_wrong or not self.files):
@@ -424,7 +426,7 @@ class SigningSession:
             merge_partial_documents([*shared_parts, *own_parts]), trust
         )
         missing = verify.find_missing_signatures(merged, trust)
-        if missing.more or trust != catalog.trust:
+        if missing.needed or trust != catalog.trust:
             for part in own_parts:
                 steward_documents.publish_partial_document(self.share, part)
                 self._withdraw_older_drafts(part, catalog)
@@ -531,12 +533,12 @@ class SigningSession:
 
 def _describe_missing_signers(missing: verify.MissingSignatures) -> str:
     """Describe the signatures that a document still needs."""
-    if not missing.more:
+    if not missing.needed:
         return "the next root"
     names = ", ".join(sorted(missing.names)) or "other stewards"
     return (
-        f"{missing.more} more signatures from {names}"
-        if missing.more > 1
+        f"{missing.needed} more signatures from {names}"
+        if missing.needed > 1
         else f"one more signature from {names}"
     )
 

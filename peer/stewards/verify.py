@@ -311,7 +311,7 @@ def _verify_chain(peer: Context, digest: str) -> list[StewardDocument]:
         )
         for root in roots
     ]
-    trust, document = _open_under_any_trust(
+    trust, document = _verify_under_any_trust(
         _load_bytes(peer, digest), [get_effective_documents(peer).trust, *reversed(former_trusts)]
     )
     chain = [document]
@@ -336,7 +336,7 @@ def _verify_roots(peer: Context) -> Iterator[StewardDocument]:
         yield root
 
 
-def _open_under_any_trust(data: bytes, trusts: Sequence[Trust]) -> tuple[Trust, StewardDocument]:
+def _verify_under_any_trust(data: bytes, trusts: Sequence[Trust]) -> tuple[Trust, StewardDocument]:
     """Verify a document under the first trust that accepts it, and return both."""
     from soma_protocol.governance.verify import verify_document
 

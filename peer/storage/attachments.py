@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Item
 
 
-class OfferedFile(NamedTuple):
+class RequiredFile(NamedTuple):
     """An outgoing attachment that an unacknowledged page references.
 
     Attributes:
@@ -56,11 +56,11 @@ class AttachmentStore:
         ]
         self._db.write_many("INSERT OR IGNORE INTO attachment VALUES (?, ?, ?, ?, ?)", rows)
 
-    def list_offered(self, window: int) -> list[OfferedFile]:
+    def list_required(self, window: int) -> list[RequiredFile]:
         """Return the outgoing attachments that must be in the shared folder now.
 
         Args:
-            window: The number of unacknowledged pages per recipient that are being offered.
+            window: The number of unacknowledged pages per recipient that are in flight.
                 Attachments of later pages are left out.
         """
         earlier_pages = (
@@ -76,7 +76,7 @@ class AttachmentStore:
             window,
         )
         return [
-            OfferedFile(page_id, sha256, size, bool(is_damaged))
+            RequiredFile(page_id, sha256, size, bool(is_damaged))
             for page_id, sha256, size, is_damaged in rows
         ]
 

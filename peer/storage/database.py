@@ -22,7 +22,7 @@ from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 BUSY_TIMEOUT_S = 30.0
 _MIGRATIONS = os.path.join(os.path.dirname(__file__), "migrations")
 
-# These errors are bugs in our SQL, not problems with the file.
+# These errors are bugs in the SQL, not problems with the file.
 _PROGRAMMING_ERRORS = (
     sqlite3.IntegrityError,
     sqlite3.ProgrammingError,
@@ -291,7 +291,7 @@ class Database:
         """
         with suppress(OSError), open(f"{self.path}-wal", "r+b", buffering=0) as file:
             if not self._inode or self._inode != _get_inode(self.path):
-                return  # A repair replaced the file, and we do not hold the new file's lock.
+                return  # A repair replaced the file, and its new lock is not held.
             size = file.seek(0, os.SEEK_END)
             zeros = bytes(max(_WAL_BYTES - size, 0))
             written = 0
@@ -390,7 +390,7 @@ class Database:
             return
         for number, path in enumerate(scripts[version:], start=version + 1):
             with self.transaction():
-                # Another process may have applied it while we waited for the lock.
+                # Another process may have applied it during the wait for the lock.
                 if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:
                     _run_migration(self._connection, number, path)
 

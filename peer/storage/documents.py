@@ -128,10 +128,10 @@ class DocumentStore:
     def list_conflicts(self) -> list[tuple[str, str, int, str]]:
         """Return (type, scope, number, digest) for different documents with the same version."""
         rows = self._db.read_cached(
-            "SELECT type, scope, number, digest FROM document AS one WHERE number > 0 AND EXISTS"
-            " (SELECT 1 FROM document AS other WHERE other.type = one.type"
-            " AND other.scope = one.scope AND other.number = one.number"
-            " AND other.digest <> one.digest) ORDER BY 1, 2, 3, 4"
+            "SELECT type, scope, number, digest FROM document AS this WHERE number > 0 AND EXISTS"
+            " (SELECT 1 FROM document AS other WHERE other.type = this.type"
+            " AND other.scope = this.scope AND other.number = this.number"
+            " AND other.digest <> this.digest) ORDER BY 1, 2, 3, 4"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 

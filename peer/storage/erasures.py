@@ -98,7 +98,7 @@ class ErasureStore:
                     )
 
     def prune(self, before_day: int) -> None:
-        """Delete the erasure records from before a day, whose items are no longer offered."""
+        """Delete the erasure records from before a day, whose items are no longer resent."""
         self._db.write("DELETE FROM erased WHERE day < ?", before_day)
 
     def purge_if_needed(self) -> None:

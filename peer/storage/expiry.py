@@ -115,7 +115,7 @@ class ExpiryStore:
             )
 
     def count_unacknowledged(self, cutoff: AgeCutoff) -> dict[str, int]:
-        """Count the messages older than a cutoff that are still being offered, by recipient."""
+        """Count the messages older than a cutoff that are still being resent, by recipient."""
         rows = self._db.read(
             "SELECT audience, count(*) FROM item WHERE mine = 1 AND audience <> 'all'"
             " AND kind <> 'relay' AND n <= ?1"

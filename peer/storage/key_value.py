@@ -1,6 +1,23 @@
 """A cached key-value table for the peer's own state: its epoch, counters and flags.
 
 Counters only increase within an epoch, and are committed before their number is signed.
+
+Stored keys whose names do not explain them:
+
+- `lived_ms`: the home's age.
+- `beat`, `beat_seq`: the last signed heartbeat and its sequence number.
+- `code`: set while the peer still signs with its invitation key.
+- `greet`: set while every member is owed a receipt after the start of a new epoch.
+- `unsettled`: set until the key files have been updated after a key rotation.
+- `moved`: set once the identity has been exported to another machine.
+- `free_until`: until when the peer is known not to be halted.
+- `retired_day`: the home's age in days at the last daily retention run.
+- `over:ADDRESS`: the epochs that another peer has declared ended.
+- `returned:ADDRESS`: tracks heartbeats from an epoch that their author had ended.
+- `crowded:ADDRESS`: set while that recipient's inbox is congested.
+- `stuck:ADDRESS`: the tick since which an attachment has blocked that author's mail.
+- `kept:PATH`: a feed page from a lost epoch that stays in the outbox.
+- `gone:HASH`: the day since which an attachment's local file has been missing.
 """
 
 from __future__ import annotations

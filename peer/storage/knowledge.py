@@ -44,8 +44,9 @@ _NODE_COLUMNS = (
 )
 # True unless the node's author retracted it. A retraction cannot itself be retracted.
 _NOT_RETRACTED = (
-    "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS back JOIN node AS retraction"
-    " ON retraction.n = back.source WHERE back.target = {0}.id AND back.link = 'retracts'"
+    "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS retracts"
+    " JOIN node AS retraction ON retraction.n = retracts.source"
+    " WHERE retracts.target = {0}.id AND retracts.link = 'retracts'"
     " AND retraction.author = {0}.author))"
 )
 _HAS_OPINION = (
@@ -101,9 +102,9 @@ class OpinionRecord(NamedTuple):
     """One peer's endorsement or dispute of another peer's item.
 
     Attributes:
-        author: The author of the judged item.
-        target: The id of the judged item.
-        kind: The kind of the judged item.
+        author: The author of the rated item.
+        target: The id of the rated item.
+        kind: The kind of the rated item.
         link: `supports` or `refutes`.
         witness: The peer that gave the opinion.
         opinion: The id of the item that states the opinion.
@@ -375,8 +376,8 @@ class KnowledgeStore:
                 "SELECT carried.id FROM carried JOIN node ON node.id = carried.id"
                 f" WHERE carried.id IN ({_make_placeholders(batch)})"
                 " AND carried.key <> (SELECT first.key"
-                " FROM node AS one JOIN carried AS first ON first.id = one.id"
-                " WHERE one.author = node.author ORDER BY one.n LIMIT 1)",
+                " FROM node AS earliest JOIN carried AS first ON first.id = earliest.id"
+                " WHERE earliest.author = node.author ORDER BY earliest.n LIMIT 1)",
                 *batch,
             )
         }
@@ -392,7 +393,7 @@ class KnowledgeStore:
         )
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
-        """Return the opinions that other peers gave on a claim before `witness` judged it.
+        """Return the opinions that other peers gave on a claim before `witness` rated it.
 
         Only opinions from an earlier day count, so the order of arrival does not matter. Retracted
         opinions and those of the claim's own author are left out.
@@ -401,14 +402,14 @@ class KnowledgeStore:
             Tuples of the claim's id, the other peer's address and whether that peer endorsed it.
         """
         rows = self._db.read(
-            "SELECT target.id, other.author, word.link = 'supports' FROM node AS mine"
-            " JOIN edge AS judged ON judged.source = mine.n"
-            " JOIN edge AS word ON word.target = judged.target AND word.source <> mine.n"
-            " JOIN node AS other ON other.n = word.source AND other.seen < mine.seen"
+            "SELECT target.id, other.author, prior.link = 'supports' FROM node AS own"
+            " JOIN edge AS rating ON rating.source = own.n"
+            " JOIN edge AS prior ON prior.target = rating.target AND prior.source <> own.n"
+            " JOIN node AS other ON other.n = prior.source AND other.seen < own.seen"
             # Joined last: few rows remain.
-            " CROSS JOIN node AS target ON target.id = judged.target"
-            " WHERE mine.author = ?1 AND mine.kind IN ('dispute', 'endorsement')"
-            " AND judged.link IN ('supports', 'refutes') AND word.link IN ('supports', 'refutes')"
+            " CROSS JOIN node AS target ON target.id = rating.target"
+            " WHERE own.author = ?1 AND own.kind IN ('dispute', 'endorsement')"
+            " AND rating.link IN ('supports', 'refutes') AND prior.link IN ('supports', 'refutes')"
             f" AND other.author NOT IN (?1, target.author) AND {_NOT_RETRACTED.format('other')}"
             " ORDER BY target.id, other.author, other.n",
             witness,
@@ -430,7 +431,7 @@ class KnowledgeStore:
     def list_opinions_on_topic(self, topic: str, max_nodes: int) -> list[OpinionRecord]:
         """Return the opinions about the insights on a topic, and about answers to its questions.
 
-        Endorsements of retracted or superseded items are left out. Up to `max_nodes` judged
+        Endorsements of retracted or superseded items are left out. Up to `max_nodes` rated
         insights and as many questions are considered, from all authors in round-robin order.
         """
         return self._select_opinions(
@@ -439,9 +440,10 @@ class KnowledgeStore:
             " target.n IN (SELECT edge.source FROM node AS question JOIN edge"
             " ON edge.target = question.id AND edge.link = 'answers'"
             f" WHERE question.n IN ({_build_topic_query('question')}))))"
-            " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS gone"
-            " JOIN node AS successor ON successor.n = gone.source WHERE gone.target = target.id"
-            " AND gone.link IN ('retracts', 'supersedes') AND successor.author = target.author"
+            " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS replaces"
+            " JOIN node AS successor ON successor.n = replaces.source"
+            " WHERE replaces.target = target.id"
+            " AND replaces.link IN ('retracts', 'supersedes') AND successor.author = target.author"
             f" AND {_NOT_RETRACTED.format('successor')}))",
             topic,
             max_nodes,

@@ -287,9 +287,8 @@ def check_owner(home: str) -> None:
         except OSError:
             continue
         if owner != 0:
-            from peer.platform.shell import (
-                quote_argument,  # Deferred: every command runs this check.
-            )
+            # Deferred, because every command runs this check.
+            from peer.platform.shell import quote_argument
 
             user = _get_user_name(owner)
             raise HomeError(

@@ -1,7 +1,7 @@
 """Store the receipts from recipients, and track which outgoing pages they acknowledge.
 
 If a page was acknowledged and no longer is, its recipient lost it with its home. The page is then
-offered for at least `RESEND_DAYS`, even if its messages' time to live has ended. The local peer's
+resent for at least `RESEND_DAYS`, even if its messages' time to live has ended. The local peer's
 own receipts are tracked in `peer.storage.received`.
 """
 

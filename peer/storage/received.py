@@ -30,7 +30,7 @@ class IncomingStream:
         audience: The local peer's address, or `all` for a feed.
         received: The highest sequence number up to which no page is missing.
         head: The digest of that page, if known.
-        floor: The lowest sequence number that the author still offers.
+        floor: The lowest sequence number that the author keeps available.
         frozen: The id of the rule whose violation stopped the stream, if any.
         ended_day: The home's age in days, counted from 1, when the epoch ended; 0 if it has not.
         first_kept_seq: Pages below this number were received and have since been pruned.
@@ -375,7 +375,7 @@ class ReceivedStore:
         )
 
     def raise_floor(self, stream: IncomingStream, floor: int) -> None:
-        """Stop waiting for the pages below `floor`, which the author no longer offers."""
+        """Stop waiting for the pages below `floor`, which the author no longer sends."""
         if floor > stream.floor:
             self.advance(stream, floor)
 

@@ -176,7 +176,7 @@ class RelayStore:
         return [(row[0], row[1], row[2]) for row in rows]
 
     def count_own_replies(self, thread_prefix: str) -> int:
-        """Count the local items that belong to another item's thread whose id has this prefix."""
+        """Count the local peer's replies in the threads whose id starts with `thread_prefix`."""
         rows = self._db.read(
             "SELECT count(*) FROM item WHERE thread BETWEEN ?1 AND ?1 || '~' AND thread <> id"
             " AND mine = 1",
@@ -191,8 +191,8 @@ class RelayStore:
         as new if they arrive again.
         """
         rows = self._db.read(
-            "SELECT DISTINCT id FROM carried AS gone WHERE relay = '' AND NOT EXISTS"
-            f" (SELECT 1 FROM carried WHERE id = gone.id AND {ACTIVE_RELAY_SQL}) ORDER BY id"
+            "SELECT DISTINCT id FROM carried AS withdrawn WHERE relay = '' AND NOT EXISTS"
+            f" (SELECT 1 FROM carried WHERE id = withdrawn.id AND {ACTIVE_RELAY_SQL}) ORDER BY id"
         )
         self._db.write(f"{_COPY_WITH_RELAY} WHERE relay = ''", WITHDRAWN_RELAY)
         self._db.write("DELETE FROM carried WHERE relay = ''")

@@ -3,7 +3,7 @@
 Age is counted in days of the home's own age, never by the wall clock, so one wrong date cannot make
 everything old. The retention periods are chosen by `peer.tick.retention`.
 
-A stream's *floor* is the lowest sequence number still offered. Recipients stop waiting for pages
+A stream's *floor* is the lowest sequence number still available. Recipients stop waiting for pages
 below it.
 """
 
@@ -64,7 +64,7 @@ class RetentionStore:
     # Outgoing pages.
 
     def list_overdue_pages(self, cutoff: AgeCutoff) -> list[PageRef]:
-        """Return the unacknowledged direct pages older than a cutoff that have no own deadline."""
+        """Return the unacknowledged direct pages older than a cutoff that have no deadline."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page"
             " WHERE n <= ? AND covered_at IS NULL AND audience <> 'all' AND due_ms IS NULL"
@@ -153,7 +153,7 @@ class RetentionStore:
         """
         condition = (
             "audience = ?1 AND covered_at IS NULL AND (n <= ?2 OR seq < (SELECT floor FROM"
-            " own_stream AS line WHERE line.epoch = own_page.epoch AND line.audience = ?1))"
+            " own_stream AS stream WHERE stream.epoch = own_page.epoch AND stream.audience = ?1))"
         )
         rows = self._db.read(
             f"SELECT n, epoch, audience, seq FROM own_page WHERE {condition}",
@@ -211,7 +211,7 @@ class RetentionStore:
         )
 
     def skip_pages(self, pages: list[PageRef], epoch: str) -> None:
-        """Stop offering some pages, and raise their streams' floors past them where possible.
+        """Stop resending some pages, and raise their streams' floors past them where possible.
 
         In `epoch`, the current one, a recipient may hold later pages and wait for the skipped ones,
         so the new floor must be announced.

@@ -33,7 +33,7 @@ class OutgoingStream(NamedTuple):
         seq: The sequence number of the latest page, or 0.
         digest: The digest of that page.
         stopped: The reason why no more pages may be built, if any.
-        floor: The lowest sequence number that is still offered.
+        floor: The lowest sequence number that is still available.
         announced_floor: The floor stated in the latest page.
         must_announce_floor: Whether the recipient may be waiting for pages that have expired.
         open_pages: The number of unacknowledged pages to this audience.

@@ -273,7 +273,7 @@ class TaskStore:
             options.to_json_text(),
             task.row_id,
         )
-        self.apply_event(task, "given again", now_ms, **_RESET_COLUMNS, day=None)
+        self.apply_event(task, "reassigned", now_ms, **_RESET_COLUMNS, day=None)
 
     def get(self, prefix: str) -> Task:
         """Return the task whose id starts with a prefix.
@@ -537,10 +537,9 @@ class TaskStore:
         if state != "done":
             reason = f"its dependency {task.id[:8]} {_OUTCOME_TEXT[state]}"
             for dependent in self._list_dependents(task, "waiting"):
-                if (
-                    dependent.method != "aggregate"
-                ):  # An aggregate task reports the missing parts itself.
-                    self.apply_event(dependent, "given up", now_ms, why=reason)
+                # An aggregate task reports the missing parts itself.
+                if dependent.method != "aggregate":
+                    self.apply_event(dependent, "failed permanently", now_ms, why=reason)
         self.promote_due(now_ms)
 
     def _recount_dependents(self, task: Task) -> int:
@@ -604,7 +603,7 @@ class TaskStore:
             now_ms: The current time.
         """
         if self.is_awaiting_approval(task_id):
-            self.apply_event(self.get(task_id), "given up", now_ms, held=0, why=reason)
+            self.apply_event(self.get(task_id), "failed permanently", now_ms, held=0, why=reason)
 
     def list_unreported_denials(self) -> list[Task]:
         """Return the received tasks that were denied and whose coordinator has not been told."""

@@ -147,7 +147,7 @@ class VoteStore:
         Args:
             key: The key voted on.
             roster: The roster's number.
-            members: The digest of the voters, as in `Slot`.
+            members: The roster's digest.
         """
         rows = self._db.read_cached(
             "SELECT DISTINCT version FROM ballot WHERE key = ? AND roster = ? AND members = ?"

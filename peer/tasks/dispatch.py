@@ -55,7 +55,7 @@ _MAX_CHECK_BYTES = 1_000
 _MAX_CONTEXT_FILES = 50
 _MAX_INSIGHTS = 3
 # One third of a message is for the task text and one third for its context.
-_MAX_TEXT_BYTES = limits.carried_bytes_max // 3
+_MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 
 
 def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = "") -> int:
@@ -71,9 +71,10 @@ def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = ""
     """
     if "@" in name:
         return _CROSS_CLUSTER_LEASE_MS
+    # The announced interval is capped because the assignee could lie.
     interval_ms = max(
         peer.next_beat_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
-    )  # The announced interval is capped because the assignee could lie.
+    )
     return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
 
 
@@ -290,7 +291,9 @@ def assign_task(peer: Context, task: Task, to: str) -> bool:
         files = _pack_inputs(peer, task)
     except (OSError, SomaError) as error:
         with home.transaction():
-            home.tasks.apply_event(task, "given up", now_ms, why=one_line(str(error), 300))
+            home.tasks.apply_event(
+                task, "failed permanently", now_ms, why=one_line(str(error), 300)
+            )
         return False
     notes = home.tasks.list_notes(task, undelivered=True)
     context = _fit_context_files(peer, task)
@@ -361,9 +364,8 @@ def _build_background(peer: Context, task: Task, to: str, max_bytes: int) -> str
         sections.append(
             f"Your work is complete when this command accepts {subject}: {options.check}"
         )
-    if task.method not in BUILTIN_METHODS and "@" not in peer.short_name(
-        to
-    ):  # Charters decide which knowledge crosses to other clusters.
+    # Charters decide which knowledge crosses to other clusters.
+    if task.method not in BUILTIN_METHODS and "@" not in peer.short_name(to):
         knowledge = build_reader_beliefs(peer, [to])
         for hit in knowledge.find_matching_insights(one_line(task.text, 200), (), _MAX_INSIGHTS):
             text = getattr(hit.node.item.body, "text", "")
@@ -487,9 +489,8 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
         and task.method not in BUILTIN_METHODS
         and (files or task.options.repo or task.options.check)
     ):
-        home.tasks.apply_event(
-            task, "let go", now_ms, worker=None, not_before=0, why=""
-        )  # A local worker unpacks and checks the result.
+        # A local worker unpacks and checks the result.
+        home.tasks.apply_event(task, "released", now_ms, worker=None, not_before=0, why="")
     elif is_done:
         queue.finish_attempt(peer, task, update.text, metadata)
     elif update.step == "declined":  # The next assignment prefers another peer.

@@ -117,7 +117,13 @@ def authorize_task(
 def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]) -> None:
     """Check that a subtask waits only for tasks that descend from the same root as its parent.
 
-    A subtask gets the results of its predecessors, and its parent reads the subtask's result.
+    Otherwise the parent could read an unrelated task's result through the subtask, which receives
+    the results of its predecessors.
+
+    Args:
+        peer: The local peer.
+        parent: The task whose agent submits the subtask.
+        predecessors: The tasks that the subtask would wait for.
 
     Raises:
         HumanNeededError: A predecessor belongs to an unrelated task.
@@ -349,13 +355,15 @@ def authorize_start(peer: Context, task: Task) -> bool:
         if decision.verdict != "approve" or home.approvals.is_task_approved(task.id):
             return True
         with home.transaction():
-            if home.tasks.apply_event(task, "let go", now_ms, held=1, why=""):
+            if home.tasks.apply_event(task, "released", now_ms, held=1, why=""):
                 request_run_approval(
                     peer, task.id, task.text, task.method, decision, options.check, task.attempt
                 )
     except SomaError as error:
         with home.transaction():
-            home.tasks.apply_event(task, "given up", now_ms, why=one_line(str(error), 300))
+            home.tasks.apply_event(
+                task, "failed permanently", now_ms, why=one_line(str(error), 300)
+            )
     return False
 
 

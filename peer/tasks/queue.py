@@ -18,9 +18,11 @@ from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
 from peer.core.validation import validate_text
 from peer.mail.replies import send_reply
+from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import permissions
 from peer.tasks.environment import is_called_by_agent
+from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import flush_task_updates, notify_assignee, report_to_coordinator
 from soma_protocol import DAY_MS, canonical, tasks
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, SomaError, UsageError
@@ -107,7 +109,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     Returns:
         False if the attempt is no longer current, in which case its result is not accepted.
     """
-    event: Event = "handed in" if task.options.review else "done"
+    event: Event = "submitted" if task.options.review else "done"
     if task.options.question:
         return send_auto_answer(peer, task, result, metadata)
     with peer.home.db.atomic(durable=True):
@@ -138,7 +140,7 @@ def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool =
     with peer.home.db.atomic(durable=True):
         if is_final:
             is_applied = peer.home.tasks.apply_event(
-                task, "given up", now_ms, tries=failures, why=reason
+                task, "failed permanently", now_ms, tries=failures, why=reason
             )
             return is_applied and _notify_coordinator(peer, task, "failed", reason)
         retry_at_ms = now_ms + tasks.retry_backoff_ms(failures)
@@ -166,7 +168,7 @@ def reject_result(peer: Context, task: Task, result: str, metadata: str, reason:
     changes = {"tries": failures, "made": metadata, "why": one_line(reason, 300)}
     with home.transaction():
         if failures >= tasks.MAX_ATTEMPTS:
-            return home.tasks.apply_event(task, "handed in", now_ms, result=result, **changes)
+            return home.tasks.apply_event(task, "submitted", now_ms, result=result, **changes)
         if is_applied := home.tasks.apply_event(task, "refused", now_ms, result=None, **changes):
             home.tasks.add_note(
                 task, "", f"Your result was not accepted:\n{quote_untrusted(reason)}", now_ms
@@ -197,9 +199,8 @@ def release_task(
     if interruptions and task.interruptions:
         until_ms = now_ms + tasks.retry_backoff_ms(task.interruptions)
     until_ms = min(until_ms, now_ms + _MAX_COOLDOWN_MS)
-    if (
-        task.options.keeper and until_ms > now_ms and not interruptions
-    ):  # Another peer may be able to start the task at once.
+    if task.options.keeper and until_ms > now_ms and not interruptions:
+        # Another peer may be able to start the task at once.
         with peer.home.db.atomic(durable=True):
             is_applied = peer.home.tasks.apply_event(task, "cancelled", now_ms, why=reason)
             return is_applied and _notify_coordinator(peer, task, "declined", reason)
@@ -213,7 +214,7 @@ def release_task(
     elif task.result is not None:
         changes["worker"] = None  # The result is checked locally, even if another peer produced it.
     with peer.home.db.atomic(durable=True):
-        return peer.home.tasks.apply_event(task, "let go", now_ms, **changes)
+        return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
 
 
 def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
@@ -380,9 +381,8 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
     with peer.home.transaction():
         peer.home.tasks.add_note(task, sender, validate_text(text), peer.clock.wall_ms())
         if task.assignee == peer.address and task.state == "running":
-            _notify_coordinator(
-                peer, task, "note", text
-            )  # The user has claimed the task, so the note is for its coordinator.
+            # The user has claimed the task, so the note is for its coordinator.
+            _notify_coordinator(peer, task, "note", text)
         elif task.assignee:
             notify_assignee(peer, task, "note", text)
             peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
@@ -390,23 +390,30 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
     return task
 
 
-def drain_pending_tasks(peer: Context, label: str, path: str) -> list[Task]:
+def drain_pending_tasks(
+    peer: Context, label: str, *, dry_run: bool = False
+) -> tuple[list[Task], str | None]:
     """Save the tasks that have not started to a file, then cancel them.
 
     Args:
         peer: The local peer.
         label: Only tasks with this label are drained. An empty label selects all.
-        path: The JSON Lines file to create. It must not exist.
+        dry_run: Only return the tasks that would be cancelled.
 
     Returns:
-        The cancelled tasks.
+        The cancelled tasks, and the path of the JSON Lines file, or None if none was written.
 
     Raises:
         HomeError: The file cannot be written. No task was cancelled.
     """
     pending = peer.home.tasks.list_by_state(PENDING_STATES, label)
+    if dry_run or not pending:
+        return pending, None
     for task in pending:
         permissions.check_can_modify(peer, task)
+    folder = get_task_dir(peer, "")
+    make_private_folder(folder)
+    path = os.path.join(folder, f"stopped-{peer.clock.wall_ms()}.jsonl")
     data = b"".join(canonical.encode(_export_task(task)) + b"\n" for task in pending)
     try:
         with open(path, "xb") as file:
@@ -417,11 +424,12 @@ def drain_pending_tasks(peer: Context, label: str, path: str) -> list[Task]:
         raise HomeError(f"cannot write {path} ({error.strerror}); no task was cancelled") from error
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
-        return [
+        cancelled = [
             task
             for task in pending
             if peer.home.tasks.apply_event(task, "cancelled", now_ms, why="drained")
         ]
+    return cancelled, path
 
 
 def _export_task(task: Task) -> dict[str, object]:

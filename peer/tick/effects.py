@@ -144,9 +144,9 @@ def _queue_reply(
         reply, plaintext = _compose_reply(
             peer, effect, _get_reply_target(effect, received), encrypted=encrypted
         )
-        if "@" in peer.short_name(audience) and len(reply.data) > limits.carried_bytes_max:
+        if "@" in peer.short_name(audience) and len(reply.data) > limits.relayed_bytes_max:
             raise ValueError(
-                f"messages to another cluster are limited to {limits.carried_bytes_max} bytes"
+                f"messages to another cluster are limited to {limits.relayed_bytes_max} bytes"
             )
     except ValueError as error:  # The reply is too large. The item's other effects still apply.
         return False, [f"{label} refused: {error}"]

@@ -120,12 +120,12 @@ def _receive_items(
 
     With `will_process`, notes that have no custom handler are marked as processed on arrival.
     """
-    heartbeats = read_member_heartbeats(peer, get_authorization(peer), report)
+    updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
     authorization = get_authorization(peer)
     is_ignored = (
         partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
     )
-    return authorization, receive_pages(peer, authorization, report, heartbeats, is_ignored)
+    return authorization, receive_pages(peer, authorization, report, updated_peers, is_ignored)
 
 
 def _is_unhandled_note(peer: Context, kind: str) -> bool:
@@ -170,6 +170,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
 
 
 def _start_tick(peer: Context, report: TickReport) -> None:
+    # Both keys are set if the peer paused itself because its invitation was used twice.
     if len(peer.home.state.get_many("code", "paused")) == 2:
         refresh.refresh_documents(peer)
         key_state.resume_if_invitation_revoked(peer)

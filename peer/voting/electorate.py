@@ -42,7 +42,7 @@ class VotableKey:
 
 def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
     """Return the settings that the effective charter opens to voting, by name."""
-    return peer.home.documents.get_derived("polls", lambda: _load_votable_keys(peer))
+    return peer.home.documents.get_derived("votable_keys", lambda: _load_votable_keys(peer))
 
 
 def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
@@ -97,7 +97,7 @@ def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
     key, and its certificates remain valid.
     """
     return peer.home.documents.get_derived(
-        f"lost {electors.digest}", lambda: _find_compromised_keys(peer, electors)
+        f"compromised {electors.digest}", lambda: _find_compromised_keys(peer, electors)
     )
 
 
@@ -117,7 +117,7 @@ def _find_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str
 
 def get_vetoed_hashes(peer: Context) -> frozenset[str]:
     """Return the hashes of the proposals that stewards have vetoed for the whole cluster."""
-    return peer.home.documents.get_derived("denied", lambda: _load_vetoed_hashes(peer))
+    return peer.home.documents.get_derived("vetoed", lambda: _load_vetoed_hashes(peer))
 
 
 def _load_vetoed_hashes(peer: Context) -> frozenset[str]:

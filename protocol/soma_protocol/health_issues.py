@@ -21,7 +21,7 @@ MAX_TEXT_CHARS: Final = 300
 SEVERITY_RANK: Final[dict[Severity, int]] = {"info": 0, "warn": 1, "critical": 2}
 _match_issue_key = re.compile(r"[a-z0-9][a-z0-9._/-]*\Z").match
 
-AlertAction = Literal["tell", "worse", "again", "over", "wait"]
+AlertAction = Literal["alert", "escalate", "remind", "resolve", "wait"]
 
 
 @record
@@ -94,16 +94,17 @@ def next_alert_action(
         now_ms: The home's age.
 
     Returns:
-        `tell` (first alert), `worse` (higher severity), `again` (reminder), `over` (resolved) or
-        `wait` (do nothing).
+        `alert` for the first alert, `escalate` if the severity rose, `remind`, `resolve` or `wait`.
     """
     if severity is None:
         return (
-            "over" if state is None or now_ms - state.last_seen_ms >= RESOLVE_AFTER_MS else "wait"
+            "resolve"
+            if state is None or now_ms - state.last_seen_ms >= RESOLVE_AFTER_MS
+            else "wait"
         )
     if state is None or state.last_alert_ms is None:
-        return "tell"
+        return "alert"
     if SEVERITY_RANK[severity] > SEVERITY_RANK[state.reported_severity]:
-        return "worse"
+        return "escalate"
     reminder_due = now_ms - state.last_alert_ms >= REMINDER_INTERVAL_MS
-    return "again" if reminder_due and state.alert_count < MAX_ALERTS else "wait"
+    return "remind" if reminder_due and state.alert_count < MAX_ALERTS else "wait"

@@ -42,11 +42,11 @@ quarantine_bytes_max = 512 * 1024
 # Feeds. A page must fit into an item, so that it can be forwarded to another cluster.
 feed_page_bytes_max = 48 * 1024
 feed_page_items_max = 256
-carried_bytes_max = 47 * 1024  # One item addressed to a peer in another cluster.
+relayed_bytes_max = 47 * 1024  # One item addressed to a peer in another cluster.
 path_max = 16  # Bridges that forwarded an item before the current one.
 link_daily_max = 400  # Items per day into a cluster from one other cluster.
 cluster_daily_max = 4_000  # Items per day into a cluster from all others.
-handed_daily_max = 100  # Messages per day and author that a bridge forwards.
+author_daily_max = 100  # Messages per day and author that a bridge forwards.
 
 # Texts and lists inside items and documents.
 held_tasks_max = 64  # Leases, and also methods, that a heartbeat lists.
@@ -61,7 +61,7 @@ claims_max = 16
 first_max = 3  # Experts that a question addresses first.
 erased_max = 256  # Hashes in an erasure.
 digest_lines_max = 100
-asked_bytes_max = 63 * 1024  # The item inside an approval request.
+request_bytes_max = 63 * 1024  # The item inside an approval request.
 earlier_epochs_max = 64
 capabilities_max = 32
 members_max = 1_000  # Per cluster.

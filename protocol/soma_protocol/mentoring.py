@@ -116,7 +116,7 @@ class MentorCandidate:
 
 
 def apply_timeouts(mentorship: Mentorship, age_ms: int) -> Mentorship:
-    """Return the mentorship with an unanswered request or an elapsed term marked as ended."""
+    """Return the mentorship in its next state if its current state has timed out."""
     for state, next_state, days in _TIMEOUTS:
         end_ms = mentorship.since_ms + days * DAY_MS
         if mentorship.state == state and age_ms >= end_ms:

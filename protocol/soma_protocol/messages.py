@@ -453,6 +453,8 @@ class ItemHead:
     """The metadata that every item has, regardless of its kind.
 
     Attributes:
+        salt: A random value that gives otherwise identical items different ids.
+        priority: From 0 (most urgent) to 4.
         at: The creation time on the author's clock, in milliseconds since the Unix epoch. It is
             only displayed, never compared with another clock.
         auto: Whether the item was generated automatically.

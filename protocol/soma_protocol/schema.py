@@ -4,7 +4,7 @@ There is one self-contained schema for each file, or part of a file, that anothe
 writes. The schemas describe valid output. Parsers also accept unknown fields, kinds and bodies
 (ITEM-4, ITEM-5). Rules that involve several fields (PAGE-3) or a key are not expressed.
 
-Only this module and `wire` use pydantic, and both import it on demand.
+Generation needs pydantic, which `wire` imports on demand.
 `tests/support/write_schemas.py` writes the files.
 """
 

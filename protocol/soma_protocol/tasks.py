@@ -14,17 +14,17 @@ State = Literal["waiting", "open", "running", "review", "done", "failed", "cance
 Event = Literal[
     "ready",
     "claimed",
-    "let go",
+    "released",
     "failed",
-    "given up",
+    "failed permanently",
     "done",
-    "handed in",
+    "submitted",
     "accepted",
     "returned",
     "refused",
     "cancelled",
     "retried",
-    "given again",
+    "reassigned",
 ]
 Level = Literal["light", "normal", "hard"]
 # An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
@@ -38,12 +38,12 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
     ("waiting", "claimed"): "running",  # The user may claim a task early.
-    ("open", "let go"): "waiting",  # A dependency is being run again.
-    ("running", "let go"): "waiting",  # Halted or rate-limited; not a failed attempt.
+    ("open", "released"): "waiting",  # A dependency is being run again.
+    ("running", "released"): "waiting",  # Halted or rate-limited; not a failed attempt.
     ("running", "failed"): "waiting",  # It waits for the retry backoff.
-    ("running", "given up"): "failed",
+    ("running", "failed permanently"): "failed",
     ("running", "done"): "done",
-    ("running", "handed in"): "review",  # The user reviews the result.
+    ("running", "submitted"): "review",  # The user reviews the result.
     ("running", "refused"): "open",  # The check failed, and the same agent continues.
     ("review", "accepted"): "done",
     ("review", "returned"): "open",
@@ -53,14 +53,14 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("review", "cancelled"): "cancelled",
     ("scheduled", "cancelled"): "cancelled",  # This ends a recurring task.
     ("failed", "cancelled"): "cancelled",  # The user dismisses the failure.
-    ("waiting", "given up"): "failed",  # A dependency can never finish.
-    ("open", "given up"): "failed",  # It cannot be assigned to any peer.
+    ("waiting", "failed permanently"): "failed",  # A dependency can never finish.
+    ("open", "failed permanently"): "failed",  # It cannot be assigned to any peer.
     ("failed", "retried"): "open",
     ("cancelled", "retried"): "open",
     # The owner of a remote task assigns it to this peer again.
-    ("done", "given again"): "open",
-    ("failed", "given again"): "open",
-    ("cancelled", "given again"): "open",
+    ("done", "reassigned"): "open",
+    ("failed", "reassigned"): "open",
+    ("cancelled", "reassigned"): "open",
 }
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")

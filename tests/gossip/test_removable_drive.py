@@ -110,7 +110,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
     for name in ("to-lab", "to-plant"):
         peer = region.peers[name]
         peer.identity = replace(peer.identity, for_link=True)
-    monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 1)
+    monkeypatch.setattr("soma_protocol.limits.author_daily_max", 1)
     insight_id = lab.send("ada", "all", Insight(text="the valve sticks below 4 °C")).ids[0]
     lab.send("ada", "core@plant", "hello")
 
@@ -157,7 +157,7 @@ def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """LINK-17."""
-    monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 1)
+    monkeypatch.setattr("soma_protocol.limits.author_daily_max", 1)
     lab, region = make_linked_clusters("lab", "region")
     lab.send("ada", "core@region", "first")
     run_all_rounds([lab, region], 8)

@@ -269,7 +269,7 @@ def test_messages_over_an_authors_daily_forwarding_limit_are_delayed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """LINK-17."""
-    monkeypatch.setattr("soma_protocol.limits.handed_daily_max", 2)
+    monkeypatch.setattr("soma_protocol.limits.author_daily_max", 2)
     lab, region = make_linked_clusters("lab", "eu")
     for number in range(5):
         lab.send("ada", "core@eu", f"{number}")

@@ -525,7 +525,7 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
             network.send("core", "all", make_insight(f"{number}"))
         with pytest.raises(HumanNeededError, match="2 items are already waiting"):
             network.send("core", "all", make_insight("more"))
-    assert limits.asked_bytes_max < limits.item_bytes_max
+    assert limits.request_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):
         find_decision_subject(get_mailbox(network), "aaaaaaaa")
     with pytest.raises(UsageError):

@@ -35,22 +35,22 @@ def make_state(
 @pytest.mark.parametrize(
     ("severity", "before", "action"),
     [
-        ("warn", None, "tell"),
-        ("critical", None, "tell"),
-        ("warn", make_state(alerted_ago=None, times=0), "tell"),
+        ("warn", None, "alert"),
+        ("critical", None, "alert"),
+        ("warn", make_state(alerted_ago=None, times=0), "alert"),
         ("warn", make_state(), "wait"),
         ("warn", make_state("critical"), "wait"),
-        ("critical", make_state(), "worse"),
-        ("critical", make_state(times=MAX_ALERTS), "worse"),
+        ("critical", make_state(), "escalate"),
+        ("critical", make_state(times=MAX_ALERTS), "escalate"),
         ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS - 1), "wait"),
-        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS), "again"),
-        ("warn", make_state("critical", alerted_ago=REMINDER_INTERVAL_MS), "again"),
-        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS, times=MAX_ALERTS - 1), "again"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS), "remind"),
+        ("warn", make_state("critical", alerted_ago=REMINDER_INTERVAL_MS), "remind"),
+        ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS, times=MAX_ALERTS - 1), "remind"),
         ("warn", make_state(alerted_ago=REMINDER_INTERVAL_MS, times=MAX_ALERTS), "wait"),
         ("warn", make_state(seen_ago=RESOLVE_AFTER_MS), "wait"),
         (None, make_state(seen_ago=RESOLVE_AFTER_MS - 1), "wait"),
-        (None, make_state(seen_ago=RESOLVE_AFTER_MS), "over"),
-        (None, make_state(alerted_ago=None, seen_ago=RESOLVE_AFTER_MS), "over"),
+        (None, make_state(seen_ago=RESOLVE_AFTER_MS), "resolve"),
+        (None, make_state(alerted_ago=None, seen_ago=RESOLVE_AFTER_MS), "resolve"),
     ],
 )
 def test_next_alert_action_follows_severity_and_history(
@@ -87,7 +87,7 @@ def test_flapping_issue_produces_bounded_alerts(observations: list[tuple[int, in
                 before.alert_count + alerted,
             )
             assert before.last_alert_ms is not None
-        elif action == "over":
+        elif action == "resolve":
             resolve_times.append(now)
             before = None
         assert len(alert_times) <= 2 * MAX_ALERTS

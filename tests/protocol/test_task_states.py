@@ -14,7 +14,7 @@ def test_every_state_can_finish_and_only_retry_cancel_or_reassign_leaves_finishe
         reached |= {state for (state, _), target in TRANSITIONS.items() if target in reached}
     assert reached == {state for state, _ in TRANSITIONS} | set(FINISHED_STATES)
     exit_events = {event for (state, event) in TRANSITIONS if state in FINISHED_STATES}
-    assert exit_events == {"retried", "cancelled", "given again"}
+    assert exit_events == {"retried", "cancelled", "reassigned"}
     assert tasks.next_state("done", "retried") is None
 
 

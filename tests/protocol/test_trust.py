@@ -164,7 +164,7 @@ def test_delegation_threshold_is_enforced_and_must_be_reachable() -> None:
     assert get_broken_rule(two_of_two, resume, EVE) == "AUTH-16"
     assert get_broken_rule(two_of_two, resume, EVE, FAY) is None
     part = verify_partial_document(sign_document(resume, NETWORK, EVE), two_of_two)
-    assert find_missing_signatures(part, two_of_two).more == 1
+    assert find_missing_signatures(part, two_of_two).needed == 1
     unreachable = make_delegation("eu", EVE, FAY, threshold=3)
     assert get_broken_rule(BASE, unreachable.delegation, KAY) == "AUTH-12"
 
@@ -356,7 +356,7 @@ def test_revoked_key_does_not_count_toward_threshold() -> None:
     assert get_broken_rule(trust, body, EVE) == "AUTH-16"
     assert get_broken_rule(trust, body, EVE, GUS) == "AUTH-4"
     part = verify_partial_document(sign_document(body, NETWORK, EVE), trust)
-    assert find_missing_signatures(part, trust).more == 1
+    assert find_missing_signatures(part, trust).needed == 1
 
 
 def test_revocation_removes_delegated_but_not_root_grants() -> None:

@@ -87,7 +87,7 @@ def test_check_of_a_remote_result_inherits_no_secret_variables(
         task = claim_next_task(core)
         metadata = '{"by":"scout@lab"}'
         with core.home.transaction():
-            homes.apply_task_event(core, task, "let go", 0, result="fixed", made=metadata)
+            homes.apply_task_event(core, task, "released", 0, result="fixed", made=metadata)
         run_slot(core, 0, make_task_runner(0))
         output = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
     assert output == "JAVA_HOME=https://copper"

@@ -27,7 +27,7 @@ from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.delivery.card import CARD_VERSION
 from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.mail.send import Sent, send_items
 from peer.membership.join import join_network
 from peer.simulation.faulty_share import Fault, FaultyShare, Killed
@@ -150,7 +150,7 @@ class MemorySigning(SigningSession):
         """Load the catalog from the archive alone, because tests tamper with the shared folder."""
         empty_share = MemoryShare()
         steward_documents.create_network_folders(empty_share)
-        _, first_root = open_marker(
+        _, first_root = verify_network_marker(
             steward_documents.fetch_marker(self.share), self.identity.network
         )
         return build_catalog(self.archive.read_all(), empty_share, first_root, self.clock.wall_ms())

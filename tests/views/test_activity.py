@@ -77,7 +77,9 @@ def test_activity_groups_events_with_same_cause() -> None:
             homes.add_task(home, f"task{index}", f"text {index}", now)
             task = homes.claim_task(home, 0, now)
             assert task is not None
-            homes.apply_task_event(home, task, "given up", now, why="the limit was reached")
+            homes.apply_task_event(
+                home, task, "failed permanently", now, why="the limit was reached"
+            )
     assert summarize(network, since) == [
         ("scout, smith and warden stopped responding", ""),
         ("27 tasks failed for the same reason", "the limit was reached"),

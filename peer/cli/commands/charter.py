@@ -28,7 +28,7 @@ from peer.stewards.cosigning import (
     list_pending_rows,
     publish_signed_file,
 )
-from peer.stewards.describe import WARNING, describe_document, format_title
+from peer.stewards.describe import describe_document, format_title, is_warning
 from peer.stewards.halts import resolve_scope
 from peer.storage.paths import expand_user_path
 from soma_protocol import limits, wire
@@ -109,6 +109,7 @@ def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
 
 @command.command(
     "sign",
+    short_help="Sign a charter draft, or the pending documents.",
     epilog=output.format_examples(
         "peer charter sign charter.toml",
         "peer charter sign",
@@ -217,21 +218,21 @@ def _cosign_file(
             stream.write(document.data)
     except OSError as error:
         raise UsageError(f"cannot write {to} ({error.strerror}); check the path") from error
-    missing = sorted(missing_signatures.names) if missing_signatures.more else []
+    missing = sorted(missing_signatures.names) if missing_signatures.needed else []
     value = {
         "document": format_title(document.body),
         "hash": document.digest,
         "file": to,
-        "more": missing_signatures.more,
+        "more": missing_signatures.needed,
         "missing": missing,
     }
     incomplete = (
-        f"{missing_signatures.more} more of {', '.join(missing)} must sign it; send them the file"
+        f"{missing_signatures.needed} more of {', '.join(missing)} must sign it; send them the file"
     )
     complete = f"fully signed; next: peer charter place {quote_argument(to)}"
     summary = (
         f"{format_title(document.body)} is in {to}: "
-        f"{incomplete if missing_signatures.more else complete}"
+        f"{incomplete if missing_signatures.needed else complete}"
     )
     output.print_committed(invocation, value, lambda: [summary])
 
@@ -256,7 +257,9 @@ def publish_document(invocation: Invocation, file: str) -> None:
 
 
 @command.command(
-    "waiting", epilog=output.format_examples("peer charter waiting", "peer charter waiting --json")
+    "waiting",
+    short_help="List the documents that need more signatures.",
+    epilog=output.format_examples("peer charter waiting", "peer charter waiting --json"),
 )
 @common_options
 def list_pending(invocation: Invocation) -> None:
@@ -327,6 +330,6 @@ def _format_diff(comparison: Json) -> Iterator[str]:
     """Yield the changes of a draft, with warnings in red."""
     for text in comparison["lines"]:
         line = output.sanitize_line(text)
-        yield output.style_error(line) if text.startswith(WARNING) else line
+        yield output.style_error(line) if is_warning(text) else line
     if comparison["stale"]:
         yield output.style_error("the draft is not based on the latest version of the charter")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -17,21 +17,16 @@ from peer.cli.signing import (
     passphrase_option,
 )
 from peer.core.keys import is_key_encrypted
-from peer.core.text import format_count
+from peer.core.text import format_count, format_minute
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
-from peer.membership.join import create_cluster_with_mailbox
+from peer.membership.join import create_cluster_with_mailbox, mark_share_removable
 from peer.platform.shell import quote_argument
 from peer.stewards.confirmations import ConfirmationStatus, describe_confirmations
 from peer.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.stewards.move_network import move_network
-from peer.storage.paths import list_identities, save_identity
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import describe_halt
-from soma_protocol.records import replace
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.group(
@@ -103,9 +98,7 @@ def create_network(
             passphrase_file=passphrase_file,
         )
     if stick:
-        for _, identity in list_identities(invocation.home, "peers", value["mailbox"]):
-            if identity.share == share:
-                save_identity(invocation.home, "peers", replace(identity, for_link=True))
+        mark_share_removable(invocation.home, value["mailbox"], share)
     output.print_committed(invocation, value, lambda: _format_next_steps(value, invocation))
 
 
@@ -168,7 +161,8 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     for halt in summary["halts"]:
         reason = f": {output.sanitize_line(halt['because'])}" if halt["because"] else ""
         yield output.style_error(
-            f"  halted   {describe_halt(halt['scope'])} since {halt['at']}{reason}"
+            f"  halted   {describe_halt(halt['scope'])} since {format_minute(halt['at'])} "
+            f"UTC{reason}"
         )
         if "missing" in halt:
             yield f"           {_format_confirmations(halt)}"
@@ -200,6 +194,7 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
 
 @command.command(
     "move",
+    short_help="Move the network to another shared folder.",
     epilog=output.format_examples(
         "peer network move /mnt/team", "peer network move nats://hub:4222/lab"
     ),
@@ -215,12 +210,15 @@ def relocate_network(invocation: Invocation, to: str, passphrase_file: str | Non
     show` reports that all peers have followed. If this command is interrupted, run it again.
     """
     move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
-    value = {"from": move.before, "to": move.now, "changed": move.changed}
-    lines = [f"the network is now in {move.now}"]
+    value = {"from": move.old_location, "to": move.new_location, "changed": move.changed}
+    lines = [f"the network is now in {move.new_location}"]
     if move.changed:
         lines += [
             "each peer follows at its next tick; move yours now with `peer tick --all`",
-            f"keep {move.before} until `peer network show` reports that all peers have followed",
+            (
+                f"keep {move.old_location} until `peer network show` reports that all peers have "
+                "followed"
+            ),
         ]
     output.print_committed(invocation, value, lambda: lines)
 

@@ -17,7 +17,7 @@ from peer.core import keys, lock, settings
 from peer.core.clock import Clock
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import describe_pause_fix
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.health.doctor import drives, fixes, nats, textfile
 from peer.health.doctor.findings import (
     Finding,
@@ -288,7 +288,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         drive = open_share(identity.share, identity.name)
         share = start_watchdog(drive, clock)
         data = steward_documents.fetch_marker(share)
-        open_marker(data, identity.network, identity.cluster)
+        verify_network_marker(data, identity.network, identity.cluster)
         yield finding_ok(check, f"{identity.share} contains the expected network")
         document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
         yield finding_ok(check, f"{document_count} steward documents are readable")

@@ -22,7 +22,7 @@ from functools import partial
 from typing import NamedTuple
 
 from peer.core.shared_folder import fetch_marker
-from peer.governance.verify_documents import open_marker
+from peer.governance.verify_documents import verify_network_marker
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_warn
 from peer.platform.shell import quote_argument
 from peer.storage.paths import Identity, is_nats_url
@@ -101,7 +101,7 @@ def check_share_permissions(identity: Identity) -> Findings:
         return
     try:
         with suppress(ShareDeniedError):  # The marker's own mode may be the defect.
-            open_marker(fetch_marker(root), identity.network, identity.cluster)
+            verify_network_marker(fetch_marker(root), identity.network, identity.cluster)
         root_mode = os.stat(root).st_mode
     except (ShareError, OSError):
         return  # The folder check reports a folder that is missing or holds another network.

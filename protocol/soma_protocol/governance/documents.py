@@ -216,7 +216,7 @@ class Budget:
     Attributes:
         what: The resource: an effect name, `tokens`, or `money` in millionths of a currency unit.
         amount: The maximum per window.
-        ms: The length of the window.
+        ms: The length of the window in milliseconds.
     """
 
     what: Word
@@ -377,7 +377,7 @@ class Order:
             lifted.
         lifts: The digests of the halts and pauses that a resume ends. Other orders leave it empty.
         because: The reason.
-        ms: The length of a pause, measured in each home's age from when it first saw the order.
+        ms: The length of a pause in milliseconds. Each peer counts from first seeing the order.
     """
 
     type: Literal["soma/order/1"] = ORDER

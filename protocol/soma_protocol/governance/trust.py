@@ -119,7 +119,7 @@ class Trust:
     revocation_trust: Trust | None = None
 
     def find_grant(self, action: str, scope: str, keys: frozenset[str]) -> Grant | None:
-        """Return the broadest grant that lets these keys sign an action, or None.
+        """Return the grant with the highest `members_max` that lets these keys sign, or None.
 
         Args:
             action: A key of `SIGNING_RULES`, such as `roster` or `halt`.

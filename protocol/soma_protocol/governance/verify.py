@@ -278,7 +278,7 @@ def _verify_signatures_and_head(
 class MissingSignatures(NamedTuple):
     """The number of signatures that a document still needs, and the stewards who can sign."""
 
-    more: int
+    needed: int
     names: frozenset[str]
 
 

@@ -135,12 +135,12 @@ BUGS = (
         "Trusts the document heads in a heartbeat because the heartbeat is signed.",
         (
             Edit(
-                "peer.governance.withheld:_open_head",
-                "    return open_head(",
+                "peer.governance.withheld:_verify_head",
+                "    return verify_announced_head(",
                 "    from soma_protocol import wire\n"
                 "    from soma_protocol.governance.documents import DocumentHead\n"
                 "    return wire.trusted(DocumentHead, value['signed'])\n"
-                "    return open_head(",
+                "    return verify_announced_head(",
             ),
         ),
     ),

@@ -50,8 +50,8 @@ BUGS = (
         (
             Edit(
                 "soma_protocol.health_issues:next_alert_action",
-                'return "again" if reminder_due and state.alert_count < MAX_ALERTS else "wait"',
-                'return "again"',
+                'return "remind" if reminder_due and state.alert_count < MAX_ALERTS else "wait"',
+                'return "remind"',
             ),
         ),
         scenario="unwell",
