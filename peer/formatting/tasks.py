@@ -48,7 +48,7 @@ def describe_task_state(task: Task) -> str:
         return _describe_open(task)
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.who)} {activity}" if task.agent else "is running"
-    if task.who == "you":
+    if task.is_taken_by_user:
         progress = "you are working on it"
     elif task.heard:
         progress += f", last heartbeat {format_minute(task.heard)} UTC"
@@ -62,9 +62,9 @@ def describe_task_state(task: Task) -> str:
 
 def _describe_open(task: Task) -> str:
     """Describe which worker or peer a ready task is waiting for."""
-    if task.who == "nobody":
+    if task.is_unassigned:
         return f"{sanitize_line(task.keeper or '')} submitted it, and no eligible peer is free"
-    if task.who == "you":
+    if task.is_taken_by_user:
         return (
             f"{sanitize_line(task.keeper or '')} was asked to assign it to you and replies at its "
             "next tick"
@@ -82,7 +82,7 @@ _LIFECYCLE_TEXTS = {
     "dead": "crashed; the next tick resumes the task",
 }
 _STATE_TEXTS = {
-    "scheduled": "is recurring; next run at {start_time}",
+    "scheduled": "repeats on a schedule; next run at {start_time}",
     "running": "{progress}",
     "review": "has a result for you to review{reason}",
     "done": "is done",
@@ -97,11 +97,11 @@ def _describe_waiting(task: Task, start_time: str) -> str:
         return "waits for a steward's approval: `peer approvals`"
     if task.waits_for:
         return f"waits for {', '.join(task_id[:ID_CHARS] for task_id in task.waits_for)}"
-    return (
-        f"{sanitize_line(task.why)}; resumes at {start_time}"
-        if task.why
-        else f"starts at {start_time}"
-    )
+    if not start_time:
+        return sanitize_line(task.why) or "is waiting"
+    if task.why:
+        return f"{sanitize_line(task.why)}; resumes at {start_time}"
+    return f"starts at {start_time}"
 
 
 def format_state_name(state: str) -> str:
@@ -121,7 +121,7 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
         )
         for task in tasks
     ]
-    header = ("ID", "STATE", "WHO", "SINCE", "TASK")
+    header = ("ID", "STATE", "RUN BY", "SINCE", "TASK")
     return [truncate_line(line, _COLUMNS) for line in format_table(header, cells)]
 
 
@@ -235,9 +235,9 @@ def _format_next_actions(task: Task) -> Iterator[str]:
     """Yield one line with the commands that apply to the task in its current state."""
     short_id = task.id[:ID_CHARS]
     actions = _ACTIONS_BY_STATE.get(task.state, ())
-    if task.who == "nobody":
+    if task.is_unassigned:
         actions = ("take",)
-    elif task.who == "you" and task.state == "running":
+    elif task.is_taken_by_user and task.state == "running":
         actions = ("done {} TEXT", "fail {} WHY")
     elif task.keeper and task.state in FINISHED_STATES:
         actions = ()

@@ -53,7 +53,7 @@ install_fake_claude_for_brain() {
 read -r prompt
 case \$prompt in
     *"line 12"*) echo '$(_proposal_event release high "Publish the corrected README.")' ;;
-    *GOALS_PROMPT*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
+    *"You plan"*) echo '$(_proposal_event README low "Find outdated statements in the README.")' ;;
     *README*) echo '$(_result_event 0.12 '"result":"Fixed the old version number in line 12."')' ;;
     *) echo '$(_result_event 0.2 '"result":"Sorted all 41. Two were paid twice: 1017 and 1032."')' ;;
 esac

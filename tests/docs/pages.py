@@ -190,16 +190,27 @@ def refresh_output(expected_lines: list[str], actual: str) -> str:
         return actual
     remaining = actual.split("\n")
     refreshed = []
-    for expected in expected_lines:
+    for index, expected in enumerate(expected_lines):
         if expected == "…":
             refreshed.append(expected)
             continue
         matching = [line for line in remaining if output_matches(expected, line, {})]
-        similar = matching or difflib.get_close_matches(expected, remaining, n=1, cutoff=0.4)
+        # A reworded line must not take the place of a later line that still matches.
+        candidates = _take_until_match(remaining, expected_lines[index + 1 :])
+        similar = matching or difflib.get_close_matches(expected, candidates, n=1, cutoff=0.4)
         if similar:
             refreshed.append(expected if matching else similar[0])
             remaining = remaining[remaining.index(similar[0]) + 1 :]
     return "\n".join(refreshed)
+
+
+def _take_until_match(actual_lines: list[str], expected_lines: list[str]) -> list[str]:
+    """Return the actual lines before the first that matches a non-blank documented line."""
+    anchors = [line for line in expected_lines if line not in ("", "…")]
+    for index, actual in enumerate(actual_lines):
+        if any(output_matches(anchor, actual, {}) for anchor in anchors):
+            return actual_lines[:index]
+    return actual_lines
 
 
 def _is_id(token: re.Match[str]) -> bool:

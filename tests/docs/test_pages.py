@@ -17,6 +17,7 @@ from tests.docs.pages import (
     list_pages,
     output_matches,
     parse_blocks,
+    refresh_output,
 )
 from tests.docs.runner import run_page
 
@@ -111,6 +112,12 @@ def test_timestamps_and_short_ages_may_differ() -> None:
     assert output_matches("2026-11-21 09:00, 5 s ago", "2027-01-02 10:11, 12 s ago", {})
     assert output_matches("seen 68 s ago  idle", "seen 2 min ago idle", {})
     assert not output_matches("seen 68 s ago", "seen 2 days ago", {})
+
+
+def test_refresh_keeps_matching_lines_after_a_reworded_line() -> None:
+    documented = ["…", "check: accepted", "commit: …", "merge: accepted"]
+    actual = "task\ncheck: ok\ncommit: 1\nmerge: accepted"
+    assert refresh_output(documented, actual) == "…\ncheck: ok\ncommit: …\nmerge: accepted"
 
 
 def test_ellipsis_matches_omitted_text() -> None:
