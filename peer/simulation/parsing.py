@@ -135,12 +135,12 @@ def parse_document(data: bytes) -> SignedPayload | None:
     """Parse a signed document without verifying its signature; return None if malformed."""
     try:
         body = orjson.loads(data)["signed"]
-        type_ = body["type"].encode()
+        document_type = body["type"].encode()
         text = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
-    message = b"DSSEv1 %d %b %d %b" % (len(type_), type_, len(text), text)
-    return SignedPayload(type_.decode(), sha256(message).hexdigest(), body)
+    message = b"DSSEv1 %d %b %d %b" % (len(document_type), document_type, len(text), text)
+    return SignedPayload(document_type.decode(), sha256(message).hexdigest(), body)
 
 
 ENCRYPTED = "encrypted"

@@ -18,8 +18,8 @@ from typing import Any, Literal
 
 from peer.core.text import UNITS_MS
 from peer.simulation import faults
-from soma_protocol import names as spelling
 from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.names import check_name
 from soma_protocol.records import record
 
 DRIVE_TYPES = ("direct", "synced", "cached")
@@ -278,7 +278,7 @@ class _ScenarioParser:
 
     def parse_name(self, value: Any, key: str) -> str:
         try:
-            spelling.check_name(name := self.parse_text(value, key))
+            check_name(name := self.parse_text(value, key))
         except RuleError as error:
             raise self.make_error(f"`{key}`: {error.reason}") from error
         return name

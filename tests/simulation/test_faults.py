@@ -239,7 +239,7 @@ def test_deleted_steward_documents_and_marker_are_restored_in_quiet_phase(
 @pytest.mark.parametrize(
     ("fault", "pattern", "error"),
     [
-        ("vanished", "gone for core$", ShareUnavailableError),
+        ("vanished", "unavailable for core$", ShareUnavailableError),
         ("vanished", "empty, now$", MissingError),
         ("full", "^no space left for core$", ShareFullError),
         ("read-only", "^everything is read-only for core$", ShareDeniedError),
@@ -368,7 +368,7 @@ def test_write_in_partition_reaches_main_drive_only_after_healing(worlds: list[W
 def test_interleaved_send_runs_during_a_tick(worlds: list[World]) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
-    inject(world, "interleave", r"it sends, too at step \d+(,|$)")
+    inject(world, "interleave", r"it also sends at step \d+(,|$)")
     before = len(world.list_own_item_ids(core))
     world.tick(core)
     assert len(world.list_own_item_ids(core)) > before
@@ -383,7 +383,7 @@ def test_join_leave_rejoin_and_clone_faults_update_membership(worlds: list[World
     assert "newcomer-1" in world.instances
     inject(world, "leave")
     assert core not in list_running(world)
-    assert inject(world, "rejoin", instance=scout) == "core is back"
+    assert inject(world, "rejoin", instance=scout) == "core rejoined"
     assert core in list_running(world)
     inject(world, "twin")
     assert world.clones["core"].cloned_epochs == {homes.get_epoch(core)}
@@ -407,7 +407,7 @@ def crash_command(
     raise AssertionError(f"no crash of {command} is described as {expected!r}")
 
 
-@pytest.mark.parametrize("cause", ["killed", "without power"])
+@pytest.mark.parametrize("cause", ["killed", "power cut"])
 def test_crashed_repair_starts_new_epoch_only_if_it_committed(
     cause: str, worlds: list[World]
 ) -> None:
@@ -453,7 +453,7 @@ def test_crashed_join_is_retried_and_peer_is_admitted(
 ) -> None:
     world = make_running_world(worlds)
     monkeypatch.setattr(membership, "JOIN_CRASH_PERMILLE", 1_000)
-    inject(world, "join", "dies of it")
+    inject(world, "join", "but crashes")
     (newcomer,) = (member for name, member in world.instances.items() if "newcomer" in name)
     assert newcomer not in world.list_members()
     world.start_quiet_phase()
@@ -467,7 +467,7 @@ def test_halt_missing_from_steward_archive_is_still_lifted(
     worlds: list[World],
 ) -> None:
     world = make_running_world(worlds)
-    inject(world, "half-signed", "the halt of core@lab died after place")
+    inject(world, "half-signed", "the halt of core@lab crashed after place")
     unknown = set(world.ledger.signed.values()) - set(world.steward.archive.read_all())
     assert unknown & set(world.drive.list_files(layout.ORDERS).values())
     core = world.instances["core"]
@@ -482,7 +482,7 @@ def test_halt_missing_from_steward_archive_is_still_lifted(
 def test_half_written_halt_order_pauses_no_peer(worlds: list[World]) -> None:
     world = make_running_world(worlds)
     for _ in range(2):  # This leaves half a file or none.
-        inject(world, "half-signed", "the halt of core@lab died before place")
+        inject(world, "half-signed", "the halt of core@lab crashed before place")
     world.start_quiet_phase()
     for _ in range(3):
         for member in list_running(world):
@@ -521,8 +521,8 @@ def test_cloned_machine_inherits_only_drive_faults_common_to_all(worlds: list[Wo
     assert not world.clones["core"].view.interceptors
     assert not world.clones["core"].view.lags
     world.stop_clone("core")
-    inject(world, "full", "for everybody$")
-    inject(world, "late-files", ", everybody$")
+    inject(world, "full", "for all peers$")
+    inject(world, "late-files", ", all peers$")
     inject(world, "twin")
     view = world.clones["core"].view
     assert len(view.interceptors) == len(view.lags) == 1

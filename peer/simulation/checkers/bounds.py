@@ -305,8 +305,10 @@ class QuiescenceChecker(Checker):
         """Count the files in the steward folders that match no document in the peer's home."""
         rows = instance.home.db.read("SELECT type, number, digest FROM document")
         known = {
-            f"{number}.{type_.split('/')[1]}.{digest[:8]}.json" if number else f"{digest[:16]}.json"
-            for type_, number, digest in rows
+            f"{number}.{doc_type.split('/')[1]}.{digest[:8]}.json"
+            if number
+            else f"{digest[:16]}.json"
+            for doc_type, number, digest in rows
         }
         listed = {*instance.view.peek_names("charter"), *instance.view.peek_names("orders")}
         return len(listed - known)

@@ -198,13 +198,13 @@ class SequenceNumberChecker(Checker):
             self.fail(instance.name, f"wrote two different documents as {label}")
 
 
-def _get_sequence_key(type_: str, body: dict[str, Any]) -> tuple[Any, ...] | None:
+def _get_sequence_key(document_type: str, body: dict[str, Any]) -> tuple[Any, ...] | None:
     """Return the tuple that must be unique for a document: type, key, epoch and position."""
-    if type_ == PAGE:
+    if document_type == PAGE:
         return "page", body["key"], body["epoch"], body["audience"], body["seq"]
-    if type_ == HEARTBEAT:
+    if document_type == HEARTBEAT:
         return "heartbeat", body["key"], body["epoch"], body["seq"]
-    if type_ == RECEIPT:
+    if document_type == RECEIPT:
         return "receipt", body["key"], body["reader_epoch"], body["author"], body["n"]
     return None
 

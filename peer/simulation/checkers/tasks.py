@@ -25,14 +25,14 @@ LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
 class TaskChecker(Checker):
     """Check that no task is lost, live leases are honoured and each result counts once.
 
-    - A lease must not expire if the task's owner could see a genuine heartbeat that lists the
+    - A lease must not expire if the task's coordinator could see a genuine heartbeat that lists the
       attempt and is at most 30 minutes old.
-    - Only the result of the latest attempt known to the owner is accepted.
+    - Only the result of the latest attempt known to the coordinator is accepted.
     - An assignee that cannot write a heartbeat for a whole lease stops working on the task.
     - A cancelled task stays cancelled, and a notified assignee stops its agent.
-    - The owner never charges more tokens than the agents used.
+    - The coordinator never charges more tokens than the agents used.
     - After the quiet phase, every task is finished and no agent is running, except for tasks whose
-      owner or target is gone.
+      coordinator or target is gone.
 
     The checker also counts the rounds in which two agents ran the same task.
     """
@@ -86,7 +86,7 @@ class TaskChecker(Checker):
                 self._check_transition(instance, task_id, row, rows[task_id])
 
     def _was_cancelled(self, instance: Instance, agent: ScriptedAgent) -> bool:
-        """Return whether the last processed message from the task's owner cancels this attempt."""
+        """Return whether the last processed message from the coordinator cancels this attempt."""
         task_id = agent.lease_id.partition(":")[0]
         last = None
         for (data,) in instance.home.db.read(_TASK_MESSAGES_SQL, agent.attempt.task.options.keeper):
@@ -167,7 +167,7 @@ class TaskChecker(Checker):
                 "SELECT id, state, attempt, worker, why, coalesce(json_extract(options, '$.on'),"
                 " json_extract(options, '$.keeper')) FROM task"
                 " WHERE state NOT IN ('done', 'failed', 'cancelled')"
-                # A restored owner has forgotten tasks that it only advertised.
+                # A restored coordinator has forgotten tasks that it only advertised.
                 " AND (state <> 'open' OR json_extract(options, '$.keeper') IS NOT worker)"
             )
             for task_id, state, attempt, worker, reason, counterpart in rows:

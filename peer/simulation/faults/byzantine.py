@@ -19,8 +19,7 @@ from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.storage.remote_peers import FORWARD_CURSOR_PREFIX
 from soma_protocol import canonical, peer_documents, wire
-from soma_protocol.governance.documents import HEAD as TYPE
-from soma_protocol.governance.documents import ORDER, ROSTER, DocumentHead
+from soma_protocol.governance.documents import HEAD, ORDER, ROSTER, DocumentHead
 from soma_protocol.messages import (
     Alert,
     Answer,
@@ -149,7 +148,7 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
         path = f"{layout.feed_folder(attacker.name)}/{layout.outbox_file_name(name)}"
     write_node(world, get_visible_store(world, recipient), path, data)
     target = ALL if audience == ALL else recipient.name
-    return f"{attacker.name} signs another page {second_header.seq} for {target}"
+    return f"{attacker.name} signs a conflicting page {second_header.seq} for {target}"
 
 
 @register_fault("false-receipt")
@@ -210,11 +209,11 @@ def _falsify_receipt(
         entry = replace(entry, received=last + 1 + rng.randrange(5))
         return replace(receipt, streams=(entry,)), "that it holds pages that were never written"
     if variant == 1:
-        return replace(receipt, streams=(entry,)), "that its last page is another one"
+        return replace(receipt, streams=(entry,)), "that its last page has a different hash"
     if variant == 2:
         ranges = ((last + 2, last + 5), (last + 8, last + 8))
         return replace(receipt, streams=(replace(entry, received=0, head=None, have=ranges),)), (
-            "that it holds pages beyond a hole"
+            "that it holds pages after a gap"
         )
     if variant == 3:
         refused = tuple(RefusedPage(seq=seq + 1, rule="STREAM-1") for seq in range(min(last, 5)))
@@ -224,10 +223,10 @@ def _falsify_receipt(
     if variant == 4:
         damaged = tuple(range(1, 65))
         feed = replace(entry, audience=ALL, received=0, head=None, damaged=damaged)
-        return replace(receipt, streams=(feed,)), "that all of the feed is damaged"
+        return replace(receipt, streams=(feed,)), "that the whole feed is damaged"
     epochs = tuple(canonical.encode_base32(rng.random_bytes(16)) for _ in range(3))
     false_receipt = replace(receipt, reader_epoch=epochs[0], earlier_epochs=epochs[1:], streams=())
-    return false_receipt, "that it lives in another epoch"
+    return false_receipt, "that it is in a different epoch"
 
 
 @register_fault("false-heads")
@@ -259,7 +258,7 @@ def inject_false_heads(world: World, instance: Instance, rng: SeededRng) -> str 
         lambda genuine: replace(genuine, **changes),  # type: ignore[arg-type]
         record_locally=rng.roll_permille(700),
     )
-    return f"{attacker.name} names {'another feed head' if targets_feed else 'heads of no steward'}"
+    return f"{attacker.name} announces a false {'feed' if targets_feed else 'steward'} head"
 
 
 def _make_false_feed_head(attacker: Instance, rng: SeededRng) -> dict[str, object]:
@@ -285,7 +284,7 @@ def _make_false_steward_heads(
         number=0 if document_type == ORDER else 1_000,
         hash=rng.random_bytes(32).hex(),
     )
-    signed = canonical.decode(sign_envelope(TYPE, wire.dump(head), [Signer(attacker.signer.seed)]))
+    signed = canonical.decode(sign_envelope(HEAD, wire.dump(head), [Signer(attacker.signer.seed)]))
     if rng.roll_permille(500):  # Claim that the steward signed it.
         signed["signatures"][0]["key"] = world.steward.signing.identity.key
     return {"heads": (signed,)}
@@ -327,7 +326,7 @@ def inject_false_epochs(world: World, instance: Instance, rng: SeededRng) -> str
         lambda genuine: replace(genuine, epoch=epoch, earlier_epochs=tuple(ended_epochs)),
         record_locally=record_locally,
     )
-    return f"{attacker.name} says that {len(ended_epochs)} epochs are over"
+    return f"{attacker.name} falsely claims that {len(ended_epochs)} epochs have ended"
 
 
 MAX_FLOOD_MESSAGES = 400
@@ -415,7 +414,7 @@ def inject_false_relay(world: World, instance: Instance, rng: SeededRng) -> str 
     relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         attacker.home.sent.add([relay_item], ALL, now_ms)
-    return f"{attacker.name} brings {item.id[:8]}, which {author} never said"
+    return f"{attacker.name} relays {item.id[:8]}, which {author} never wrote"
 
 
 @register_fault("receipt-from-abroad")
@@ -503,7 +502,7 @@ def inject_withheld_mail(world: World, instance: Instance, rng: SeededRng) -> st
             cursor = attacker.home.state.get_text(FORWARD_CURSOR_PREFIX + source) or ""
             epoch = cursor.partition(" ")[0]
             attacker.home.state.put(FORWARD_CURSOR_PREFIX + source, f"{epoch} {2**50}")
-    return f"{attacker.name} hands on no more mail"
+    return f"{attacker.name} stops relaying messages"
 
 
 @register_fault("doubled-mail")
@@ -534,4 +533,4 @@ def inject_duplicated_mail(world: World, instance: Instance, rng: SeededRng) -> 
         attacker.home.sent.add(
             [forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)], to, now_ms
         )
-    return f"{attacker.name} brings {to} the same again"
+    return f"{attacker.name} relays a duplicate to {to}"

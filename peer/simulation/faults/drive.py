@@ -138,7 +138,7 @@ def add_lag(
             view.lags[:] = [other for other in view.lags if other is not lag]
 
     world.schedule_recovery(draw_duration_ms(world, rng), remove)
-    return f"by up to {max_lag_ms // 1000} s, {'everybody' if affects_all else instance.name}"
+    return f"by up to {max_lag_ms // 1000} s, {'all peers' if affects_all else instance.name}"
 
 
 @register_fault("vanished")
@@ -159,7 +159,7 @@ def inject_vanished_drive(world: World, instance: Instance, rng: SeededRng) -> s
     fail_call = make_failing_interceptor(ShareUnavailableError, "the root is gone")
     interceptor, timing = maybe_delay_interceptor(instance, rng, fail_call)
     install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
-    return f"the drive is gone for {affected}{timing}"
+    return f"the drive is unavailable for {affected}{timing}"
 
 
 def _inject_empty_mount(world: World, instance: Instance, rng: SeededRng) -> str | None:
@@ -362,10 +362,7 @@ def inject_lost_write(world: World, instance: Instance, rng: SeededRng) -> str |
             instance.arm_action(instance.steps + 1, undo_write)
 
     instance.arm_action(step, undo_write)
-    return (
-        f"what is written from step {step} on is "
-        f"lost{f', {remaining} times' if remaining > 1 else ''}"
-    )
+    return f"writes from step {step} on are lost{f', {remaining} times' if remaining > 1 else ''}"
 
 
 @register_fault("late-files")
@@ -451,4 +448,4 @@ def inject_partition(world: World, instance: Instance, rng: SeededRng) -> str | 
     world.schedule_recovery(
         draw_duration_ms(world, rng, 10), lambda: drive.heal_partition(merge_rng)
     )
-    return f"cut off: {', '.join(isolated)}"
+    return f"isolated: {', '.join(isolated)}"

@@ -172,7 +172,7 @@ def choose_affected_views(
         The owner names of the affected views, and a label for the description of the fault.
     """
     if rng.roll_permille(300):
-        return sorted(world.drive.views), "everybody"
+        return sorted(world.drive.views), "all peers"
     return [instance.view.owner], instance.name
 
 
@@ -293,7 +293,7 @@ def inject_removed_item(world: World, instance: Instance, rng: SeededRng) -> str
         return None
     items[index] = None
     write_node(world, get_visible_store(world, instance), path, canonical.encode(page))
-    return f"{path}: item {index} of {len(items)} struck out"
+    return f"{path}: item {index} of {len(items)} removed"
 
 
 @register_fault("deleted")
@@ -597,7 +597,7 @@ def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) ->
     filled_folder: Node = {"core.aaaaaaaa.1.page": b"x", "deeper": {"y": b"z"}}
     nodes: tuple[tuple[str, Node], ...] = (
         ("a folder", {}),
-        ("a folder with things in it", filled_folder),
+        ("a non-empty folder", filled_folder),
         ("a device", None),
     )
     label, node = rng.choice(nodes)

@@ -268,8 +268,8 @@ def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -
     if variant < 2:  # Re-sign the document and its head.
         _sign_envelope(value, signer)
         _sign_envelope(value["head"], signer)
-    change = "as it was" if not variant else f"with another {field}"
-    return _encode_document_or_part(value, signer, rng, f"what a steward signed, {change}")
+    change = "with a replaced signature" if not variant else f"with a different {field}"
+    return _encode_document_or_part(value, signer, rng, f"a tampered steward document, {change}")
 
 
 def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None:
@@ -293,7 +293,7 @@ def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None
         path = layout.document_path(
             other["signed"]["type"], number, _compute_digest(other["signed"])
         )
-    return path, data, "the bytes of a steward, replayed"
+    return path, data, "a replayed steward document"
 
 
 def _make_delegation(
@@ -405,7 +405,7 @@ def _encode_document_or_part(
     number = value["signed"].get("version", 0)
     digest = _compute_digest(value["signed"])
     path = layout.partial_document_path(value["signed"]["type"], number, digest, signer.key)
-    return path, canonical.encode(value), f"{description}, as a part"
+    return path, canonical.encode(value), f"{description}, as a partial signature"
 
 
 def _get_document_path(value: dict[str, Any]) -> str:

@@ -119,9 +119,9 @@ def inject_power_cut(world: World, instance: Instance, rng: SeededRng) -> str | 
     instance.power_cut_armed = True
     if rng.roll_permille(250):
         timing = run_during_send(world, instance, rng, make_power_cut_action(world, instance))
-        return timing and f"the power goes {timing}"
+        return timing and f"power cut {timing}"
     instance.arm_action(step, make_power_cut_action(world, instance))
-    return f"the power goes at step {step}"
+    return f"power cut at step {step}"
 
 
 def _schedule_power_cut(world: World, instance: Instance, rng: SeededRng) -> str | None:
@@ -148,7 +148,7 @@ def _schedule_power_cut(world: World, instance: Instance, rng: SeededRng) -> str
 
     world.schedule_recovery(delay_ms, cut_power)
     return (
-        f"the power goes in {delay_ms // 60_000} "
+        f"power cut in {delay_ms // 60_000} "
         f"minutes{f', at step {step} of a tick' if pending_steps else ''}"
     )
 
@@ -206,7 +206,7 @@ def inject_lost_machine(world: World, instance: Instance, rng: SeededRng) -> str
     for member in (instance, *instance.remote_identities.values()):
         member.kill_processes()
         member.powered_on = member.is_member = False
-    return "gone for good"
+    return "permanently lost"
 
 
 MAX_CLOCK_ERROR_MS = 24 * HOUR_MS
@@ -391,4 +391,4 @@ def inject_health_issue(world: World, instance: Instance, rng: SeededRng) -> str
 
     instance.checks[CHECK_NAME] = run_check
     world.schedule_recovery(slots * world.every_ms, lambda: resolved.append(True))
-    return f"unwell for {slots} slots{', now and then' if flickers else ''}"
+    return f"unhealthy for {slots} slots{', intermittently' if flickers else ''}"

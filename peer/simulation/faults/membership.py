@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from peer.membership import join as join_module
+from peer.membership import join
 from peer.simulation.drive import DRIVE_LAGS
 from peer.simulation.faults import MIN_HONEST_PEERS, NEWCOMERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms
@@ -44,9 +44,7 @@ def can_leave(world: World, instance: Instance) -> bool:
 
 def leave_network(world: World, instance: Instance) -> bool:
     """Run `peer leave` for a peer; return False if a drive error or a crash prevented it."""
-    world.run_operation(
-        instance, "leave", lambda: join_module.leave_network(instance.get_context())
-    )
+    world.run_operation(instance, "leave", lambda: join.leave_network(instance.get_context()))
     if not instance.home.state.get_int("left"):
         return False
     instance.is_member = False
@@ -115,7 +113,7 @@ def crash_during_command(
     """
     step = 1 + rng.randrange(COMMAND_STEPS[command])
     is_power_cut = rng.roll_permille(350)
-    cause = "without power" if is_power_cut else "killed"
+    cause = "power cut" if is_power_cut else "killed"
     with instance.suspend_armed_actions():
         instance.power_cut_armed = is_power_cut
         torn = rng.roll_permille(300)
@@ -211,7 +209,7 @@ def inject_join(world: World, instance: Instance, rng: SeededRng) -> str | None:
         return None
     world.instances[name] = newcomer
     world.schedule_recovery(draw_duration_ms(world, rng), lambda: try_admit(world, newcomer))
-    return f"{name} asks to be admitted{'' if newcomer.is_member else ', and dies of it'}"
+    return f"{name} asks to be admitted{'' if newcomer.is_member else ', but crashes'}"
 
 
 @register_fault("leave")
@@ -231,7 +229,7 @@ def inject_leave(world: World, instance: Instance, rng: SeededRng) -> str | None
     if not can_leave(world, instance):
         return None
     with instance.suspend_armed_actions():
-        return "said goodbye" if leave_network(world, instance) else None
+        return "left the network" if leave_network(world, instance) else None
 
 
 @register_fault("rejoin")
@@ -259,14 +257,14 @@ def inject_rejoin(world: World, instance: Instance, rng: SeededRng) -> str | Non
     if not join_with_possible_crash(world, returning, rng.fork("enter")):
         return None
     if returning.is_member:
-        return f"{returning.name} is back"
+        return f"{returning.name} rejoined"
 
     def retry_join() -> object:
         is_pending = world.instances.get(returning.name) is returning and not returning.is_member
         return not is_pending or world.join_network(returning)
 
     world.schedule_recovery(draw_duration_ms(world, rng), retry_join)
-    return f"{returning.name} was to be back, and its join died"
+    return f"{returning.name} crashed while rejoining"
 
 
 MAX_NAME_REUSES = 2
@@ -308,7 +306,7 @@ def inject_name_reuse(world: World, instance: Instance, rng: SeededRng) -> str |
     world.ledger.waive_messages_to(instance.name)
     world.schedule_recovery(draw_duration_ms(world, rng), lambda: try_admit(world, successor))
     return (
-        f"{instance.name} is another one from now "
+        f"{instance.name} is a new peer with the same name from now "
         f"on{'' if successor.is_member else ', once it has joined'}"
     )
 
@@ -336,8 +334,8 @@ def inject_interrupted_command(world: World, instance: Instance, rng: SeededRng)
     with crash_during_command(world, instance, rng, command_name) as crash:
         command()
     if instance.failure != "killed":
-        return f"a {command_name} came through"
-    return f"a {command_name} died, {crash}; {maybe_retry_command(world, instance, rng, command)}"
+        return f"{command_name} completed"
+    return f"{command_name} crashed, {crash}; {maybe_retry_command(world, instance, rng, command)}"
 
 
 def _make_command(world: World, instance: Instance, command_name: str) -> Callable[[], object]:
@@ -398,7 +396,7 @@ def _choose_concurrent_action(
     variant = rng.randrange(12)
     if variant < 4 or not others:
         to = [member.name for member in world.list_members() if member.name != instance.name]
-        return "it sends, too", lambda: _send_concurrently(world, instance, to, rng)
+        return "it also sends", lambda: _send_concurrently(world, instance, to, rng)
     if variant >= 10:
         return _choose_steward_action(world, instance, rng.fork("steward"))
     other = rng.choice(others)
@@ -425,7 +423,7 @@ def _choose_steward_action(
 
 def _describe_instance(world: World, instance: Instance) -> str:
     return (
-        f"a twin of {instance.name}"
+        f"a clone of {instance.name}"
         if world.clones.get(instance.name) is instance
         else instance.name
     )
@@ -493,4 +491,4 @@ def inject_chatty_handlers(world: World, instance: Instance, rng: SeededRng) -> 
         ]
 
     instance.add_custom_handler(reply_to_everything)
-    return "has something to say about everything"
+    return "replies to every item"

@@ -73,7 +73,7 @@ def inject_forgery(world: World, instance: Instance, rng: SeededRng) -> str | No
     world.schedule_recovery(
         draw_duration_ms(world, rng, 8), lambda: _remove_forgery(world, path, data)
     )
-    return f"{path}, signed by nobody"
+    return f"{path}, signed by an outsider"
 
 
 def _forge_existing_file(
@@ -88,15 +88,13 @@ def _forge_existing_file(
     if variant == 2:
         tampered = tamper_with_field(data, rng)
         forged, field = tampered if tampered is not None else (None, "")
-        description = f"with another {field}"
+        description = f"with a different {field}"
     else:
         modified = tamper_with_field(data, rng) if rng.roll_permille(500) else None
         forged = replace_signature(
             data if modified is None else modified[0], signer, use_signer_key=variant == 0
         )
-        description = (
-            "signed by another key" if variant == 0 else "under a signature of somebody else"
-        )
+        description = "signed by another key" if variant == 0 else "with a copied signature"
     if forged is None or forged == data:
         return None
     write_node(world, get_visible_store(world, instance), path, forged)
@@ -136,7 +134,7 @@ def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Si
         path = f"{layout.feed_folder(instance.name)}/{layout.outbox_file_name(page)}"
     if not write_node(world, get_visible_store(world, instance), path, data):
         return None
-    return f"{path}, not by {instance.name}"
+    return f"{path}, forged in the name of {instance.name}"
 
 
 def _remove_forgery(world: World, path: str, data: bytes) -> None:
@@ -314,7 +312,7 @@ def inject_replay(world: World, instance: Instance, rng: SeededRng) -> str | Non
     store = get_visible_store(world, instance)
     restored = sum(restore_old_content(world, store, rng, path, data) for path, data in chosen)
     return (
-        f"{restored} times an old {kind} of {instance.name if owner else 'anybody'}"
+        f"{restored} old {kind} files of {instance.name if owner else 'any peer'}"
         if restored
         else None
     )
@@ -391,13 +389,13 @@ def inject_deleted_receipts(world: World, instance: Instance, rng: SeededRng) ->
     ]
     for path in paths:
         remove_node(world, store, path)
-    affected = "everybody" if below == layout.PEERS else instance.name
+    affected = "all peers" if below == layout.PEERS else instance.name
     if rng.roll_permille(500):
-        return f"{len(paths)} of {affected}" if paths else None
+        return f"{len(paths)} receipts of {affected}" if paths else None
 
     def delete(op: str, path: str) -> None:
         if op == "read" and "/receipts/" in path and path.startswith(f"{below}/"):
             remove_node(world, store, path)
 
     install_interceptor(world, sorted(world.drive.views), draw_duration_ms(world, rng, 4), delete)
-    return f"all of {affected}, for a while"
+    return f"all receipts of {affected}, for a while"

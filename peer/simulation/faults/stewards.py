@@ -122,7 +122,7 @@ def _crash_during_resume(world: World, rng: SeededRng, scope: str) -> str | None
     world.schedule_recovery(
         2 * world.every_ms + draw_duration_ms(world, rng), lambda: lift_halts(world, scope)
     )
-    return f"{scope} is halted, and what lifts it dies"
+    return f"{scope} is halted, and the resume command crashes"
 
 
 def _run_with_crash(world: World, rng: SeededRng, command: Callable[[], object]) -> str | None:
@@ -138,7 +138,7 @@ def _run_with_crash(world: World, rng: SeededRng, command: Callable[[], object])
 
     with world.steward.observe_steps(step):
         command()
-    return f"died {' '.join(crash_point)} {reached[0]}" if reached else None
+    return f"crashed {' '.join(crash_point)} {reached[0]}" if reached else None
 
 
 APPROVAL_POLICIES = (
@@ -216,7 +216,7 @@ def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
                 2 * world.every_ms + draw_duration_ms(world, rng, 4),
                 partial(_cast_vote, world, voter, key, voter_rng),
             )
-    return f"{key} is to be {' or '.join(values)}"
+    return f"a vote on setting {key} to {' or '.join(values)}"
 
 
 def _propose_value(world: World, instance: Instance, key: str, value: str) -> None:
