@@ -114,7 +114,7 @@ def _compare_searches(path: str, rounds: int) -> None:
 
 
 def _search_full_text(home: Home, text: str) -> RecallResult:
-    query = Query(text=text, meaning=False)
+    query = Query(text=text, semantic=False)
     return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress, lambda answer: 0)
 
 

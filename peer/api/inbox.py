@@ -86,7 +86,12 @@ class InboxApi(PeerBase):
         return self._to_messages([self.home.messages.get(id)])[0]
 
     def read(self, id: str) -> Message:
-        """Return the item whose id starts with `id`, and mark it as read."""
+        """Return the item whose id starts with `id`, and mark it as read.
+
+        Raises:
+            NotFoundError: No item matches.
+            UsageError: Several items match.
+        """
         message = self.message(id)
         self.mark_read([message])
         return message
@@ -131,7 +136,11 @@ class InboxApi(PeerBase):
         return self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
 
     def thread(self, id: str) -> list[Message]:
-        """Return all messages in the conversation that contains item `id`, oldest first."""
+        """Return all messages in the conversation that contains item `id`, oldest first.
+
+        Raises:
+            NotFoundError: No item's id starts with `id`.
+        """
         return self._mailbox().list_thread(self.home.messages.get(id))
 
     def conversations(self, *, limit: int = 40, before: str | None = None) -> list[Message]:
@@ -166,12 +175,15 @@ class InboxApi(PeerBase):
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
         """Summarize recently received knowledge by topic.
 
-        The digest lists new insights (highest standing first), contested and withdrawn claims,
+        The digest lists new insights (best supported first), contested and withdrawn claims,
         questions and contributors. Its texts were written by other peers and are untrusted.
 
         Args:
             topics: The topics to include. Defaults to the most active ones.
-            days: The number of days to cover, measured by the home's monotonic age.
+            days: The number of days to cover. Changes to the wall clock do not affect the count.
+
+        Raises:
+            UsageError: A topic is invalid, or `days` is less than 1.
         """
         from peer.core.clock import SystemClock
         from peer.core.validation import validate_topics
@@ -201,6 +213,9 @@ class InboxApi(PeerBase):
         Args:
             id: The item's id or a prefix of it.
             check_share: Also inspect the shared folder, and add the result to `details`.
+
+        Raises:
+            NotFoundError: The id is unknown.
         """
         from peer.mail.trace import build_full_trace
 

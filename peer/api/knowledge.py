@@ -79,7 +79,7 @@ class KnowledgeApi(PeerBase):
             cluster=cluster,
             limit=limit,
             budget_tokens=budget,
-            meaning=hybrid,
+            semantic=hybrid,
             embed_all=embed_all,
         )
         search = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms())
@@ -90,10 +90,14 @@ class KnowledgeApi(PeerBase):
         return self._provenance.count_topics()
 
     def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[Claim]:
-        """Return the claims on any of the given topics, highest standing first.
+        """Return the claims on any of the given topics, best supported first.
 
         Expired, superseded and retracted claims come last. Contradicting claims are listed
         together.
+
+        Args:
+            topics: One topic or several.
+            limit: The maximum number of claims.
         """
         from peer.core.validation import validate_topics
 
@@ -140,6 +144,9 @@ class KnowledgeApi(PeerBase):
 
         Returns:
             The normalized target, and whether the call changed anything.
+
+        Raises:
+            UsageError: The target is not a valid topic, peer or cluster name.
         """
         from peer.core.validation import validate_topics
         from peer.governance.authorization import get_authorization

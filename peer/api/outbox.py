@@ -50,13 +50,16 @@ class OutboxApi(PeerBase):
             topics: The topics of plain texts.
             reply_to: The id, or id prefix, of the item that this message replies to.
             priority: From 0 (most urgent) to 4.
-            expires_ms: The time to live. Defaults to the peer's setting.
+            expires_ms: The time to live, in milliseconds. Defaults to the peer's setting.
             attach: Paths of files to attach.
             encrypt: Encrypt the message and its attachments so that only the recipient can read
                 them.
             wait: Block until the message is "received" or "processed" by every recipient, or has an
                 "answer".
             timeout: The maximum time to wait, in seconds.
+
+        Returns:
+            The outcome, whose `ids` can be passed to `wait`, `trace` and `cancel`.
 
         Raises:
             NotFoundError: A recipient is unknown.
@@ -131,6 +134,11 @@ class OutboxApi(PeerBase):
             text: The reply.
             only: Send only to the item's author. By default, a reply to a forwarded question also
                 goes to the original asker that the author names.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is this peer's own, or is a publication from another cluster that
+                is not a question.
         """
         from peer.core.validation import validate_text
         from peer.mail.replies import send_reply
@@ -156,8 +164,8 @@ class OutboxApi(PeerBase):
             topics: Its topics.
             confidence: The probability that it is true, from 0 to 1.
             evidence: Lines of text that support it.
-            valid_from_ms: The Unix time at which it starts to apply.
-            valid_until_ms: The Unix time at which it expires.
+            valid_from_ms: When it starts to apply, in Unix milliseconds.
+            valid_until_ms: When it expires, in Unix milliseconds.
             supersedes: Ids or id prefixes of the insights that it replaces.
             derived_from: Ids or id prefixes of the insights that it was concluded from.
 
@@ -241,19 +249,31 @@ class OutboxApi(PeerBase):
         return resolve_alert(self.context, id, text)
 
     def endorse(self, id: str) -> Sent:
-        """Publish an endorsement of another peer's item.
+        """Publish an endorsement of another peer's item, given its id or a prefix of it.
 
         Endorsing an answer that arrived as a direct message accepts it and notifies only its
         author.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is neither an answer nor another peer's publication.
         """
         from soma_protocol.messages import Endorsement
 
         return self._send_opinion(id, Endorsement())
 
     def dispute(self, id: str, reason: str) -> Sent:
-        """Publish a dispute of another peer's item, with the reason.
+        """Publish a dispute of another peer's item.
 
         Disputing an answer that arrived as a direct message notifies only its author.
+
+        Args:
+            id: The item's id or a prefix of it.
+            reason: Why the item is wrong.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is neither an answer nor another peer's publication.
         """
         from peer.mail.send import build_dispute
 

@@ -55,7 +55,7 @@ class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, TasksApi):
         Args:
             home: The home directory. Defaults to PEER_HOME.
             network: The path of the shared folder. Defaults to PEER_NETWORK.
-            name: The peer's name. Defaults to PEER_NAME.
+            name: The peer's name. Defaults to PEER_AGENT, then to PEER_NAME.
             exit_on_hang: Exit the process with code 5 once the shared folder has not responded for
                 a minute. By default, a call blocks until it responds. Use this only if the peer is
                 all that the process runs.
@@ -66,7 +66,6 @@ class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, TasksApi):
             WrongShareError: The shared folder does not belong to this home.
             HomeError: The home cannot be used.
         """
-
         locator = Locator(home=home, network=network, name=name, environment=os.environ)
         peer = cls(*locator.identity(), exit_on_hang=exit_on_hang)
         peer.context  # noqa: B018 - Fail now if the home or the key is unusable.

@@ -32,7 +32,11 @@ class ReputationApi(PeerBase):
         return [describe_reputation(self.context, name)]
 
     def who_knows(self, topics: str | Iterable[str]) -> list[Expert]:
-        """Return the contributors to the given topics, ranked by recent endorsements."""
+        """Return the contributors to the given topics, ranked by recent endorsements.
+
+        Raises:
+            UsageError: No topic is given, or a topic is invalid.
+        """
         from peer.core.validation import validate_topics
         from peer.views.reputation import list_experts
         from soma_protocol.errors import UsageError

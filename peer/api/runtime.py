@@ -198,10 +198,13 @@ class RuntimeApi(PeerBase):
         return self.home.neighbours.get_history(self.context.clock.wall_ms())
 
     def activity(self, since_ms: int) -> list[ActivityEntry]:
-        """Summarize the events since a Unix time in at most seven entries, oldest first.
+        """Summarize recent events in at most seven entries, oldest first.
 
         An entry's `text` comes from a template. Its `said` field quotes another peer and is
         untrusted.
+
+        Args:
+            since_ms: The start of the period, in Unix milliseconds.
         """
         from peer.views.activity import summarize_activity
 

@@ -37,7 +37,7 @@ class TasksApi(RuntimeApi):
         attach: Sequence[str] = (),
         wait: float | None = None,
     ) -> Task:
-        """Submit a task to run in the background, by an agent or a built-in method.
+        """Submit a task for an agent or a built-in method to run in the background.
 
         Args:
             text: The task description.
@@ -49,8 +49,14 @@ class TasksApi(RuntimeApi):
             attach: Paths of files to give to the task.
             wait: Block for at most this many seconds, as `wait_for` does.
 
+        Returns:
+            The task, which may be waiting for a steward's approval.
+
         Raises:
-            SomaError: The task is invalid or not permitted.
+            UsageError: The task or its options are invalid.
+            NotFoundError: A dependency, the target peer or the squad does not exist.
+            HumanNeededError: The caller is not permitted to submit this task.
+            TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
         from peer.tasks import permissions, submit
         from peer.tasks.environment import record_user_path
@@ -131,7 +137,8 @@ class TasksApi(RuntimeApi):
             branch: The name to give the fetched branch.
 
         Raises:
-            SomaError: See `peer.tasks.results.fetch_result`.
+            NotFoundError: The task is unknown, or has produced neither files nor commits.
+            UsageError: A target file or branch already exists.
         """
         from peer.tasks.results import fetch_result
 
@@ -156,6 +163,10 @@ class TasksApi(RuntimeApi):
         """Return the task whose id starts with `id`, with all its details.
 
         A task received from another peer is also found by the id that it has on that peer.
+
+        Raises:
+            NotFoundError: No task matches.
+            UsageError: Several tasks match.
         """
         from peer.views.tasks import get_task_details
 
@@ -169,52 +180,122 @@ class TasksApi(RuntimeApi):
         return self._as_task(row, **get_task_details(self.context, row))
 
     def tell_task(self, id: str, text: str) -> Task:
-        """Send a note to the agent that is running a task or will run it."""
+        """Send a note to the agent that is running a task or will run it, and return the task.
+
+        Args:
+            id: The task's id or a prefix of it.
+            text: The note.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task has finished.
+            HumanNeededError: The caller is an agent that may not instruct this task.
+        """
         from peer.tasks import queue
 
         return self._start_worker_for(queue.add_note(self.context, id, text))
 
     def stop_task(self, id: str, reason: str = "") -> Task:
-        """Cancel an unfinished task, or dismiss a failed one."""
+        """Cancel an unfinished task or dismiss a failed one, and return the updated task.
+
+        Args:
+            id: The task's id or a prefix of it.
+            reason: An explanation to store with the task.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task can no longer be cancelled.
+        """
         from peer.tasks import queue
 
         return self._start_worker_for(queue.cancel_task(self.context, id, reason))
 
     def take_task(self, id: str = "") -> Task:
-        """Claim a task to do it manually, by default the most urgent one.
+        """Claim a task to do it manually, and return the updated task.
 
         For another peer's task, this sends a claim request to that peer.
+
+        Args:
+            id: The task's id or a prefix of it. By default, the most urgent open task is claimed.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task is running elsewhere, has finished or needs a steward's approval.
         """
         from peer.tasks import claims
 
         return self._as_task(claims.claim_task(self.context, id))
 
     def finish_task(self, id: str, text: str) -> Task:
-        """Submit `text` as the result of a task that was claimed with `take_task`."""
+        """Submit the result of a task that was claimed with `take_task`, and return the task.
+
+        Args:
+            id: The task's id or a prefix of it.
+            text: The result.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: This peer has not claimed the task.
+        """
         from peer.tasks import claims
 
         return self._start_worker_for(claims.submit_claimed_result(self.context, id, text))
 
     def fail_task(self, id: str, reason: str) -> Task:
-        """Abandon a task that was claimed with `take_task`, so that it can be reassigned."""
+        """Abandon a task that was claimed with `take_task`, so that it can be reassigned.
+
+        Args:
+            id: The task's id or a prefix of it.
+            reason: An explanation to store with the failed attempt.
+
+        Returns:
+            The updated task.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: This peer has not claimed the task.
+        """
         from peer.tasks import claims
 
         return self._start_worker_for(claims.abandon_claimed_task(self.context, id, reason))
 
     def retry_task(self, id: str) -> Task:
-        """Restart a failed or cancelled task."""
+        """Restart the failed or cancelled task whose id starts with `id`, and return it.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task belongs to another peer, is in another state or has a failed
+                dependency.
+        """
         from peer.tasks import queue
 
         return self._start_worker_for(queue.retry_task(self.context, id))
 
     def accept_task(self, id: str) -> Task:
-        """Accept a task result that is waiting for review."""
+        """Accept the result of the task whose id starts with `id`, and return the updated task.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task is not awaiting review.
+        """
         from peer.tasks import queue
 
         return self._start_worker_for(queue.accept_result(self.context, id))
 
     def return_task(self, id: str, reason: str) -> Task:
-        """Reject a task result under review; the same agent resumes and is given the reason."""
+        """Reject a result that is awaiting review, so that the same agent resumes work on it.
+
+        Args:
+            id: The task's id or a prefix of it.
+            reason: The feedback that the agent receives.
+
+        Returns:
+            The updated task.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task is not awaiting review.
+        """
         from peer.tasks import queue
 
         return self._start_worker_for(queue.return_result(self.context, id, reason))

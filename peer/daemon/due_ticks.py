@@ -91,7 +91,13 @@ class TickSchedule:
 
 
 def was_tick_due(timetable: Timetable, since_ms: int, now_ms: int) -> bool:
-    """Return whether the timetable has a tick after `since_ms` and no later than `now_ms`."""
+    """Return whether a scheduled tick, including its jitter, fell within a period.
+
+    Args:
+        timetable: The peer's tick schedule.
+        since_ms: The exclusive start of the period, in Unix milliseconds.
+        now_ms: The inclusive end of the period, in Unix milliseconds.
+    """
     jitter_ms = timetable.jitter_ms()
     slot = timetable.last_slot(now_ms - jitter_ms)
     return slot is not None and slot.at_ms + jitter_ms > since_ms

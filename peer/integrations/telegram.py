@@ -78,9 +78,8 @@ def _extract_owner_text(peer: Context, message: object) -> str:
     match message:
         case {"forward_origin": _}:
             return ""
-        case {"chat": {"id": int(chat)}, "text": str(text)} if (
-            chat > 0
-        ):  # Groups have negative IDs.
+        # Groups have negative IDs.
+        case {"chat": {"id": int(chat)}, "text": str(text)} if chat > 0:
             return text if str(chat) == peer.settings.telegram.chat else ""
     return ""
 

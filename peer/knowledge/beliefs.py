@@ -42,7 +42,7 @@ DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
 ANNOUNCEMENT_ACTIVE_DAYS = 30
 MAX_COMPARED_CHARS = 4_000  # Only this prefix of an insight is compared with a question.
 _MAX_QUERY_WORDS = 32
-RRF_K = 60
+RRF_K = 60  # The customary rank offset in reciprocal rank fusion.
 
 VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
 

@@ -95,7 +95,7 @@ class Query:
         until: A duration; items newer than this are excluded.
         limit: The maximum number of hits.
         budget_tokens: The maximum size of the whole result, in model tokens.
-        meaning: Whether to use semantic search as well. None uses it if it is installed.
+        semantic: Whether to use semantic search as well. None uses it if it is installed.
         embed_all: Whether to embed all pending items first, however long it takes.
     """
 
@@ -108,7 +108,7 @@ class Query:
     until: str | None = None
     limit: int = 20
     budget_tokens: int | None = None
-    meaning: bool | None = None
+    semantic: bool | None = None
     embed_all: bool = False
 
     def __post_init__(self) -> None:
@@ -245,7 +245,7 @@ class KnowledgeSearch:
         """Embed new items and run the semantic search, or warn if the model fails.
 
         Returns:
-            The cosine similarity by node number, or None if no semantic search ran, and the number
+            The cosine similarity by row id, or None if no semantic search ran, and the number
             of items that still have no vector.
 
         Raises:
@@ -264,7 +264,7 @@ class KnowledgeSearch:
                 vector = index.embed_text(query.text)
                 return index.find_similar(vector, search_filter, max_hits), unembedded
         except embedding.ModelError as error:
-            if query.meaning or query.embed_all:
+            if query.semantic or query.embed_all:
                 raise
 
             logging.getLogger(__name__).warning(
@@ -273,8 +273,8 @@ class KnowledgeSearch:
             return None, 0
 
     def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
-        is_required = query.meaning or query.embed_all
-        if query.meaning is False or (not is_required and embedding.list_missing_requirements()):
+        is_required = query.semantic or query.embed_all
+        if query.semantic is False or (not is_required and embedding.list_missing_requirements()):
             return None
         # Without words there is nothing to compare.
         return SemanticIndex(self._home) if query.text.strip() or is_required else None

@@ -54,10 +54,15 @@ def has_commits(attachments: Sequence[Attachment]) -> bool:
 
 
 def pack_artifacts(peer: Context, task: Task, files: Sequence[str]) -> tuple[Attachment, ...]:
-    """Store files and a task's commits as attachments, so that a message can name them.
+    """Store files and a task's commits as attachments, so that a message can refer to them.
+
+    Args:
+        peer: The local peer.
+        task: The task. If it has a repository, its commits are attached as a git bundle.
+        files: The paths of the files to attach.
 
     Raises:
-        UsageError: They are too large for a message.
+        UsageError: The attachments are too large for a message.
         SomaError: Git failed.
     """
     sources = [make_file_source(path) for path in files]

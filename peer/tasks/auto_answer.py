@@ -29,7 +29,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     """Add a delayed task in which an agent answers a question. Call inside a transaction.
 
     Returns:
-        None if the task exists now, otherwise the reason why it was not added.
+        None if the task was added or already existed, otherwise the reason why it was not added.
     """
     assert isinstance(item.body, Question)
     now_ms = peer.clock.wall_ms()

@@ -136,7 +136,7 @@ def _hash_value(value: object) -> str:
 
 
 def schedule_cycle(peer: Context) -> str:
-    """Add a planning task if something that the brain did not cause has happened since the last.
+    """Add a planning task if anything external to the brain has happened since the last cycle.
 
     Returns:
         The reason if policy or validation rejected the planning task, otherwise an empty string.
@@ -189,10 +189,7 @@ def schedule_cycle(peer: Context) -> str:
 
 
 def _is_user_task(peer: Context, task: Task) -> bool:
-    """Return whether the user submitted a task, rather than the brain or a peer.
-
-    Reports don't count.
-    """
+    """Return whether the user submitted a task, and it is not a `report` task."""
     is_from_other_peer = task.options.keeper or task.options.question
     return not (
         is_from_other_peer or task.method == "report" or permissions.is_brain_task(peer, task)

@@ -67,7 +67,16 @@ def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -
 
 
 def store_pack(staging: StagingRepository, pack: bytes, *, strict: bool) -> None:
-    """Measure a pack and store its objects, or raise SomaError if it is damaged or too large."""
+    """Check the size of a git pack and store its objects.
+
+    Args:
+        staging: The repository that receives the objects.
+        pack: The contents of the pack file.
+        strict: Whether to reject malformed objects and broken links (`index-pack --strict`).
+
+    Raises:
+        SomaError: The pack is damaged or too large.
+    """
     pack_size.check_size(pack, 20 if staging.git.read_object_format() == "sha1" else 32)
     options = ["--strict"] if strict else []
     staging.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)

@@ -57,7 +57,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
 
 
 def _can_claim(peer: Context, task: Task) -> bool:
-    """Return whether a task may be claimed. For any method, the rules for agents apply."""
+    """Return whether a task may be claimed; an agent task's rules apply, whatever its method."""
     coordinator = task.options.keeper
     return bool(
         not coordinator
@@ -79,7 +79,7 @@ def _start_claimed_task(peer: Context, task: Task) -> bool:
     """Mark a task as run by the local user, or return False. Call inside a transaction."""
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
-    # This also requeues its dependents.
+    # Retrying a task also requeues the tasks that failed because of it.
     if task.state in ("failed", "cancelled") and tasks.retry(task, now_ms):
         task = tasks.get_by_row_id(task.row_id)
     changes = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
@@ -139,7 +139,7 @@ def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Ta
 
 
 def handle_claimable_offer(peer: Context, item: Item) -> bool:
-    """Store an advertised task, or start a task that the local user claimed and has now been given.
+    """Store an advertised task, or start a claimed task once its coordinator grants the claim.
 
     Must be called inside a transaction.
 

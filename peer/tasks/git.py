@@ -122,7 +122,7 @@ class Git:
                 timeout=COMMAND_TIMEOUT_S,
             )
         except subprocess.TimeoutExpired as error:
-            # This is no GitError, because `query` would report that as an empty answer.
+            # Do not raise GitError, because `query` would report that as an empty answer.
             raise UsageError(
                 f"git did not finish within {COMMAND_TIMEOUT_S} seconds in {self._directory};"
                 " look for very large files, or slow patterns in .gitattributes and .gitignore"
@@ -196,7 +196,14 @@ class Git:
         return self.run("rev-parse", "--show-object-format")
 
     def create_commit(self, tree: str, parents: Sequence[str], author: str, message: str) -> str:
-        """Create a commit without moving a branch, and return its hash."""
+        """Create a commit without moving a branch, and return its hash.
+
+        Args:
+            tree: The hash of the commit's tree.
+            parents: The hashes of the parent commits.
+            author: The name and the email address of both the author and the committer.
+            message: The commit message.
+        """
         identity = {
             f"GIT_{role}_{field}": author
             for role in ("AUTHOR", "COMMITTER")

@@ -89,7 +89,13 @@ class Mirror:
             self.git.fetch(staging.path, commit)
 
     def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
-        """Point a task's branch at `tip`, and protect other commits from garbage collection."""
+        """Move a task's branch, and protect its other commits from garbage collection.
+
+        Args:
+            task_id: The task's ID.
+            tip: The commit that the branch points to.
+            other_commits: The commits to keep, by ref name. Empty values are skipped.
+        """
         refs = {f"{_TASK_REFS}{task_id}/{name}": commit for name, commit in other_commits.items()}
         refs[f"refs/heads/{name_branch(task_id)}"] = tip
         commands = "".join(f"update {ref} {commit}\n" for ref, commit in refs.items() if commit)
@@ -111,6 +117,11 @@ class Mirror:
 
         Before version 2.38, git cannot merge without a working tree, so all diverged commits count
         as conflicting.
+
+        Args:
+            ours: The first parent of the merge.
+            theirs: The second parent.
+            author: The author of the merge commit, if one is needed.
         """
         heads = self.git.run("merge-base", "--independent", ours, theirs).split()
         if len(heads) == 1:
@@ -201,11 +212,11 @@ def borrow_objects(object_directory: str, mirror: Mirror) -> None:
 
 
 def prune_mirrors(peer_folder: str, has_folder: Callable[[str], bool]) -> None:
-    """Remove forgotten tasks from all mirrors, and delete the mirrors that have no task left.
+    """Remove deleted tasks from all mirrors, and delete the mirrors that have no task left.
 
     Args:
         peer_folder: The identity's directory.
-        has_folder: Tells whether the task with a given ID still has its folder.
+        has_folder: Returns whether the task with a given ID still has its folder.
     """
     for name in glob.glob("*.git", root_dir=os.path.join(peer_folder, MIRRORS)):
         # One damaged mirror must not fail the tick; the next call tries again.

@@ -1,9 +1,9 @@
 """Turn an agent's working directory into a git tree.
 
 This is the only git operation that reads paths an agent can write, so it runs as one confined
-process. That process uses our git directory and index, never the agent's. It can write only to a
-scratch directory, which is deleted unread: the new objects come back as a pack on standard output
-and are checked like those of another peer.
+process. That process uses the peer's git directory and index, never the agent's. It can write only
+to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
+output and are checked like those of another peer.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes,
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
-# It takes the readable and the writable paths, and returns the arguments to put before a command.
+# Maps the readable and the writable paths to the sandbox arguments that precede a command.
 Confine = Callable[[Sequence[str], Sequence[str]], Sequence[str]]
 
 # Sandboxes mount empty files and directories with these names, which remain after a kill.

@@ -120,7 +120,16 @@ class TaskBranch:
             yield staging
 
     def check_tree(self, staging: StagingRepository, parent: str, tree: str) -> None:
-        """Raise ChangeRefusedError if a tree changes a path that is read-only in tasks."""
+        """Check that a tree does not change a path that is read-only in tasks.
+
+        Args:
+            staging: The repository that holds the new objects.
+            parent: The commit to compare with.
+            tree: The hash of the new tree.
+
+        Raises:
+            ChangeRefusedError: A read-only path has changed.
+        """
         references = (self.state.base, self.state.tip)
         check_read_only_paths(staging, parent, tree, references, self.repository)
 
@@ -148,7 +157,7 @@ class TaskBranch:
             return
         self.mirror.fetch_from_user(self.repository, user_tip)
         if self.state.tip == self.state.published:
-            tip: str | None = user_tip  # People may also amend or drop commits.
+            tip: str | None = user_tip  # The user may have amended or dropped commits.
         else:
             tip = self.mirror.merge_commits(user_tip, self.state.tip, self.author)
         if tip is None:
@@ -301,7 +310,7 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
 
 
 def find_branch_source(peer: Context, task: Task) -> str | None:
-    """Return the git directory that holds a task's branch for people, or None if there is none."""
+    """Return the git directory from which the user can fetch a task's branch, if there is one."""
     if task.options.keeper:
         state = load_state(get_task_dir(peer, task.id))
         return None if state is None else _open_mirror(peer, state.mirror).path

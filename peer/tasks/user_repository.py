@@ -144,10 +144,16 @@ class UserRepository:
         self.git.run("update-ref", "--no-deref", "-d", f"refs/heads/{branch}", expected)
 
     def copy_branch(self, source: str, branch: str, new_name: str) -> None:
-        """Copy a branch from the git directory `source`, which may be this repository's own.
+        """Copy a branch into this repository.
+
+        Args:
+            source: The git directory that holds the branch, which may be this repository's own.
+            branch: The branch's name in `source`.
+            new_name: The name of the copy. An existing branch is fast-forwarded only if this equals
+                `branch`.
 
         Raises:
-            UsageError: The new name belongs to another commit. Only `branch` may fast-forward.
+            UsageError: The new name already refers to another commit, or git refused the update.
         """
         if source == self.git_directory and new_name == branch:
             return

@@ -58,7 +58,17 @@ def issue_login_token(home: Home, clock: Clock, entropy: Entropy) -> str:
 
 
 def redeem_login_token(home: Home, token: str, clock: Clock, entropy: Entropy) -> str | None:
-    """Consume a login token and return a new session secret, or None if it is invalid."""
+    """Exchange a single-use login token for a session.
+
+    Args:
+        home: The home that stores the tokens and sessions.
+        token: The token from the login link.
+        clock: The clock that decides whether the token has expired.
+        entropy: The source of the session secret.
+
+    Returns:
+        The session secret, or None if the token is unknown, used or expired.
+    """
     now_ms = clock.wall_ms()
     key = _secret_key(_LOGIN_PREFIX, token)
     with home.transaction():

@@ -147,7 +147,7 @@ class AuthMiddleware:
 
     def __init__(self, app: ASGIApp, dashboard: Dashboard) -> None:
         self._app = app
-        self._site = dashboard
+        self._dashboard = dashboard
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Reject or forward a request, and add the security headers to the response."""
@@ -169,8 +169,8 @@ class AuthMiddleware:
 
     async def _check_request(self, request: Request) -> Response | None:
         """Return the response that rejects a request, or None if the request is allowed."""
-        if request.headers.getlist("host") != [self._site.address]:
-            reason = f"Wrong host name; the dashboard is at {self._site.origin}"
+        if request.headers.getlist("host") != [self._dashboard.address]:
+            reason = f"Wrong host name; the dashboard is at {self._dashboard.origin}"
             return PlainTextResponse(reason, 403)
         # The router matches on the scope's path, so the credential must be chosen by it too.
         if request.scope["path"].startswith(_A2A_PREFIX):
@@ -179,23 +179,23 @@ class AuthMiddleware:
         return None if rejection is None else PlainTextResponse(rejection, 403)
 
     async def _check_a2a_request(self, request: Request) -> Response | None:
-        if request.headers.getlist("origin") not in ([], [self._site.origin]):
+        if request.headers.getlist("origin") not in ([], [self._dashboard.origin]):
             return PlainTextResponse("Requests from other websites are not allowed", 403)
         scheme, _, token = request.headers.get("authorization", "").partition(" ")
         is_bearer = scheme.lower() == "bearer"
-        if is_bearer and await run_in_threadpool(self._site.accepts_a2a_token, token):
+        if is_bearer and await run_in_threadpool(self._dashboard.accepts_a2a_token, token):
             return None
         reason = "The A2A token is missing, revoked or expired; create one with `peer web --a2a`"
         return PlainTextResponse(reason, 401, {"www-authenticate": "Bearer"})
 
     async def _get_rejection_reason(self, request: Request) -> str | None:
         origins = request.headers.getlist("origin")
-        if request.method not in ("GET", "HEAD") and origins != [self._site.origin]:
+        if request.method not in ("GET", "HEAD") and origins != [self._dashboard.origin]:
             return "Forms can only be submitted from the dashboard itself"
         if request.scope["path"] == "/enter":
             return None
         session = request.cookies.get(_COOKIE, "")
-        is_known: bool = await run_in_threadpool(self._site.accepts_session, session)
+        is_known: bool = await run_in_threadpool(self._dashboard.accepts_session, session)
         if is_known:
             return None
         return "You are not logged in; run `peer web` to get a login link"

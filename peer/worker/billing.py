@@ -19,7 +19,13 @@ def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
 
 
 def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
-    """Return a notice if an agent program has an API key although `api.paid` is `no`."""
+    """Return a notice if an agent program has an API key although `api.paid` is `no`.
+
+    Args:
+        peer: The local peer.
+        name: The engine's name, as the notice shows it.
+        engine: The engine that runs the agent program.
+    """
     keys = " and ".join(_list_unapproved_keys(peer, engine))
     if not keys:
         configured = [key for key in engine.paid_keys if engine.login_environment().get(key)]

@@ -77,7 +77,10 @@ def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -
 
 
 def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> AttemptOutcome:
-    """Return the work to the agent, and fail on the last try: the user must not accept it."""
+    """Return a forbidden change to the agent, or fail the task if this was the last attempt.
+
+    The task must not go to review, where the user could accept the change.
+    """
     attempt.write_log(f"--- {error}")
     if attempt.task.failed_attempts + 1 >= MAX_ATTEMPTS:
         return AttemptOutcome(error=str(error), is_permanent=True)

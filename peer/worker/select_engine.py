@@ -42,7 +42,16 @@ class EngineChoice:
 
 
 def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
-    """Select the engine for an attempt, or return an outcome that says why there is none."""
+    """Select the engine for an attempt, preferring one whose session can be resumed.
+
+    Args:
+        peer: The local peer.
+        task: The task to run.
+        mode: The sandbox mode. "no-shell" excludes the custom engines defined in the settings.
+
+    Returns:
+        The engine and model, or an outcome that says why no engine is available.
+    """
 
     def is_permitted(name: str) -> bool:
         return mode != "no-shell" or name not in peer.settings.engines
@@ -92,6 +101,11 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
 
     Another peer's task is declined, so that it can be assigned elsewhere. A result that only awaits
     its check is kept for another try. Any other task fails.
+
+    Args:
+        peer: The local peer.
+        task: The task that cannot run.
+        reason: The explanation, which becomes the outcome's error.
     """
     if task.options.keeper or task.result is not None:
         return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)

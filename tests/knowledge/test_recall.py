@@ -46,7 +46,7 @@ def measure_json_bytes(result: RecallResult) -> int:
 def search_home(home: Home, text: str = "", **options: Any) -> dict[str, Any]:
     search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000)
     result = search.run(
-        Query(text=text, **{"meaning": False} | options), ignore_progress, measure_json_bytes
+        Query(text=text, **{"semantic": False} | options), ignore_progress, measure_json_bytes
     )
     return result.to_json()
 
@@ -55,7 +55,7 @@ def recall_texts(peer: Context, text: str, **options: Any) -> list[str]:
     """Return the texts of the hits for a peer's query."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     result = search.run(
-        Query(text=text, **{"meaning": False} | options), ignore_progress, measure_json_bytes
+        Query(text=text, **{"semantic": False} | options), ignore_progress, measure_json_bytes
     )
     return [hit.text for hit in result.hits]
 
@@ -334,10 +334,10 @@ class TestSemanticSearch:
         embedding.load_embedder.cache_clear()
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", meaning=None)
+        result = search_home(home, "copper", semantic=None)
         assert (len(result["hits"]), result["by"]) == (1, "words")
         with pytest.raises(SomaError, match="pip install"):
-            search_home(home, "copper", meaning=True)
+            search_home(home, "copper", semantic=True)
 
     @pytest.mark.parametrize("failure", [Exception, type("PanicException", (BaseException,), {})])
     def test_search_falls_back_to_full_text_when_embedding_model_fails(
@@ -354,11 +354,11 @@ class TestSemanticSearch:
         monkeypatch.setattr(embedding, "load_embedder", FailingModel)
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", meaning=None)
+        result = search_home(home, "copper", semantic=None)
         assert (len(result["hits"]), result["by"]) == (1, "words")
         assert [record.levelname for record in caplog.records] == ["WARNING"]
         with pytest.raises(embedding.ModelError):
-            search_home(home, "copper", meaning=True)
+            search_home(home, "copper", semantic=True)
 
     @pytest.mark.skipif(
         bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
@@ -371,7 +371,7 @@ class TestSemanticSearch:
             ("no space is left on the disk", "tin melts early", "a poem about the sea")
         ):
             add_item(home, number, Insight(text=text))
-        result = search_home(home, "the drive is full", meaning=None)
+        result = search_home(home, "the drive is full", semantic=None)
         assert result["by"] == "words and meaning"
         assert result["unembedded"] == 0
         assert result["hits"][0]["text"] == "no space is left on the disk"
@@ -380,9 +380,9 @@ class TestSemanticSearch:
         monkeypatch.setattr(recall_module, "MAX_EMBEDDINGS_PER_SEARCH", 1)
         add_item(home, 8, Insight(text="my storage is exhausted"))
         add_item(home, 9, Insight(text="the storage has no room"), "smith@lab.eu")
-        result = search_home(home, "the drive is full", meaning=True)
+        result = search_home(home, "the drive is full", semantic=True)
         assert result["unembedded"] == 1
         assert "the storage has no room" in [row["text"] for row in result["hits"]]
-        assert search_home(home, embed_all=True, meaning=None)["unembedded"] == 0
-        only = search_home(home, "the drive is full", meaning=True, author="smith")["hits"]
+        assert search_home(home, embed_all=True, semantic=None)["unembedded"] == 0
+        only = search_home(home, "the drive is full", semantic=True, author="smith")["hits"]
         assert [row["from"] for row in only] == ["smith"]

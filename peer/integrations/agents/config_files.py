@@ -63,7 +63,13 @@ class ConfigEntry(Protocol):
         """The file's path as the program's documentation gives it, such as `~/.claude.json`."""
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the file's text with the entry added; append advice for the user to `notes`."""
+        """Return the file's text with the entry added.
+
+        Args:
+            text: The file's current text.
+            placeholders: The values to substitute into the entry.
+            notes: A list to which advice for the user is appended.
+        """
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Return the file's text without the entry."""
