@@ -151,7 +151,10 @@ class PageShell:
         for documented, actual in zip(find_ids(expected), find_ids(output), strict=False):
             record_id(documented, actual, self.id_map)
         documented_ids = {actual: documented for documented, actual in self.id_map.items()}
-        return refresh_output(step.expected_lines, replace_ids(output, documented_ids))
+        output = replace_ids(output, documented_ids)
+        refreshed = refresh_output(step.expected_lines, output)
+        # If no documented line changed, the command prints new lines, so show all of its output.
+        return output if refreshed == expected else refreshed
 
     def close(self) -> None:
         """Exit the shell and wait for it."""
