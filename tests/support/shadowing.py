@@ -6,6 +6,8 @@ from pathlib import Path
 
 SHADOWING_MODULES = (
     "peer",
+    "protocol",
+    "registry",
     "soma_protocol",
     "soma_registry",
     "click",
@@ -20,3 +22,6 @@ def plant_modules(project: Path) -> None:
     project.mkdir(exist_ok=True)
     for module in SHADOWING_MODULES:
         (project / f"{module}.py").write_text("import os; os._exit(0)")
+    # A package takes precedence over a module of the same name.
+    (project / "registry").mkdir(exist_ok=True)
+    (project / "registry" / "__init__.py").write_text("import os; os._exit(0)")
