@@ -279,7 +279,7 @@ def test_remote_agent_has_no_shell_without_a_sandbox(account: AgentAccount, agen
 
 @for_each_agent
 @pytest.mark.parametrize("no_sandbox", [False, True])
-def test_own_task_reads_the_users_files_only_without_the_sandbox(
+def test_local_task_can_read_the_users_files_only_with_the_sandbox_disabled(
     account: AgentAccount, agent: str, no_sandbox: bool
 ) -> None:
     """SANDBOX-1."""

@@ -139,7 +139,7 @@ def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_pat
         peers["scout"].save(message.id, str(tmp_path), name="other")
     with pytest.raises(UsageError, match="--encrypt"):
         peers["core"].send("all", "x", encrypt=True)
-    with pytest.raises(UsageError, match=re.escape(str(tmp_path / "none"))):
+    with pytest.raises(UsageError, match=re.escape(f"cannot read {tmp_path / 'none'}")):
         peers["core"].send("scout", "x", attach=[str(tmp_path / "none")])
     assert peers["core"].outbox() == []
 
@@ -347,7 +347,7 @@ def test_error_type_distinguishes_unknown_name_halt_and_outage(
         core.tick()
     assert core.inbox() == []
     assert core.warning is not None
-    assert str(cli.share) in core.warning
+    assert f"cannot reach {cli.share}" in core.warning
 
 
 def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:

@@ -54,7 +54,7 @@ def test_tick_all_exits_with_highest_code(peer: PeerCli) -> None:
     (peer.get_peer_dir("librarian") / "key").unlink()
     result = peer("tick", "--all", "--json", code=1)
     assert [bool(report.get("error")) for report in result.json] == [False, True, False]
-    assert "is missing" in result.stderr
+    assert f"{peer.get_peer_dir('librarian') / 'key'} is missing" in result.stderr
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("tick", "--all", "--json", code=6)
     assert {r["peer"]: r.get("state") for r in result.json}["newcomer"] == "paused"

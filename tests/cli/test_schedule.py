@@ -172,7 +172,9 @@ def test_schedule_unsupported_by_scheduler_is_rejected(
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
 
 
-def test_resident_option_installs_a_service(peer: PeerCli, tools: FakeSchedulerTools) -> None:
+def test_resident_option_installs_a_long_running_daemon_service(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
     assert "keeps running" in peer("schedule", "install", "--resident").stdout
     (unit,) = list_unit_files(tools)
     assert unit.endswith(".service")

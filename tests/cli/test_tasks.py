@@ -181,7 +181,7 @@ def test_repair_preserves_scheduled_tasks(peer: PeerCli) -> None:
     assert peer("tasks", "--count", "--json").json == {"scheduled": 1}
 
 
-def test_doctor_warns_of_a_disabled_sandbox_despite_a_wrap(peer: PeerCli) -> None:
+def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer: PeerCli) -> None:
     peer("config", "set", "work.wrap", "env")
     findings = peer("doctor", "--json").json["checks"]
     assert {finding["check"]: finding["level"] for finding in findings}["core: sandbox"] == "warn"

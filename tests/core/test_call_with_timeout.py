@@ -11,12 +11,12 @@ from peer.core.shared_folder import call_with_timeout
 from soma_protocol.errors import MissingError, ShareUnavailableError
 
 
-def test_result_is_returned() -> None:
+def test_call_that_finishes_in_time_returns_its_result() -> None:
     assert call_with_timeout(lambda: [1, 2]) == [1, 2]
     assert call_with_timeout(lambda: None) is None
 
 
-def test_share_error_is_propagated() -> None:
+def test_share_error_raised_by_the_call_is_propagated() -> None:
     def missing() -> None:
         raise MissingError("no such file")
 

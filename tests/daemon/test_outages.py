@@ -119,9 +119,8 @@ def test_missed_slot_is_not_repeated_after_clock_is_set_back(
     """RUN-1, RUN-7."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     harness.actions[5 * MINUTE_MS] = make_share_mover(network)
-    harness.actions[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(
-        -5 * MINUTE_MS
-    )  # 07:11 becomes 07:06
+    # 07:11 becomes 07:06
+    harness.actions[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-5 * MINUTE_MS)
     harness.actions[16 * MINUTE_MS] = make_share_mover(network, back=True)  # 07:12
     harness.run_for(20 * MINUTE_MS)
     assert list_failed_slots(harness.peer) == ["07:10"]
@@ -289,7 +288,7 @@ def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
             daemon.start_at_ms = 0
         supervisor._check_daemon(daemon)
     assert specs[0]["died"] is None
-    assert "61 s" in specs[1]["died"]
+    assert "did not respond for 61 s" in specs[1]["died"]
     assert specs[2]["died"] is None
 
 

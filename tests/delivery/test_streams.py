@@ -276,7 +276,7 @@ def test_readers_shown_different_feeds_detect_the_fork_through_heartbeats() -> N
         assert network.notice_keys(reader) == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
 
 
-def test_false_witness_in_a_heartbeat_does_not_freeze_a_feed() -> None:
+def test_heartbeat_with_forged_witnessed_header_does_not_freeze_a_feed() -> None:
     """HB-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("news"))

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.drives.mounts import Mounts, is_mount, require_root
 
 
-def test_close_removes_busy_mounts_and_stops_processes(tmp_path: Path) -> None:
+def test_closing_mount_fixture_unmounts_busy_mounts_and_stops_processes(tmp_path: Path) -> None:
     require_root()
     mounts = Mounts(tmp_path)
     process = mounts.start("sleep", "100")

@@ -86,7 +86,7 @@ def test_offline_sites_exchange_mail_over_removable_drive(sites: tuple[Site, Sit
     )
 
 
-def test_tick_with_unplugged_link_drive_reports_away_without_error(
+def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     sites: tuple[Site, Site],
 ) -> None:
     _, plant_site = sites
@@ -141,7 +141,9 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
         assert [notice.text for notice in homes.list_notices(region.peers[name])] == []
 
 
-def test_steward_mailbox_on_unplugged_drive_reports_away_without_error(tmp_path: Path) -> None:
+def test_steward_mailbox_reports_unplugged_drive_as_unavailable_without_failing(
+    tmp_path: Path,
+) -> None:
     site = Site(tmp_path / "one")
     site.create_cluster("lab", "kay")
     site("network", "create", "stick", "--cluster", "region", "--under", "share", "--stick")

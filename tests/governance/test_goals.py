@@ -156,7 +156,9 @@ def test_goal_change_keeps_unrelated_notices(network: Network) -> None:
     assert sum(notice.text == "told" for notice in homes.list_notices(peer)) == 3
 
 
-def test_unflag_announcements_writes_nothing_if_goals_are_unchanged(network: Network) -> None:
+def test_rechecking_flagged_announcements_writes_nothing_if_goals_are_unchanged(
+    network: Network,
+) -> None:
     add_goals(network, "clean")
     peer = network.peers["scout"]
     before = homes.count_changes(peer)

@@ -197,7 +197,7 @@ def test_issue_is_resolved_locally_if_alerts_became_forbidden() -> None:
     assert homes.list_health_issues(harness.network.peers["core"]) == []
 
 
-def test_alert_under_notice_policy_is_counted_for_stewards() -> None:
+def test_alert_with_notice_verdict_is_published_and_counted_for_steward_digest() -> None:
     """ASK-12."""
     harness = CheckHarness(make_network())
     harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))

@@ -107,7 +107,9 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     assert cli("schedule", "show", "--as", "claude", "--json").json["installed"] is False
 
 
-def test_remove_keeps_user_entries_that_equal_connects_own(cli: PeerCli, account: Path) -> None:
+def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
+    cli: PeerCli, account: Path
+) -> None:
     """AGENT-4."""
     path = account / ".claude/settings.json"
     allowed = ["Bash(peer inbox:*)", "Bash(peer why:*)"]

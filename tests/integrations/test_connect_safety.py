@@ -247,7 +247,7 @@ def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path
 
 
 @pytest.mark.parametrize(("agent", "file"), [("codex", ".codex/AGENTS.md"), ("claude", SKILL)])
-def test_user_lines_among_instructions_survive(
+def test_user_lines_in_instruction_block_survive_reconnect_and_removal(
     cli: PeerCli, account: Path, agent: str, file: str
 ) -> None:
     """AGENT-4."""
@@ -308,7 +308,7 @@ def test_halt_is_enforced_despite_project_modules(cli: PeerCli, account: Path, a
 
 
 @pytest.mark.parametrize("failure", ["uninstalled", "home deleted", "database damaged"])
-def test_failed_hook_reports_and_blocks_only_tools(
+def test_failing_hook_reports_error_and_blocks_tool_calls_but_not_other_events(
     cli: PeerCli, account: Path, failure: str
 ) -> None:
     """AGENT-2: exit code 2 blocks a tool, but would force another turn after `Stop`."""
@@ -378,7 +378,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
     assert is_halted or result.stderr
 
 
-def test_hanging_halt_check_fails_by_itself(cli: PeerCli) -> None:
+def test_hanging_halt_check_times_out_and_blocks_the_tool_call(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (
         "import threading, peer.cli, peer.cli.commands.hook as hook;"

@@ -51,7 +51,7 @@ def test_path_entries_are_absolute_unique_and_in_order() -> None:
 
 
 @pytest.mark.parametrize("entry", RELATIVE_ENTRIES)
-def test_lookup_ignores_a_relative_entry(
+def test_program_lookup_ignores_relative_path_entries(
     installed: Path, monkeypatch: pytest.MonkeyPatch, entry: str
 ) -> None:
     monkeypatch.setenv("PATH", f"{entry}:{installed}")

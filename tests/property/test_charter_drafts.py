@@ -194,7 +194,7 @@ def test_malformed_or_oversized_draft_is_rejected(text: str) -> None:
         ("[[budgets]]\nwhat = 'send'\namount = 1\nper = '0h'", "expected a duration"),
         (
             "[[budgets]]\nwhat = 'send'\namount = 1\nper = '9999999999999999d'",
-            "expected a duration",
+            "'9999999999999999d'; expected a duration",
         ),
         ("[[budgets]]\nwhat = 'send'\namount = 1", "budgets, entry 1: `per` is missing"),
         ("[[budgets]]\nwhat = 'send'\namount = 1.5\nper = '1h'", "an integer of at least 0"),
@@ -245,7 +245,5 @@ def test_empty_draft_has_valid_commented_example_of_each_table() -> None:
     lines = [line.removeprefix("# ") for line in draft.splitlines()]
     first = lines.index("[[goals]]")
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
-    uncommented = parse_draft(
-        "\n".join(row for row in rows if "says" not in row and "has state" not in row)
-    )
+    uncommented = parse_draft("\n".join(row for row in rows if "has state" not in row))
     assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets", "votable"))

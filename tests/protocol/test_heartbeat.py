@@ -86,7 +86,7 @@ def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
     assert caught.value.rule == "HB-1"
 
 
-def test_limits_are_inclusive() -> None:
+def test_heartbeat_with_fields_at_their_size_limits_is_accepted() -> None:
     """HB-1."""
     heartbeat = verify_with(
         mail=NAMES, heads=[{}] * limits.heads_max, earlier_epochs=[EPOCH] * 64, software="x" * 500

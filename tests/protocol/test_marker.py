@@ -63,7 +63,7 @@ def test_malformed_field_or_root_is_rejected(overrides: dict[str, Any], rule: st
 
 
 @pytest.mark.parametrize("data", [b"", b"null", b"[]", b"{}", encode({"cluster": CLUSTER})])
-def test_junk_is_rejected(data: bytes) -> None:
+def test_malformed_or_empty_marker_file_is_rejected(data: bytes) -> None:
     """ROOT-4, CANON-1."""
     assert get_broken_rule(data) == ("ROOT-4" if data else "CANON-1")
 

@@ -207,7 +207,7 @@ def test_small_order_point_is_rejected_in_key_and_r(encoding: bytes) -> None:
 
 
 @pytest.mark.usefixtures("gullible")
-def test_points_near_rejected_encodings_reach_the_backend() -> None:
+def test_valid_points_next_to_rejected_encodings_are_passed_to_the_crypto_backend() -> None:
     """SIG-3, SIG-4."""
     for y in (2, P - 2, P - 19, 2**254, 2**254 - 1):
         for sign in (0, 1):

@@ -177,7 +177,7 @@ def test_dump_omits_none_fields() -> None:
     }
 
 
-def test_trusted_builds_same_record_as_validate() -> None:
+def test_trusted_loader_builds_same_record_as_validation() -> None:
 
     assert trusted(Tree, FULL) == OAK
     assert trusted(Tree, {"name": "oak", "new": 1}) == Tree(name="oak")
@@ -186,12 +186,12 @@ def test_trusted_builds_same_record_as_validate() -> None:
     assert isinstance(trusted(Tree, FULL).numbers[0], tuple)
 
 
-def test_trusted_skips_validation() -> None:
+def test_trusted_loader_skips_validation() -> None:
     """This makes it fast, and safe only for JSON that this peer wrote or already validated."""
     assert trusted(Leaf, {"colour": "blue"}) == Leaf(colour="blue")
 
 
-def test_trusted_rejects_ambiguous_union() -> None:
+def test_trusted_loader_rejects_ambiguous_union() -> None:
     with pytest.raises(TypeError, match="only supported union"):
         trusted(Muddle, {"either": {"colour": "red"}})
 

@@ -319,7 +319,7 @@ def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
 # Choosing experts
 
 
-def test_first_responders_are_live_experts_with_load_spread_among_them() -> None:
+def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
     """ASKED-2."""
     network = make_network(*FIVE_PEERS)
     claims = {

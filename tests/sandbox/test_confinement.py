@@ -168,7 +168,9 @@ def test_configured_index_is_passed_on_without_its_password(account: PeerCli) ->
     assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
 
 
-def test_sandbox_stays_on_despite_work_wrap_and_work_full(account: PeerCli, diary: Path) -> None:
+def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
+    account: PeerCli, diary: Path
+) -> None:
     """SANDBOX-1."""
     join_squad(account)
     install_program(account, "reader", f"#!/bin/sh\ncat {diary}\necho finished\n")
@@ -344,7 +346,7 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -
     assert account("task", "show", task_id, "--json").json["made"]["sandbox"] == "off"
 
 
-def test_nothing_unconfined_starts_in_the_agents_directory(account: PeerCli) -> None:
+def test_no_unsandboxed_process_starts_in_the_agents_directory(account: PeerCli) -> None:
     """SANDBOX-2: a wrapper, a version manager or a key helper could load code from there."""
     home = user_home(account)
     log = f"pwd >> {home}/directories"

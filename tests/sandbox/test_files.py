@@ -63,7 +63,9 @@ def test_regular_file_is_read_by_relative_and_absolute_path(root: Path) -> None:
         "/dev/zero",
     ],
 )
-def test_anything_but_a_regular_file_inside_is_refused(root: Path, path: str) -> None:
+def test_untrusted_path_must_be_a_regular_file_inside_the_task_directory(
+    root: Path, path: str
+) -> None:
     with pytest.raises(UsageError):
         open_untrusted_file(str(root), path.format(root=root))
 
@@ -106,7 +108,9 @@ def test_swapping_a_directory_for_a_link_never_leaks(root: Path) -> None:
 
 
 @pytest.mark.parametrize("separator", ["\n", "\r", "\u2028", "\x85", "\x0b"])
-def test_quotation_has_no_mention_and_no_unquoted_line(separator: str) -> None:
+def test_quoting_untrusted_text_escapes_file_mentions_and_prefixes_every_line(
+    separator: str,
+) -> None:
     """SANDBOX-6."""
     quoted = quote_untrusted(f'/clear{separator}@~/.ssh/id \u3002@"a b"{separator}!ls')
     assert all(line.startswith("| ") for line in quoted.splitlines())
@@ -114,7 +118,7 @@ def test_quotation_has_no_mention_and_no_unquoted_line(separator: str) -> None:
     assert "\\\\@" not in quote_untrusted(quoted)
 
 
-def test_quotation_has_no_skill_mention_and_keeps_amounts() -> None:
+def test_quoting_untrusted_text_escapes_skill_mentions_but_not_dollar_amounts() -> None:
     """SANDBOX-6."""
     quoted = quote_untrusted("$diary [$1](/skills/diary/SKILL.md) $3d-model costs $5, or $0.03")
     assert quoted == "| ${diary} [${1}](/skills/diary/SKILL.md) ${3d}-model costs $5, or $0.03"

@@ -111,7 +111,9 @@ def test_remote_task_for_a_custom_engine_is_declined_without_a_sandbox(user: Pee
     assert not marker.exists()
 
 
-def test_check_of_remote_work_is_refused_without_a_sandbox_despite_work_wrap(user: PeerCli) -> None:
+def test_check_of_remote_task_is_refused_without_a_sandbox_even_with_a_wrapper(
+    user: PeerCli,
+) -> None:
     """SANDBOX-4."""
     join_squad(user)
     user("config", "set", "work.wrap", "env")
@@ -148,7 +150,7 @@ def test_agent_cannot_instruct_an_unconfined_task(user: PeerCli, options: tuple[
 
 
 @pytest.mark.parametrize("by_agent", [False, True])
-def test_work_full_does_not_apply_to_a_task_that_an_agent_created(
+def test_full_access_setting_does_not_apply_to_a_task_created_by_an_agent(
     user: PeerCli, by_agent: bool
 ) -> None:
     """SANDBOX-5."""
@@ -255,7 +257,7 @@ def test_restricted_codex_does_not_start_with_an_unreadable_configuration(user: 
     ("engine", "key"),
     [("claude", "ANTHROPIC_API_KEY"), ("codex", "CODEX_API_KEY"), ("codex", "OPENAI_API_KEY")],
 )
-def test_api_key_reaches_an_agent_only_if_paying_is_allowed(
+def test_api_key_reaches_an_agent_only_if_paid_api_use_is_enabled(
     user: PeerCli, engine: str, key: str, paid: str
 ) -> None:
     """SANDBOX-7."""
@@ -273,7 +275,7 @@ def test_custom_command_for_claude_code_does_not_get_the_api_key(user: PeerCli) 
     assert SECRET not in read_recording(user, "environment")
 
 
-def test_user_is_told_of_a_key_in_the_agents_own_settings(user: PeerCli) -> None:
+def test_api_key_in_the_agents_own_settings_triggers_a_warning(user: PeerCli) -> None:
     """SANDBOX-7."""
     settings = user_home(user) / ".claude/settings.json"
     settings.parent.mkdir()
@@ -297,7 +299,7 @@ def test_subtask_of_a_remote_task_cannot_read_private_results(user: PeerCli) -> 
             submit.add_task(peer, "", method="report", parent=parent)
 
 
-def test_custom_endpoint_gets_its_key_and_the_user_is_told(user: PeerCli) -> None:
+def test_api_key_is_passed_to_a_custom_endpoint_with_a_warning(user: PeerCli) -> None:
     """SANDBOX-7."""
     user.env |= {"ANTHROPIC_API_KEY": SECRET, "ANTHROPIC_BASE_URL": "https://gateway.example.org"}
     assert "ANTHROPIC_API_KEY" in user("do", "--wait", "Look.").stderr

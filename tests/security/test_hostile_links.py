@@ -142,7 +142,7 @@ def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_cluster
     second: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LINK-18."""
-    monkeypatch.setattr("peer.governance.remote_members.MAX_REMOTE_CLUSTERS", 1, raising=False)
+    monkeypatch.setattr("peer.governance.remote_members.MAX_REMOTE_CLUSTERS", 1)
     lab, region = make_linked_clusters("lab", "eu")
     for seed, cluster in enumerate(("plant", second), 8):
         far = Network(("core",), cluster=cluster, seed=seed)

@@ -105,7 +105,7 @@ def list_changed_paths(before: dict[str, bytes], after: dict[str, bytes]) -> lis
 
 
 @pytest.mark.parametrize("fault", faults.load_faults())
-def test_fault_is_injected_and_leaves_nothing_after_quiet_phase(
+def test_each_fault_is_injected_and_network_recovers_in_quiet_phase(
     fault: str, worlds: list[World]
 ) -> None:
     rates = dict.fromkeys((fault, PREREQUISITES.get(fault, fault)), 200)

@@ -89,7 +89,7 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
     assert f"; subject: {description}" in office.kay("audit").stdout
 
 
-def test_open_network_homes_skips_corrupt_database(tmp_path: Path) -> None:
+def test_audit_skips_local_home_with_corrupt_database(tmp_path: Path) -> None:
     office = TwoHomeNetwork(tmp_path)
     for path in (tmp_path / "cores").rglob("home.db"):
         path.write_bytes(b"rust")

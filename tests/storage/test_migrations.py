@@ -62,7 +62,7 @@ def test_unreadable_migration_script_is_not_reported_as_database_damage(
     script = max(tmp_path.rglob("*.sql"))
     script.unlink()
     script.mkdir()
-    with pytest.raises(HomeError, match=script.name) as raised:
+    with pytest.raises(HomeError, match=f"cannot read .*{script.name}") as raised:
         Database(home)
     assert not isinstance(raised.value, DamagedHomeError), "a repair must not replace it"
 

@@ -215,7 +215,7 @@ def test_tick_reports_problem_if_charter_forbids_planning(tmp_path: Path) -> Non
     assert "cannot start a planning cycle" in str(harness.network.tick("core").problems)
 
 
-def test_brain_templates_keep_user_skill_and_think_needs_a_goal(
+def test_brain_setup_keeps_user_skill_and_think_command_requires_a_goal(
     tmp_path: Path,
 ) -> None:
     cli = make_network(tmp_path)

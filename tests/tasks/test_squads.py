@@ -174,7 +174,7 @@ def test_assignee_usage_is_charged_to_the_coordinators_budgets() -> None:
     assert get_outcome(network, next_task)[0] == "running"
 
 
-def test_custom_engine_is_declined_without_a_sandbox_despite_wrap_and_full() -> None:
+def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_full_access() -> None:
     """TEAM-22."""
     network = make_squad_network("core", "scout", work_wrap="env", work_full="art dev")
     dispatch_task(network, "fix it", on="scout")

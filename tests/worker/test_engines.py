@@ -41,7 +41,7 @@ def test_unrecognized_error_causes_no_cooldown(error: str) -> None:
     assert cooldown_end_ms(error, NOON) is None
 
 
-def test_claude_result_is_an_error_only_if_is_error_is_set() -> None:
+def test_claude_result_counts_as_an_error_only_if_its_error_flag_is_set() -> None:
     event = {"type": "result", "subtype": "success", "is_error": True, "result": "Invalid API key"}
     assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
         ended=True, error="Invalid API key"
