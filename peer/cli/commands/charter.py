@@ -271,11 +271,13 @@ def list_pending(invocation: Invocation) -> None:
 def _format_pending(rows: list[Json]) -> Iterator[str]:
     """Yield each pending document with its signers and content."""
     for row in rows:
-        needed = f"{row['more']} more of {', '.join(row['missing'])}" if row["more"] else "the root"
+        needed = "the new root to take effect"
+        if row["more"]:
+            needed = f"{row['more']} more from {', '.join(row['missing'])}"
         signers = ", ".join(row["signed"]) or "nobody"
         heading = f"{row['document']}  {row['hash'][:8]}"
         yield output.bold(output.sanitize_line(heading))
-        yield f"  signed by {signers}, waits for {needed}"
+        yield f"  signed by {signers}; waiting for {needed}"
         lines = [text for text in row["lines"] if text != row["document"]]
         yield from (f"  {output.sanitize_line(text)}" for text in lines)
     if not rows:

@@ -103,6 +103,7 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
 
 @command.command(
     "print",
+    short_help="Print the files that `install` would write.",
     epilog=output.format_examples("peer schedule print", "peer schedule print --with launchd"),
 )
 @CRON_OPTION
@@ -188,7 +189,7 @@ def _format_advice(value: dict[str, Any]) -> Iterator[str]:
 def _format_removal(value: dict[str, Any]) -> Iterator[str]:
     name = output.bold(value["peer"])
     if not value["changed"]:
-        yield f"{name}  is not installed; nothing to do"
+        yield f"{name}  is not scheduled; nothing to do"
     elif value["dry_run"]:
         yield f"{name}  would be removed:"
         yield from _format_steps(value["steps"])

@@ -12,6 +12,9 @@ from peer.cli.options import common_options
 from peer.formatting import output
 from peer.mail.trace import Event, Trace
 
+_FACT_LABELS = {"placed": "present", "waits": "unconfirmed"}
+_EVENT_LABELS = {"carried": "forwarded"}
+
 
 @click.command(epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json"))
 @id_argument
@@ -30,7 +33,8 @@ def command(invocation: Invocation, id: str, offline: bool) -> None:
 def _format_trace(trace: Trace) -> Iterator[str]:
     """Yield the route, each side's events and the state of the shared folder."""
     route = " → ".join(map(output.sanitize_line, trace.way or (trace.sender, trace.to)))
-    yield f"{trace.id}  {route}  {output.bold(trace.state)}"
+    state = _EVENT_LABELS.get(trace.state, trace.state)
+    yield f"{trace.id}  {route}  {output.bold(state)}"
     yield from _format_events(trace.events)
     for side in trace.other_sides:
         yield f"{output.bold(side.peer)} reports" + ("" if side.events else ": not received yet")
@@ -43,11 +47,13 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     elif trace.share.facts:
         yield output.bold("shared folder") + " now"
         yield from (
-            f"  {fact.what:<13} {output.sanitize_line(fact.text)}" for fact in trace.share.facts
+            f"  {_FACT_LABELS.get(fact.what, fact.what):<13} {output.sanitize_line(fact.text)}"
+            for fact in trace.share.facts
         )
 
 
 def _format_events(events: tuple[Event, ...]) -> Iterator[str]:
     for event in events:
         timestamp = event.at.replace("T", " ").removesuffix("Z")
-        yield f"  {output.dim(timestamp)}  {event.what:<13} {output.sanitize_line(event.where)}"
+        label = _EVENT_LABELS.get(event.what, event.what)
+        yield f"  {output.dim(timestamp)}  {label:<13} {output.sanitize_line(event.where)}"
