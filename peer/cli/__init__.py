@@ -128,6 +128,23 @@ COMMON_COMMANDS = (
     "status",
     "run",
 )
+# The subcommands of each group, listed here so that a mistyped command imports none of them.
+SUBCOMMANDS = {
+    "network": "create move show",
+    "link": "add list remove",
+    "schedule": "install print remove show",
+    "config": "path set show",
+    "outbox": "cancel",
+    "quarantine": "drop list retry show",
+    "task": "accept done drain fail fetch retry return show stop tail take tell watch",
+    "knowledge": "digest dispute endorse experts graph list mentor retract",
+    "vote": "cast list propose",
+    "goal": "add list retire",
+    "charter": "diff place show sign waiting",
+    "steward": "backup create delegate root rotate",
+    "squad": "add list remove",
+    "simulate": "levels run",
+}
 _CREATE_HINT = "`peer init DIR` creates a network"
 _REMOVE_HINT = "`peer leave` removes a local peer, `peer revoke NAME` removes any other peer"
 # Suggestions for commands that new users expect but that do not exist.
@@ -164,17 +181,12 @@ class RootGroup(LazyGroup):
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand:
-            if full_command := self._find_subcommand(ctx, name):
-                raise UsageError(f"unknown command `peer {name}`; use `{full_command}`") from None
+            for group, subcommands in SUBCOMMANDS.items():
+                if name in subcommands.split():
+                    raise UsageError(
+                        f"unknown command `peer {name}`; use `peer {group} {name}`"
+                    ) from None
             raise
-
-    def _find_subcommand(self, ctx: click.Context, name: str) -> str | None:
-        """Return the full command line of the first subcommand with this name, if any."""
-        for group_name in self.list_commands(ctx):
-            group = self.get_command(ctx, group_name)
-            if isinstance(group, click.Group) and name in group.list_commands(ctx):
-                return f"peer {group_name} {name}"
-        return None
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the command list before the options, because most users look for a command."""

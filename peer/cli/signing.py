@@ -27,7 +27,7 @@ from peer.governance.goals import load_effective_charters
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import read_charters
 from peer.stewards.cosigning import can_cosign, list_pending_documents
-from peer.stewards.describe import WARNING
+from peer.stewards.describe import is_warning
 from peer.stewards.halts import resolve_scope
 from peer.stewards.invitations import finalize_invitations
 from peer.stewards.keyring import KeyRing
@@ -272,7 +272,7 @@ def print_signing_preview(lines: list[str], heading: str = "to be signed:") -> N
     output.print_note(heading)
     for text in lines:
         line = output.sanitize_line(text)
-        output.print_note(f"  {output.style_error(line) if text.startswith(WARNING) else line}")
+        output.print_note(f"  {output.style_error(line) if is_warning(text) else line}")
 
 
 def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None) -> bytes | None:

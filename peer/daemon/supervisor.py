@@ -12,16 +12,18 @@ import json
 import os
 import subprocess
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
-from peer.core.clock import Clock
+from peer.core import lock
+from peer.core.clock import Clock, sleep_ms
 from peer.core.version import python_command
 from peer.daemon.upgrade import is_installation_replaced
 from peer.platform.processes import get_process_group_options
+from soma_protocol.errors import SomaError
 
 EXIT_RESTART = 75  # Exit code with which a daemon requests an immediate restart.
 MIN_RESTART_BACKOFF_MS = 1_000
@@ -30,6 +32,7 @@ STABLE_UPTIME_MS = 60_000  # After this uptime, an exit resets the restart backo
 KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
 _EXIT_POLL_INTERVAL_MS = 100
+_LOCK_RETRY_MS = 100
 
 EventFields = dict[str, Any]
 
@@ -40,6 +43,24 @@ class DaemonSpec(NamedTuple):
     name: str
     folder: str
     share: str
+
+
+@contextmanager
+def hold_daemon_lock(spec: DaemonSpec) -> Iterator[None]:
+    """Hold the lock that allows only one `peer run` per identity.
+
+    Raises:
+        SomaError: Another `peer run` holds the lock.
+    """
+    # Another command may hold the lock briefly to test for a running daemon.
+    if lock.is_held(spec.folder, lock.DAEMON_LOCK):
+        sleep_ms(_LOCK_RETRY_MS)
+    with lock.try_acquire(spec.folder, lock.DAEMON_LOCK) as acquired:
+        if not acquired:
+            raise SomaError(
+                f"{spec.name} is already run by another `peer run`; stop that one first"
+            )
+        yield
 
 
 @dataclass

@@ -211,8 +211,8 @@ class _ClusterDemo:
                 }
             )
             route = f", via {' and '.join(bridges)}" if bridges else ""
-            count = "all" if len(informed) == len(peers) else len(informed) or "none"
-            self._print_line(f"  {team:<6} {count} of {len(peers)} received it{route}")
+            count = "all" if len(informed) == len(peers) else f"{len(informed) or 'none'} of"
+            self._print_line(f"  {team:<6} {count} {len(peers)} received it{route}")
 
     def _print_next_steps(self, folder: str, question_id: str) -> None:
         executable = get_peer_command()

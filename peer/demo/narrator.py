@@ -30,7 +30,7 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError
 
 PrintLine = Callable[[str], None]
-WIDTH = 96
+WIDTH = 80
 
 
 def _summarize_first_line(text: str) -> str:
@@ -64,7 +64,7 @@ class Narrator:
                 summary = text if kind != "mentoring" else _summarize_first_line(text)
                 self._print_item(author, to, kind, summary + suffix)
             case GoalSet(id=id, text=text):
-                self._print_line(f"  {STEWARD:<9}   sets the goal {id}: {text}")
+                self._print_wrapped(f"  {STEWARD:<9}   ", f"sets the goal {id}: {text}")
             case PeerJoined(name=name):
                 self._print_line(f"  {name:<9}   joins; {STEWARD} admits it by its fingerprint")
             case OrderSigned(text=text):
@@ -79,8 +79,11 @@ class Narrator:
         return next(sent for sent in self._sent if sent.kind == "question")
 
     def _print_item(self, author: str, to: str, kind: str, text: str) -> None:
-        head = f"  {author:<9} → {to:<9}  {kind:<12}  "
-        for line in textwrap.wrap(text, WIDTH - len(head)):
+        self._print_wrapped(f"  {author:<9} → {to:<9}  {kind:<12}  ", text)
+
+    def _print_wrapped(self, head: str, text: str) -> None:
+        """Print a text after `head`, with continuation lines indented to the same column."""
+        for line in textwrap.wrap(text, WIDTH - len(head), break_on_hyphens=False):
             self._print_line(head + line)
             head = " " * len(head)
 
@@ -97,7 +100,7 @@ class Narrator:
             )
             if total
         )
-        self._print_line(f"  tick        {label}: {counts or 'nothing new'}")
+        self._print_wrapped("  tick        ", f"{label}: {counts or 'nothing new'}")
         for report in reports:
             if report.state == "paused":
                 self._print_line(
@@ -106,7 +109,7 @@ class Narrator:
                 )
             for entry in self._network.peers[report.peer].home.quarantine.list_all():
                 self._print_line(f"  {report.peer:<9}   rejects {os.path.basename(entry.file)}")
-                self._print_line(f"              rule {entry.rule}: {entry.reason}")
+                self._print_wrapped(" " * 14, f"rule {entry.rule}: {entry.reason}")
 
     def print_summary(self) -> None:
         """Print the final delivery, liveness and knowledge summaries."""
@@ -169,7 +172,7 @@ class Narrator:
         if mentor is not None:
             self._print_line(f"  mentor      {mentor.name} mentors {NEWCOMER}")
         for notice in home.notices.list_open():
-            self._print_line(f"  {notice.level:<9}   {notice.text}")
+            self._print_wrapped(f"  {notice.level:<9}   ", notice.text)
 
     def _print_claim(self, claim_id: str) -> None:
         peer = self._network.peers["core"]

@@ -72,28 +72,22 @@ def prepare_empty_folder(path: str | None) -> str:
 
 
 def _print_introduction(network: DemoNetwork, folder: str, print_line: PrintLine) -> None:
-    print_line(
-        "This demo runs one day of five peers that share only a folder. They tick every six hours"
-    )
-    print_line(
-        "of simulated time, ending now. No server is involved, and all events below are real."
-    )
+    print_line("This demo simulates one day of five peers that share only a folder. They tick")
+    print_line("every six hours, ending now. There is no server, and every event below is real.")
     print_line("")
     print_line(f"{STEWARD} creates the network {CLUSTER} (root {network.root}).")
     names = [name for name in PEERS if name != NEWCOMER]
     print_line(
         f"{', '.join(names[:-1])} and {names[-1]} join; {STEWARD} admits each by its fingerprint."
     )
-    print_line(f"The files stay in {folder}: share/ is the shared folder, home/ is private.")
+    print_line(f"The shared folder (share/) and the home (home/) are in {folder}")
 
 
 def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: PrintLine) -> None:
     executable = get_peer_command()
     home = quote_argument(network.home)
     print_line("")
-    print_line(
-        "Commands to try next (`tick --all` also wakes scout and delivers core's message to it)"
-    )
+    print_line("Commands to try next (after `tick --all`, scout has core's message)")
     for command, name in (
         ("inbox", "core"),
         (f"thread {question.id[:8]}", question.author),

@@ -164,8 +164,9 @@ def _format_task_counts(status: Status) -> str:
         "waiting": waiting,
         "to review": current.get("review", 0),
     }
-    unfinished |= {f"with {name}": count for name, count in recent["with"].items()}
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
+    if remote := ", ".join(f"{count} with {name}" for name, count in recent["with"].items()):
+        counts = f"{counts}, including {remote}" if counts else remote
     pending = f"{counts} (`peer tasks`)" if counts else "none pending"
     return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
 

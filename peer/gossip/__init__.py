@@ -9,5 +9,5 @@ original author's signature.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
 - `audit` and `review` check other bridges and the claims that are about to be forwarded.
-- `status` creates links and reports their state.
+- `status` creates links and reports their state, and `bridges` admits their bridges.
 """

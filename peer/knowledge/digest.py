@@ -125,7 +125,7 @@ class Digest(JsonModel):
         if not self.topics:
             yield f"Nothing learned in {span}"
             return
-        yield f"Learned in {span}; each line quotes the named peer"
+        yield f"Knowledge gained in {span}; each line quotes the named peer"
         for topic_digest in self.topics:
             yield ""
             yield topic_digest.topic or "(no topic)"

@@ -308,7 +308,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "pull",
                 f"{problem}, so {name} has to fetch the message from your outbox",
-                f"{name}'s next tick is expected at about {next_tick}",
+                f"{name}'s next tick was announced for {next_tick}",
             )
         # A heartbeat read after the write may be older than it, so check its own timestamp too.
         has_ticked_since = min(neighbour.seen_wall, neighbour.at) > (message.placed_at or 0)
@@ -333,7 +333,7 @@ class _RecipientDiagnosis:
         return DelayCause(
             "under-way",
             f"{name} has not synced since you sent this",
-            f"{name}'s next tick is expected at about {next_tick}",
+            f"{name}'s next tick was announced for {next_tick}",
         )
 
 

@@ -1,4 +1,4 @@
-"""Describe quarantined files and items for the user, and suggest a remedy.
+"""Describe quarantined files and items, suggest a remedy, and release or delete them.
 
 Quarantined bytes broke a rule, so nothing in them is trusted: their fields are reported only as
 claims. This module does not read the shared folder.
@@ -8,15 +8,47 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.storage import Home
 from peer.storage.quarantine import ROSTER_DEPENDENT_RULES, QuarantineEntry
 from soma_protocol import canonical
-from soma_protocol.errors import RuleError
+from soma_protocol.errors import NotFoundError, RuleError
 from soma_protocol.names import to_short_name
 from soma_registry import layout
 
 MAX_EXCERPT_BYTES = 60
 _UPGRADE_RULES = ("ENV-7", "ENV-3")
 _CONTENTLESS_RULES = ("PAGE-13", "LAYOUT-9", "ENV-1")
+
+
+def get_entry(home: Home, entry_id: int) -> QuarantineEntry:
+    """Return a quarantine entry, or raise `NotFoundError`."""
+    entry = home.quarantine.get(entry_id) if entry_id < 2**63 else None
+    if entry is None:
+        raise NotFoundError(
+            f"quarantine entry {entry_id} does not exist; see `peer quarantine list`"
+        )
+    return entry
+
+
+def release_entry(home: Home, entry_id: int) -> tuple[QuarantineEntry, bool]:
+    """Remove an entry from quarantine, so that the next tick tries it again.
+
+    Returns:
+        The entry, and whether it was a stored message that is now queued for processing.
+    """
+    with home.transaction():
+        entry = get_entry(home, entry_id)
+        requeued = entry.item is not None and home.received.requeue_quarantined(entry.item)
+        home.quarantine.delete(entry_id)
+    return entry, requeued
+
+
+def delete_entry(home: Home, entry_id: int) -> QuarantineEntry:
+    """Delete a quarantine entry with its stored content, and return it."""
+    with home.transaction():
+        entry = get_entry(home, entry_id)
+        home.quarantine.delete(entry_id)
+    return entry
 
 
 def get_claimed_author(entry: QuarantineEntry) -> str:

@@ -207,8 +207,10 @@ def remove_schedule(
 
 def _lock_schedule(folder: str, dry_run: bool) -> AbstractContextManager[None]:
     """Serialize schedule changes within a home, because its peers share one crontab."""
-    home = os.path.dirname(folder)
-    return nullcontext() if dry_run else wait_for_lock(home, "schedule.lock", lambda: None)
+    folder_of_peers = os.path.dirname(folder)
+    return (
+        nullcontext() if dry_run else wait_for_lock(folder_of_peers, "schedule.lock", lambda: None)
+    )
 
 
 def find_tick_runner(folder: str, identity: Identity) -> str | None:
@@ -227,6 +229,13 @@ def find_installed_scheduler(folder: str, identity: Identity) -> str | None:
         candidates, build_unit_name(identity.address, identity.network)
     )
     return installations[0][0].name if installations else None
+
+
+def find_installed_cron(folder: str, identity: Identity) -> str | None:
+    """Return a peer's cron expression if a scheduler has a job for it, or else None."""
+    if find_installed_scheduler(folder, identity) is None:
+        return None
+    return settings.load_settings(folder, os.environ).schedule.cron
 
 
 def format_removal_reminder(home: str, folder: str, identity: Identity) -> Iterator[str]:

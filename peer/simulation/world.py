@@ -545,7 +545,7 @@ class ReactionTracker:
         opened = [key.partition(":")[0] for key in sorted(notices - self.notices)]
         self.notices = notices
         # An agent's alert also opens a notice, but that is not a reaction to a fault.
-        return reactions + [f"concern {kind}" for kind in opened if kind != "item"]
+        return reactions + [f"notice {kind}" for kind in opened if kind != "item"]
 
 
 def describe_exception(error: Exception, operation: str) -> str:

@@ -26,7 +26,7 @@ from peer.core.settings_recovery import load_settings_leniently
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
-from peer.storage import Home, open_home, outages, statistics
+from peer.storage import Home, open_home, open_home_in, outages, statistics
 from peer.storage.paths import DATABASE_FILE
 from peer.tick.phases import run_locked_tick
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
@@ -403,3 +403,15 @@ class _TickRecorder:
 def _escape_surrogates(text: str) -> str:
     """Escape the surrogates from non-UTF-8 paths, which cannot be stored."""
     return text.encode(errors="backslashreplace").decode()
+
+
+def is_active_here(folder: str) -> bool:
+    """Return whether the peer in a directory has neither left its network nor been exported.
+
+    A peer with a damaged home counts as active, so that its tick reports the damage.
+    """
+    try:
+        with closing(open_home_in(folder)) as home:
+            return not home.state.get_many("left", "moved")
+    except HomeError:
+        return True

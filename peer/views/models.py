@@ -11,6 +11,10 @@ from soma_protocol.records import record
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus
 
+# The two values of `Task.who` that are not names.
+LOCAL_USER = "you"
+UNASSIGNED = "nobody"
+
 
 @record
 class Neighbour(JsonModel):
@@ -134,6 +138,16 @@ class Task(JsonModel):
     tokens: int
     cost: float
     more: Row
+
+    @property
+    def is_taken_by_user(self) -> bool:
+        """Whether the local user has claimed the task, or has asked its coordinator for it."""
+        return self.who == LOCAL_USER
+
+    @property
+    def is_unassigned(self) -> bool:
+        """Whether another peer has advertised the task without assigning it."""
+        return self.who == UNASSIGNED
 
     def to_json(self) -> Row:
         """Return the task's JSON fields, with the details from `more` at the top level."""

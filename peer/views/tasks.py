@@ -16,6 +16,7 @@ from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import list_branches_containing
 from peer.views import models
+from peer.views.models import LOCAL_USER, UNASSIGNED
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
 from soma_protocol.tasks import FINISHED_STATES, Lifecycle
@@ -24,7 +25,13 @@ MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one 
 
 
 def summarize_task(peer: Context, task: Task, details: Row | None = None) -> models.Task:
-    """Convert a stored task to its API model, with optional `details` as the field `more`."""
+    """Convert a stored task to its API model.
+
+    Args:
+        peer: The local peer.
+        task: The stored task.
+        details: Additional values, which become the model's `more` field.
+    """
     sessions = peer.home.tasks.list_sessions(task)
     is_waiting = task.state == "waiting"
     dependencies = (
@@ -78,12 +85,12 @@ def _describe_assignee(peer: Context, task: Task, sessions: list[Session]) -> st
     options = task.options
     runner = task.assignee
     if task.state == "open" and runner not in (None, "", peer.address):
-        return "nobody"  # The coordinator has only advertised the task.
+        return UNASSIGNED  # The coordinator has only advertised the task.
     if runner == "" and not task.is_finished:
         return options.on or f"squad {options.squad}"
     if not runner:
         runner = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
-    return "you" if runner == peer.address else peer.short_name(runner)
+    return LOCAL_USER if runner == peer.address else peer.short_name(runner)
 
 
 def _get_last_renewal(peer: Context, task: Task) -> str | None:

@@ -178,7 +178,8 @@ def draw_daily_costs(days: Sequence[tuple[str, float]], width: int = 1080) -> Ma
         parts.append(
             _render_rect(css_class, x, 120 - height, step - 4, height, f"{name}: ${cost:.2f}")
         )
-        if index % 7 == (len(days) - 1) % 7:
+        # A label ends at its column, so the first two columns have no room for one.
+        if index > 1 and index % 7 == (len(days) - 1) % 7:
             parts.append(_render_text(x + step - 4, 138, name, "t-soft t-end"))
     return _render_svg(width, 142, f"daily cost over {len(days)} days", parts)
 

@@ -7,7 +7,7 @@ from collections import Counter
 from typing import cast
 
 from peer.api.peer import Peer
-from peer.core.text import Row
+from peer.core.text import Row, format_count
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
 from peer.tasks.methods import uses_agent
@@ -62,7 +62,7 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
     waiting = counts.get("open", 0) + counts.get("waiting", 0)
     title = f"{running} running, {waiting} waiting." if running or waiting else "No pending tasks."
     if in_review := counts.get("review"):
-        review_text = f"{in_review} to review."
+        review_text = f"{format_count(in_review, 'result')} to review."
         title = f"{title} {review_text}" if running or waiting else review_text
     return Page("tasks.html", "Tasks", title, {"sections": sections})
 
@@ -119,7 +119,9 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     ]
     micro_usd = Counter[str]()
     tokens = Counter[str]()
+    total_tokens = 0  # The rows cannot be summed, because each label repeats a task's usage.
     for usage in peer.home.tasks.list_usage(now_ms - USAGE_DAYS * DAY_MS):
+        total_tokens += usage.tokens
         for name in (
             f"{usage.engine} {usage.model}".strip(),
             *(f"#{label}" for label in usage.labels),
@@ -134,7 +136,7 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
         "rows": rows,
         "max_cost": max([dollars for _, _, dollars in rows], default=0) or 1,
         "days": charts.draw_daily_costs(columns),
-        "tokens": sum(tokens.values()),
+        "tokens": total_tokens,
     }
     total = sum(dollars for _, dollars in days)
     title = f"${days[-1][1]:.2f} today, ${total:.2f} in {USAGE_DAYS} days."

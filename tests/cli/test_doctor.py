@@ -81,7 +81,7 @@ def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     assert "chmod 1777" in output
     assert "3 problems to fix" in output
     cli.share.rename(cli.base / "away")
-    assert cli("doctor", "--as", "core", code=5).stdout.count("BAD") == 3
+    assert cli("doctor", "--as", "core", code=5).stdout.count("FAIL") == 3
 
 
 def _write_stale_file(path: Path) -> Path:
@@ -332,7 +332,7 @@ def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
 ) -> None:
     _, identity = select_identity(str(cli.home), "peers", "core", None)
     (text,) = list_finding_texts(checks._check_home_drive(str(cli.share / "home"), identity), "bad")
-    assert "shared folder" in text
+    assert "is inside the shared folder" in text
     monkeypatch.setattr(checks, "diagnose_network_drive", lambda home: "the home is on nfs")
     assert list_finding_texts(checks._check_home_drive(str(cli.home), identity), "warn") == [
         "the home is on nfs"

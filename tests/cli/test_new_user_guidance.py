@@ -137,6 +137,7 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     peer.tick_all()
     peer("tick", *KAY)
     stdout = peer("inbox", *KAY).stdout
+    assert "requests approval to run this task" in stdout
     assert "echo one" in stdout
     assert "peer approvals" in stdout
 
@@ -158,7 +159,9 @@ def test_new_goal_is_visible_to_brain_before_next_tick(peer: PeerCli) -> None:
     assert "Keep it dry" in peer("think", "--dry-run", "--as", "scout").stdout
 
 
-def test_sync_ask_and_doctor_output_guides_the_user(peer: PeerCli) -> None:
+def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
+    peer: PeerCli,
+) -> None:
     assert "`peer tick`" in peer("sync", code=2).stderr
     assert "`peer inbox --as core`" in peer("ask", "what conducts?", *CORE).stderr
     assert peer("doctor", *CORE).stdout.endswith("warnings\n"), "the steward key is unencrypted"
@@ -249,7 +252,7 @@ def test_remote_task_is_found_by_submitters_id_on_both_peers(peer: PeerCli) -> N
         dispatch.dispatch_pending(core)
     peer.tick_all()
     assert f"whose ID for it is {id_}" in peer("task", "show", id_, "--as", "scout").stdout
-    assert "unknown, done by scout" in peer("spend", *CORE).stdout
+    assert "unknown, run by scout" in peer("spend", *CORE).stdout
 
 
 @pytest.mark.slow

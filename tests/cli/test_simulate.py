@@ -123,7 +123,7 @@ def test_scale_model_matches_monte_carlo_reference(peer: PeerCli) -> None:
         assert last["out_of_reach"]["20%"] == pytest.approx(lost, rel=0.03)
         assert last["out_of_reach"]["0%"] == 0
     lines = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
-    assert [line.split()[0] for line in lines] == ["PEERS", "5"]
+    assert [line.split()[0] for line in lines[: lines.index("")]] == ["PEERS", "5"]
 
 
 def test_simulate_defaults_to_run_subcommand(peer: PeerCli) -> None:

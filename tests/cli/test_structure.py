@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.cli import cli, main
+from peer.cli import SUBCOMMANDS, cli, main
 from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -45,6 +45,15 @@ def test_every_command_takes_the_common_options() -> None:
     for path, command in ALL_COMMANDS.items():
         taken = {name for option in command.params for name in option.opts}
         assert taken >= COMMON, path
+
+
+def test_subcommand_table_matches_the_command_groups() -> None:
+    groups = {
+        path.removeprefix("peer "): " ".join(sorted(command.commands))
+        for path, command in ALL_COMMANDS.items()
+        if isinstance(command, click.Group) and path.count(" ") == 1
+    }
+    assert groups == SUBCOMMANDS
 
 
 def test_every_command_help_has_an_example() -> None:
@@ -190,6 +199,10 @@ def test_unknown_command_suggests_intended_command(
     peer: PeerCli, guess: str, expected: str
 ) -> None:
     assert f"`{expected}" in peer(guess, "x", code=2).stderr
+
+
+def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:
+    assert "did you mean 'send' or 'spend'?" in peer("sned", code=2).stderr
 
 
 def test_no_arguments_print_help_and_usage_errors_print_one_line(peer: PeerCli) -> None:

@@ -9,6 +9,7 @@ import pytest
 from peer.cli.commands import tick
 from peer.core import settings, settings_editor
 from peer.core.schedule import Timetable
+from peer.scheduling.spread import compute_jitter_ms
 from peer.storage.paths import Identity
 
 NAMES = ("core", "librarian", "scout", "warden", "archivist")
@@ -46,6 +47,6 @@ def test_delay_is_zero_without_spread_or_with_invalid_settings(tmp_path: Path) -
 
 def test_spread_setting_bounds_the_delay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings_editor.save_setting(str(tmp_path), "schedule.spread_s", 2)
-    assert tick._prepare_spread_delay_ms(str(tmp_path), make_identity("core")) <= 2_000
+    assert compute_jitter_ms(str(tmp_path), make_identity("core")) <= 2_000
     monkeypatch.setenv("PEER_SCHEDULE_SPREAD_S", "0")
-    assert tick._prepare_spread_delay_ms(str(tmp_path), make_identity("core")) == 0
+    assert compute_jitter_ms(str(tmp_path), make_identity("core")) == 0

@@ -24,5 +24,5 @@ def test_cluster_demo_forwards_answer_blocks_disputed_claim_and_fails_over(
     bridge = output.index("A bridge fails")
     assert "    ada@lab: The seal of pump 7" in output[answered:disputed]
     assert "none of 4 received it" in output[disputed:bridge]
-    assert "all of 3 received it, via reserve@port" in output[bridge:]
+    assert "all 3 received it, via reserve@port" in output[bridge:]
     assert max(map(len, lines[: lines.index("Commands to try next")])) <= 80

@@ -11,7 +11,7 @@ import pytest
 
 from peer.demo import narrator, run
 from peer.demo.fixture import PEERS
-from peer.demo.script import GOALS
+from peer.demo.script import LIVE_TEXTS
 from peer.governance.authorization import get_authorization
 from peer.knowledge.mentoring.relations import get_mentoring_status
 from soma_protocol.errors import UsageError
@@ -24,7 +24,9 @@ from tests.support.inspection import (
     tick_once,
 )
 
-MAX_LINES = 90
+MAX_LINES = 100
+
+GOALS = {"safe-drives": LIVE_TEXTS.drives_goal, "quiet-nights": LIVE_TEXTS.nights_goal}
 
 
 @pytest.fixture(scope="module")
@@ -42,8 +44,9 @@ def output(folder: Path) -> list[str]:
 
 
 def has_line(output: list[str], *fragments: str) -> bool:
-    """Return whether one line contains all the fragments in order."""
-    return any(re.search(".*".join(map(re.escape, fragments)), line) for line in output)
+    """Return whether one line, with its continuation lines, contains all the fragments in order."""
+    lines = re.sub(r"\n {14,}(?!rule|by|disputed)", " ", "\n".join(output)).splitlines()
+    return any(re.search(".*".join(map(re.escape, fragments)), line) for line in lines)
 
 
 def test_demo_prints_sender_recipient_and_text_of_each_item(output: list[str]) -> None:
@@ -55,7 +58,7 @@ def test_demo_prints_sender_recipient_and_text_of_each_item(output: list[str]) -
     assert has_line(output, "scout", "→ core", "answer", "NFS, SMB and one Syncthing folder.")
     assert has_line(output, "smith", "→ all", "endorsement")
     assert has_line(output, "by scout, certainty 0.", "endorsed by smith")
-    assert has_line(output, "disputed by warden: 20 ms were too few for mine.")
+    assert has_line(output, f"disputed by warden: {LIVE_TEXTS.dispute}")
     assert has_line(output, "warden", "→ all", "alert", "97 % full")
     assert has_line(output, "smith", "→ all", "announcement", "10,000 files. [serves safe-drives]")
     assert has_line(output, "warn", "warden@lab: My disk is 97 % full.")
@@ -92,7 +95,7 @@ def test_demo_prints_goals_and_flags_announcement_without_goal(
     """GOAL-1."""
     for id, text in GOALS.items():
         assert has_line(output, f"kay         sets the goal {id}: {text}")
-    assert has_line(output, "info", "warden@lab", "serves no goal: I draw a logo for us.")
+    assert has_line(output, "info", "warden@lab", f"serves no goal: {LIVE_TEXTS.logo_plan}")
     core = open_named_peer(folder / "home", "core")
     assert [goal.id for goal in get_authorization(core).policy.goals] == list(GOALS)
     flagged = [notice.text for notice in homes.list_notices(core) if "no goal" in notice.text]
@@ -169,7 +172,7 @@ def test_demo_without_folder_uses_and_keeps_temporary_directory(
     assert run.run_demo(None, lines.append) == 0
     (directory,) = tmp_path.iterdir()
     assert {child.name for child in directory.iterdir()} == {"home", "share"}
-    assert has_line(lines, f"The files stay in {directory}:")
+    assert has_line(lines, f"are in {directory}")
 
 
 @pytest.mark.parametrize("installed", [True, False])

@@ -149,7 +149,9 @@ def test_digest_command_rounds_period_to_days_and_validates_options(tmp_path: Pa
     peer("share", "--as", "librarian", "copper conducts", "--topic", "metal", "--confidence", "0.9")
     peer.tick_all()
     output = peer("knowledge", "digest", "--as", "core").stdout
-    assert output.startswith("Learned in 7 days; each line quotes the named peer\n\nmetal\n")
+    assert output.startswith(
+        "Knowledge gained in 7 days; each line quotes the named peer\n\nmetal\n"
+    )
     assert "copper conducts (librarian, certainty 0." in output
     digest = peer(
         "knowledge", "digest", "--as", "core", "--topic", "metal", "--since", "90m", "--json"

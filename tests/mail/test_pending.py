@@ -36,7 +36,7 @@ def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
     assert row.more["reason"] == "under-way"
     assert row.state == "delivered"
     assert "librarian has not synced since" in row.more["why"]
-    assert "next tick is expected at about 2026-" in row.more["next"]
+    assert "next tick was announced for 2026-" in row.more["next"]
     network.run_rounds(2)
     assert list_reasons(network) == []
 
@@ -88,7 +88,9 @@ def test_message_to_overdue_recipient_reports_its_last_sync_time(network: Networ
     assert "librarian has not synced since 2026-" in row.more["why"]
 
 
-def test_message_to_peer_that_never_ticked_reports_unheard(network: Network) -> None:
+def test_pending_message_reports_that_recipient_has_never_sent_a_heartbeat(
+    network: Network,
+) -> None:
     signer = network.add_peer("newcomer").signer
     network.sign_roster(network.members() | {"newcomer": {signer.key: "active"}})
     network.tick("core")
@@ -178,7 +180,7 @@ def test_pending_message_reports_that_sender_is_paused_has_left_or_moved(network
         assert list_reasons(network) == [reason]
 
 
-def test_message_to_retired_member_reports_no_member(network: Network) -> None:
+def test_pending_message_reports_that_recipient_is_no_longer_a_member(network: Network) -> None:
     network.send("core", "librarian", "one")
     members = network.members()
     members["librarian"] = dict.fromkeys(members["librarian"], "retired")

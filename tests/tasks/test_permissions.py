@@ -201,7 +201,7 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
                 with pytest.raises(HumanNeededError, match="only its own subtasks"):
                     text_action(context, task.id, "obey me")
         with pytest.raises(HumanNeededError, match="only its own subtasks"):
-            queue.drain_pending_tasks(context, "", str(user_home.kay.base / "drained"))
+            queue.drain_pending_tasks(context, "")
         child = submit.add_task(context, "help me")
         queue.add_note(context, child.id, "with this")
         assert queue.cancel_task(context, child.id).state == "cancelled"

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from peer.cli.arguments import id_argument
@@ -12,9 +10,6 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import passphrase_option
 from peer.formatting import output
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.command(

@@ -19,6 +19,8 @@ from peer.stewards.audit import (
     read_steward_archives,
 )
 
+_STATE_LABELS = {"in force": "in effect", "unsure": "unconfirmed"}
+
 
 @click.command(
     epilog=output.format_examples("peer audit", "peer audit --details", "peer audit --json")
@@ -47,7 +49,7 @@ def command(invocation: Invocation, details: bool) -> None:
 def _format_history(history: AuditHistory, details: bool) -> Iterator[str]:
     """Yield one line per document, then the problems and a total."""
     for row in history.rows:
-        state = row["state"]
+        state = _STATE_LABELS.get(row["state"], row["state"])
         styled_state = output.dim(state) if state != "void" else output.style_error(state)
         signers = ", ".join(row["signed_by"])
         signed_at = format_minute(row["at"])

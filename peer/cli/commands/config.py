@@ -38,7 +38,9 @@ def command(invocation: Invocation) -> None:
 
 
 @command.command(
-    "show", epilog=output.format_examples("peer config show", "peer config show --as core --json")
+    "show",
+    short_help="List every setting with its value and meaning.",
+    epilog=output.format_examples("peer config show", "peer config show --as core --json"),
 )
 @common_options
 def show_settings(invocation: Invocation) -> None:
@@ -50,6 +52,7 @@ def show_settings(invocation: Invocation) -> None:
 
 @command.command(
     "set",
+    short_help="Change one setting.",
     epilog=output.format_examples(
         'peer config set schedule.cron "0 */2 * * *"',
         "peer config set run.poll_s 5 --as core",

@@ -24,7 +24,7 @@ from soma_protocol.errors import UsageError
     type=click.Choice(["1", "3"]),
     default="1",
     metavar="N",
-    help="1: five peers in one folder; 3: three teams that help each other  [1]",
+    help="1 for five peers in one folder, 3 for three linked teams  [default: 1]",
 )
 @click.option(
     "--nats", is_flag=True, help="Connect the three teams through NATS instead of folders"

@@ -13,12 +13,11 @@ from peer.core.clock import SystemClock
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.health.doctor.checks import get_exit_code, run_diagnostics
-from peer.health.doctor.findings import Finding, FixResult, apply_fixes
+from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
 from peer.integrations.agents.doctor import check_connections
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
-MAX_FIX_ROUNDS = 3
-LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "BAD "}
+LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "FAIL"}
 
 
 @click.command(
@@ -38,14 +37,11 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     """
     if dry_run and not fix:
         raise UsageError("--dry-run requires --fix; without --fix nothing is changed")
-    findings = _run_checks(invocation)
     fix_results: list[FixResult] = []
-    for _ in range(MAX_FIX_ROUNDS if fix and not dry_run else 0):
-        # One fix can make further checks possible.
-        applied = [result for result in apply_fixes(findings) if result not in fix_results]
-        fix_results += applied
-        findings = _run_checks(invocation) if applied else findings
-
+    if fix and not dry_run:
+        findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
+    else:
+        findings = _run_checks(invocation)
     code = get_exit_code(findings)
     value: dict[str, Any] = {
         "ok": code == 0,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -12,9 +12,6 @@ from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
-
-if TYPE_CHECKING:
-    pass
 
 Json = dict[str, Any]
 

@@ -23,6 +23,7 @@ PREVIEW_LINES = 6
 @click.option(
     "--limit",
     type=click.IntRange(1, 10_000),
+    metavar="N",
     default=50,
     help="Maximum number of results  [default: 50]",
 )

@@ -59,7 +59,7 @@ def command(
     resume_command = f"peer resume {quote_argument(scope)}" if scope else "peer resume"
     state = "halted" if duration_ms is None else f"paused for {duration}"
     lines = [
-        f"{subject} {state}; peers obey at their next tick",
+        f"{subject} {state}; peers apply the order at their next tick",
         "to see who has confirmed it: peer network show",
         f"to lift it: {resume_command}",
     ]

@@ -37,7 +37,7 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
         yield f"{name}  has never synced, as far as this home knows"
         yield f"  next tick  {due}"
         return
-    state = f", seems {heartbeat['state']}" if "state" in heartbeat else ""
+    state = f", considered {heartbeat['state']}" if "state" in heartbeat else ""
     yield f"{name}  tick {heartbeat['seq']}: {output.sanitize_line(heartbeat['lifecycle'])}{state}"
     yield (
         f"  last tick  {format_tick_time(heartbeat['last_tick'])}, "
@@ -52,9 +52,9 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
         yield "  halted     by a steward"
     feed = heartbeat["feed"]
     yield f"  feed       {'page ' + str(feed['seq']) if feed else 'nothing published yet'}"
-    yield (f"  mail for   {output.sanitize_line(' '.join(heartbeat['mail'])) or 'no peer'}")
+    yield (f"  mail to    {output.sanitize_line(' '.join(heartbeat['mail'])) or 'none'}")
     heads = ", ".join(f"{_get_document_kind(head)} {head['number']}" for head in heartbeat["heads"])
-    yield f"  knows      {output.sanitize_line(heads) or 'no steward documents'}"
+    yield f"  documents  {output.sanitize_line(heads) or 'none'}"
     yield f"  software   {output.sanitize_line(heartbeat['software'])}"
 
 

@@ -162,14 +162,15 @@ def _format_join(
     name = joined.identity.name
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit is None:
-        yield "is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+        yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
         # Without a name, `peer connect` picks the agent.
         agent = f" {name}" if name in {program.name for program in AGENTS} else ""
         if link_options is not None:
             share = quote_argument(joined.identity.share)
             yield f"next, to link the clusters: peer link add {share} {link_options}"
         else:
-            yield f"next: peer inbox --as {name} · to connect an agent: peer connect{agent}"
+            yield f"next: peer inbox --as {name}"
+            yield f"to connect an agent: peer connect{agent}"
     else:
         if cron:
             yield f"syncs {describe_cron(cron)} once it is admitted"

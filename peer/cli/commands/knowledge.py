@@ -49,6 +49,7 @@ def command(invocation: Invocation, ctx: click.Context) -> None:
 @click.option(
     "--limit",
     type=click.IntRange(1, 10_000),
+    metavar="N",
     default=20,
     help="Maximum number of results  [default: 20]",
 )
@@ -131,6 +132,7 @@ def endorse_claim(invocation: Invocation, id: str) -> None:
 
 @command.command(
     "dispute",
+    short_help="Publicly dispute another peer's item.",
     epilog=output.format_examples(
         'peer knowledge dispute k3vab2c7 --because "measured twice, it is 58"'
     ),
@@ -174,6 +176,7 @@ def retract_claim(invocation: Invocation, id: str, because: str) -> None:
 @click.option(
     "--limit",
     type=click.IntRange(1, 10_000),
+    metavar="N",
     default=200,
     help="Maximum number of claims  [default: 200]",
 )
@@ -290,6 +293,7 @@ def ask_mentor(invocation: Invocation, name: str | None) -> None:
 
 @show_mentoring.command(
     "decline",
+    short_help="Stop looking for a mentor, or refuse a peer.",
     epilog=output.format_examples(
         "peer knowledge mentor decline", "peer knowledge mentor decline scout"
     ),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 
 import click
 
@@ -14,9 +15,9 @@ from peer.cli.networks import warn_unverified_root
 from peer.cli.options import common_options
 from peer.cli.scheduling import schedule_new_peer
 from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
-from peer.core import settings
 from peer.core.text import format_minute
 from peer.formatting import output
+from peer.gossip.bridges import admit_bridges, iter_unscheduled_bridges, list_link_ends
 from peer.gossip.status import (
     LinkStatus,
     cancel_link_request,
@@ -24,16 +25,15 @@ from peer.gossip.status import (
     list_link_statuses,
     list_unused_bridges,
 )
-from peer.governance.pinning import format_root_fingerprint
 from peer.scheduling.install import (
     describe_cron,
-    find_installed_scheduler,
-    find_tick_runner,
+    find_installed_cron,
 )
-from peer.stewards.admission import admit_peer, unlink_cluster
+from peer.stewards.admission import unlink_cluster
 from peer.stewards.keyring import KeyRing
+from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 
 _PREVIEW_CHARS = 60
 
@@ -69,12 +69,10 @@ def add_link(
     If you have only a steward's mailbox, which cannot be a bridge, a new peer is created. New peers
     sync as often as yours does. Repeating the command is safe.
     """
-    agent_locator = Locator(
+    # Unlike `invocation`, this locator prefers an agent to the user's mailbox.
+    local_peer = Locator(
         home=invocation.home, network=invocation.network, name=invocation.name, environment={}
-    )
-    local_peer = (
-        agent_locator.identity()
-    )  # Unlike `invocation`, this prefers an agent to the user's mailbox.
+    ).identity()
     joined = create_link(
         invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
     )
@@ -82,29 +80,21 @@ def add_link(
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if joined.admit is not None:
         warn_unverified_root(joined)
-    clusters = {local_peer[1].cluster, joined.identity.cluster}
-
-    def list_link_ends() -> list[LinkStatus]:
-        return [
-            end
-            for end in list_link_statuses(invocation.home)
-            if {end.source, end.cluster} == clusters
-        ]
-
-    shares = {identity.cluster: identity.share for identity in (local_peer[1], joined.identity)}
-    roots = {
-        identity.cluster: format_root_fingerprint(identity.network)
-        for identity in (local_peer[1], joined.identity)
-    }
-    rings: dict[str, KeyRing] = {}
-    for end in list_link_ends():
-        if end.admit is not None or end.prove is not None:
-            side = Invocation(
-                home=invocation.home, network=shares[end.cluster], name=None, json=invocation.json
-            )
-            _admit_bridge(side, end, roots[end.source], rings, passphrase_file)
-    ends = list_link_ends()
-    schedule_notes = [*_schedule_bridges(invocation, local_peer, ends, shares)]
+    sides = (local_peer[1], joined.identity)
+    admit_bridges(
+        invocation.home,
+        sides,
+        partial(_open_steward_session, invocation, {}, passphrase_file),
+        lambda cluster, error: output.print_note(
+            f"peer: {cluster}: {output.sanitize_line(str(error))}"
+        ),
+    )
+    ends = list_link_ends(invocation.home, sides)
+    cron = find_installed_cron(*local_peer)
+    schedule_notes = [
+        _schedule_bridge(invocation, bridge, cron)
+        for bridge in iter_unscheduled_bridges(invocation.home, sides, ends)
+    ]
     send_hint = (
         f"to message a peer in that cluster: `peer send NAME@{joined.identity.cluster} TEXT`"
     )
@@ -113,70 +103,37 @@ def add_link(
     )
 
 
-def _schedule_bridges(
-    invocation: Invocation,
-    local_peer: tuple[str, Identity],
-    ends: list[LinkStatus],
-    shares: dict[str, str],
-) -> Iterator[str]:
-    """Schedule both bridges like the local peer, and yield the outcome or the next step."""
-    cron = (
-        find_installed_scheduler(*local_peer)
-        and settings.load_settings(local_peer[0], os.environ).schedule.cron
-    )
-    for end in ends:
-        address = f"{end.carrier}@{end.cluster}"
-        side = Invocation(
-            home=invocation.home, network=shares[end.cluster], name=address, json=invocation.json
-        )
-        if not end.here or find_tick_runner(*side.identity()):
-            continue
-        if cron and schedule_new_peer(invocation, side.identity()[1], cron):
-            yield f"{address} syncs {describe_cron(cron)}"
-        else:
-            yield f"next, schedule its syncs: peer schedule install --as {address}"
+def _schedule_bridge(invocation: Invocation, bridge: Identity, cron: str | None) -> str:
+    """Schedule a bridge's ticks if `cron` is given, and return the outcome or the next step."""
+    if cron and schedule_new_peer(invocation, bridge, cron):
+        return f"{bridge.address} syncs {describe_cron(cron)}"
+    return f"next, schedule its syncs: peer schedule install --as {bridge.address}"
 
 
-def _admit_bridge(
-    side: Invocation,
-    end: LinkStatus,
-    root: str,
-    rings: dict[str, KeyRing],
-    passphrase_file: str | None,
-) -> None:
-    """Admit a bridge if this home has the key of a steward of its cluster.
+@contextmanager
+def _open_steward_session(
+    invocation: Invocation, rings: dict[str, KeyRing], passphrase_file: str | None, share: str
+) -> Iterator[SigningSession | None]:
+    """Open a signing session for a shared folder, or yield None if its steward is not in this home.
 
     Args:
-        side: Selects the cluster that admits the bridge.
-        end: The link end to admit.
-        root: The root fingerprint of the other cluster.
+        invocation: Selects the home.
         rings: Key rings by steward directory, so that a steward of both clusters is prompted once.
         passphrase_file: A file with the steward's passphrase.
+        share: The shared folder of the cluster to sign for.
     """
+    side = Invocation(home=invocation.home, network=share, name=None, json=invocation.json)
     try:
         folder, _ = side.steward()
     except (NotFoundError, UsageError):
+        yield None
         return
     parent_context = click.get_current_context()
-    try:
-        # A session holds the signing lock until its context closes, and the other side may need it.
-        with click.Context(parent_context.command, parent=parent_context):
-            if folder not in rings:
-                rings[folder] = open_key_ring(side, passphrase_file)
-            signing = open_signing_with_ring(side, rings[folder])
-            signing.retry_on_conflict(
-                lambda: admit_peer(
-                    signing,
-                    end.carrier,
-                    None,
-                    reuse=False,
-                    confirm=lambda _: False,
-                    link=end.source,
-                    root=root,
-                )
-            )
-    except SomaError as error:
-        output.print_note(f"peer: {end.cluster}: {output.sanitize_line(str(error))}")
+    # A session holds the signing lock until its context closes, and the other side may need it.
+    with click.Context(parent_context.command, parent=parent_context):
+        if folder not in rings:
+            rings[folder] = open_key_ring(side, passphrase_file)
+        yield open_signing_with_ring(side, rings[folder])
 
 
 @command.command("list", epilog=output.format_examples("peer link list", "peer link list --json"))
@@ -237,7 +194,7 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
         if end.admit is not None:
             yield f"{heading} is not admitted yet; a steward of {end.cluster} runs: {end.admit}"
             continue
-        other_bridges = f"; also {', '.join(end.others)}" if end.others else ""
+        other_bridges = f"; other bridges: {', '.join(end.others)}" if end.others else ""
         if not end.here:
             yield f"{heading} forwards from another home{other_bridges}"
             continue
@@ -246,17 +203,20 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
                 (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
             )
             hint = "" if has_reverse else "; create it with `peer link add DIR`"
-            yield f"{heading} waits for its other end in {end.source}{hint}"
+            yield f"{heading} is waiting for its identity in {end.source}{hint}"
             continue
         last_forward = (
-            "no knowledge yet" if end.last is None else f"last knowledge {format_minute(end.last)}"
+            "no items yet" if end.last is None else f"last item {format_minute(end.last)}"
         )
-        yield f"{heading} forwards: {last_forward}, {end.left:,} left this week{other_bridges}"
+        yield (
+            f"{heading} forwards: {last_forward}, {end.left:,} more allowed this "
+            f"week{other_bridges}"
+        )
         for item in end.waiting:
             until = format_minute(item["until"])
             text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
             short_id = item["id"][: output.ID_CHARS]
-            yield f"  {short_id} waits until {until}, {item['because']}: {text}"
+            yield f"  {short_id} waits until {until} ({item['because']}): {text}"
         if end.more:
             yield output.dim(f"  and {end.more:,} more")
         if end.prove is not None:

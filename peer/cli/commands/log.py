@@ -20,7 +20,14 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 @click.command(
     epilog=output.format_examples("peer log", "peer log -n 5 --level warning --since 1h")
 )
-@click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="Number of lines")
+@click.option(
+    "-n",
+    "lines",
+    type=click.IntRange(1, 100_000),
+    default=20,
+    metavar="N",
+    help="Number of lines  [default: 20]",
+)
 @click.option(
     "--level",
     type=click.Choice(["debug", "info", "warning", "error"]),

@@ -10,12 +10,10 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core.text import format_timestamp
+from peer.core.text import format_minute, format_timestamp
 from peer.formatting import output
 from peer.mail import quarantine
-from peer.storage import Home
 from peer.storage.quarantine import QuarantineEntry
-from soma_protocol.errors import NotFoundError
 
 PREVIEW_CHARS = 4_000
 
@@ -27,7 +25,9 @@ def command(invocation: Invocation) -> None:
 
 
 @command.command(
-    "list", epilog=output.format_examples("peer quarantine list", "peer quarantine list --json")
+    "list",
+    short_help="List the quarantined entries with suggested fixes.",
+    epilog=output.format_examples("peer quarantine list", "peer quarantine list --json"),
 )
 @common_options
 def list_entries(invocation: Invocation) -> None:
@@ -49,7 +49,7 @@ def list_entries(invocation: Invocation) -> None:
 def show_entry(invocation: Invocation, entry_id: int, raw: bool) -> None:
     """Show entry N in full, including its stored content."""
     home, identity = invocation.open_home()
-    entry = _get_entry(home, entry_id)
+    entry = quarantine.get_entry(home, entry_id)
     if raw:
         sys.stdout.buffer.write(entry.data)
         return
@@ -68,10 +68,7 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
     it.
     """
     home, _ = invocation.open_home()
-    with home.transaction():
-        entry = _get_entry(home, entry_id)
-        requeued = entry.item is not None and home.received.requeue_quarantined(entry.item)
-        home.quarantine.delete(entry_id)
+    entry, requeued = quarantine.release_entry(home, entry_id)
     next_step = "it is processed again" if requeued else "its next copy is checked again"
     value = {"n": entry_id, "file": entry.file, "state": "retried", "item": entry.item}
     output.print_committed(
@@ -87,21 +84,9 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
 def drop_entry(invocation: Invocation, entry_id: int) -> None:
     """Delete entry N and its stored content."""
     home, _ = invocation.open_home()
-    with home.transaction():
-        entry = _get_entry(home, entry_id)
-        home.quarantine.delete(entry_id)
+    entry = quarantine.delete_entry(home, entry_id)
     value = {"n": entry_id, "file": entry.file, "state": "dropped"}
     output.print_committed(invocation, value, lambda: [f"quarantine entry {entry_id} was deleted"])
-
-
-def _get_entry(home: Home, entry_id: int) -> QuarantineEntry:
-    """Return a quarantine entry, or raise `NotFoundError`."""
-    entry = home.quarantine.get(entry_id) if entry_id < 2**63 else None
-    if entry is None:
-        raise NotFoundError(
-            f"quarantine entry {entry_id} does not exist; see `peer quarantine list`"
-        )
-    return entry
 
 
 def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]:
@@ -136,7 +121,9 @@ def _format_entry(row: dict[str, Any]) -> Iterator[str]:
     yield f"{output.bold(str(row['n']))}  {output.sanitize_line(row['file'])}"
     yield f"   {row['rule']}: {output.sanitize_line(row['reason'])}"
     author = output.sanitize_line(row["said_to_be_of"])
-    yield output.dim(f"   {row['size']} bytes, allegedly from {author}, {row['at']}{repeats}")
+    yield output.dim(
+        f"   {row['size']} bytes, allegedly from {author}, {format_minute(row['at'])} UTC{repeats}"
+    )
     yield f"   {output.sanitize_line(row['looks_like'])}"
     yield f"   → {output.sanitize_line(row['mend'])}"
 

@@ -47,7 +47,10 @@ DEFAULT_LIMIT = 20
 )
 @click.option("--cluster", metavar="C", help="Only items from this cluster")
 @click.option(
-    "--limit", type=click.IntRange(1, 1_000), help="Maximum number of results  [default: 20]"
+    "--limit",
+    type=click.IntRange(1, 1_000),
+    metavar="N",
+    help="Maximum number of results  [default: 20]",
 )
 @click.option(
     "--budget",

@@ -48,7 +48,7 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
         for reputation in reputations
     ]
     yield from output.format_table(
-        ("NAME", "REPUTATION", "AT LEAST", "GOOD", "BAD", "BY OTHERS"), cells
+        ("NAME", "REPUTATION", "LOWER BOUND", "POSITIVE", "NEGATIVE", "THIRD-PARTY"), cells
     )
 
 

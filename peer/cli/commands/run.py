@@ -13,21 +13,19 @@ import click
 from peer.api.identity import Identities
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core import lock
-from peer.core.clock import SystemClock, sleep_ms
+from peer.core.clock import SystemClock
 from peer.core.settings import environment_name, parse_setting
 from peer.core.text import format_timestamp
 from peer.core.tick_report import TickReport
-from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor
+from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor, hold_daemon_lock
 from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
 from peer.formatting.ticks import format_tick_report, label_identities
 from peer.web.background import run_dashboard_in_background
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import HomeError
 
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
-LOCK_RETRY_MS = 100
 EVENT_MESSAGES = {
     "away": "the shared folder cannot be used: {error}; waiting for it",
     "frozen": "the shared folder has not responded for {seconds} s ({doing}); retrying",
@@ -85,13 +83,7 @@ def command(
     ]
     with ExitStack() as locks:
         for job in jobs:
-            # Another command may hold the lock briefly to test for a running daemon.
-            if lock.is_held(job.folder, lock.DAEMON_LOCK):
-                sleep_ms(LOCK_RETRY_MS)
-            if not locks.enter_context(lock.try_acquire(job.folder, lock.DAEMON_LOCK)):
-                raise SomaError(
-                    f"{job.name} is already run by another `peer run`; stop that one first"
-                )
+            locks.enter_context(hold_daemon_lock(job))
         supervisor = Supervisor(
             jobs,
             _EventPrinter(_label_by_absolute_path(identities), invocation).print_event,

@@ -35,6 +35,7 @@ from peer.mail.message import Message
 @click.option(
     "--limit",
     type=click.IntRange(1, 10_000),
+    metavar="N",
     default=20,
     help="Maximum number of results  [default: 20]",
 )

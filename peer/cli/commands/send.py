@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         'peer send --as core librarian,scout "hello" --priority 3',
         'peer send scout "the nightly build is broken" --expires 12h --priority 0',
         "peer send all --file news.txt",
-        'peer send librarian "what conducts?" --kind question --topic metal --wait answer',
+        'peer send librarian "what conducts?" --kind question --wait answer',
         'peer send librarian "the figures" --attach figures.csv --encrypt',
     )
 )

@@ -80,14 +80,18 @@ def command(invocation: Invocation) -> None:
 @click.option("--peers", type=int, metavar="N", help="Number of peers  [from the scenario]")
 @click.option("--ticks", type=int, metavar="N", help="Rounds with faults  [from the scenario]")
 @click.option(
-    "--seed", type=int, default=DEFAULT_SEED, metavar="N", help=f"Random seed  [{DEFAULT_SEED}]"
+    "--seed",
+    type=int,
+    default=DEFAULT_SEED,
+    metavar="N",
+    help=f"Random seed  [default: {DEFAULT_SEED}]",
 )
 @click.option(
     "--faults",
     metavar="LIST",
     help=(
         "Faults to inject: none, all, or comma-separated NAME or NAME=RATE, per 1,000 ticks of a "
-        f"peer  [{DEFAULT_RATE_PERMILLE}]"
+        f"peer  [default rate: {DEFAULT_RATE_PERMILLE}]"
     ),
 )
 @click.option(
@@ -254,7 +258,7 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if waits:
         median = waits[len(waits) // 2]
         p95 = waits[len(waits) * 95 // 100]
-        yield "latency", f"half within {median} rounds, 95 % within {p95}, the longest {waits[-1]}"
+        yield "latency", f"in rounds: median {median}, 95th percentile {p95}, maximum {waits[-1]}"
     if (count := Counter(outcome.totals))["tasks"]:
         wasted = f"{count['agents_rounds_double']} of the {count['agents_rounds']} agent rounds"
         yield (
@@ -289,12 +293,15 @@ def _format_duration(duration_ms: int) -> str:
 
 @command.command(
     "levels",
+    short_help="Estimate how fast a claim spreads in large networks.",
     epilog=output.format_examples(
         "peer simulate levels", "peer simulate levels --peers 1e6 --bridges 5"
     ),
 )
-@click.option("--peers", type=float, default=1e10, metavar="N", help="Largest network size  [1e10]")
-@click.option("--bridges", type=int, default=3, metavar="N", help="Bridges per link  [3]")
+@click.option(
+    "--peers", type=float, default=1e10, metavar="N", help="Largest network size  [default: 1e10]"
+)
+@click.option("--bridges", type=int, default=3, metavar="N", help="Bridges per link  [default: 3]")
 # Accepted for consistency with `run`; the model is deterministic.
 @click.option("--seed", type=int, hidden=True)
 @common_options
@@ -324,11 +331,11 @@ def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
     header = (
         "PEERS",
         "LEVELS",
-        "HALF KNOW",
+        "50 %",
         "99.99 %",
-        "A PEER READS",
-        "A BRIDGE",
-        "UNREACHED WITHOUT 0, 10, 20 % OF BRIDGES",
+        "PEER",
+        "BRIDGE",
+        "UNREACHED, %",
     )
     rows = [
         (
@@ -338,8 +345,14 @@ def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
             f"{network['nearly_all_ticks']:.1f}",
             _format_size(network["peer_bytes"]),
             _format_size(network["bridge_bytes"]) if network["bridge_bytes"] else "",
-            ", ".join(f"{100 * share:.2g} %" for share in network["out_of_reach"].values()),
+            ", ".join(f"{100 * share:.2g}" for share in network["out_of_reach"].values()),
         )
         for network in networks
     ]
-    return output.format_table(header, rows)
+    return [
+        *output.format_table(header, rows),
+        "",
+        "50 %, 99.99 %  ticks until that share of the peers has the claim",
+        "PEER, BRIDGE   data that each of them reads per tick",
+        "UNREACHED      peers that never get it if 0, 10 or 20 % of the bridges fail",
+    ]

@@ -63,7 +63,7 @@ def _format_usage(summary: Json, by: str, since: str) -> list[str]:
     rows = [(group[by], group["tokens"], group["cost"]) for group in summary["by"]]
     if by == "model":  # A remote peer reports its usage but not its model.
         rows = [
-            (f"unknown, done by {name}" if "@" in name.split(" ")[0] else name, tokens, cost)
+            (f"unknown, run by {name}" if "@" in name.split(" ")[0] else name, tokens, cost)
             for name, tokens, cost in rows
         ]
     if len(rows) > 1:

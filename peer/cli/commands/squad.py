@@ -66,10 +66,11 @@ def _change_members(
     signing = open_signing(invocation, passphrase_file)
     changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=joins))
     value = {"squad": squad, "changed": changed}
-    summary = f"{', '.join(changed) or 'no further member'} {'joined' if joins else 'left'} {squad}"
-    output.print_committed(
-        invocation, value, lambda: [f"{summary}; peers see it at their next tick"]
-    )
+    summary = f"the squad {squad} is unchanged"
+    if changed:
+        verb = "joined" if joins else "left"
+        summary = f"{', '.join(changed)} {verb} {squad}; peers see it at their next tick"
+    output.print_committed(invocation, value, lambda: [summary])
 
 
 @command.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))

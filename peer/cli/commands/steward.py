@@ -97,6 +97,7 @@ def create_steward_key(
 
 @command.command(
     "backup",
+    short_help="Back up your steward key.",
     epilog=output.format_examples("peer steward backup /media/stick", "peer steward backup --done"),
 )
 @click.argument("dir", required=False)
@@ -216,9 +217,10 @@ def rotate_stewards(
 
 @command.command(
     "delegate",
+    short_help="Let other stewards sign for a region or a cluster.",
     epilog=output.format_examples(
         "peer steward delegate '*.eu' --to ann:KEY",
-        "peer steward delegate lab.eu --to ann:KEY --role roster --members-max 50 --until 90d",
+        "peer steward delegate lab.eu --to ann:KEY --role roster --until 90d",
         "peer steward delegate lab.eu --take-back",
     ),
 )
@@ -237,8 +239,12 @@ def rotate_stewards(
     metavar="ROLE",
     help=f"Role to delegate; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
 )
-@click.option("--threshold", type=click.IntRange(1), default=1, help="Required signatures")
-@click.option("--members-max", type=click.IntRange(0), help="Maximum members per cluster")
+@click.option(
+    "--threshold", type=click.IntRange(1), default=1, metavar="N", help="Required signatures"
+)
+@click.option(
+    "--members-max", type=click.IntRange(0), metavar="N", help="Maximum members per cluster"
+)
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
 @click.option("--take-back", is_flag=True, help="End the delegation for SCOPE")
 @passphrase_option

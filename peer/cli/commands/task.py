@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import click
@@ -11,14 +10,11 @@ from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
-from peer.core.clock import SystemClock
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import format_taken_task, format_task_details
 from peer.platform.shell import quote_argument
-from peer.storage.paths import make_private_folder
 from peer.tasks import queue
-from peer.tasks.paths import get_task_dir
 from peer.views.models import Task
 
 
@@ -67,7 +63,14 @@ def watch_task(invocation: Invocation, id: str) -> None:
     "tail", epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
 )
 @id_argument
-@click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="Number of lines")
+@click.option(
+    "-n",
+    "lines",
+    type=click.IntRange(1, 100_000),
+    default=20,
+    metavar="N",
+    help="Number of lines  [default: 20]",
+)
 @common_options
 def tail_task_log(invocation: Invocation, id: str, lines: int) -> None:
     """Print the last lines of a task's log."""
@@ -91,12 +94,10 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
     # The task runs on another peer, or a user took it.
     if task.state == "running" and "@" in (task.agent or ""):
-        remote = task.keeper or task.who
-        summary = (
-            "note saved"
-            if remote == "you"
-            else f"{output.sanitize_line(remote)} receives the note at its next tick"
-        )
+        summary = "note saved"
+        if task.keeper or not task.is_taken_by_user:
+            remote = output.sanitize_line(task.keeper or task.who)
+            summary = f"{remote} receives the note at its next tick"
     _print_task_change(invocation, task, summary)
 
 
@@ -149,7 +150,9 @@ def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
 
 
 @command.command(
-    "fail", epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"')
+    "fail",
+    short_help="Report that a task that you took has failed.",
+    epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'),
 )
 @id_argument
 @text_options
@@ -206,18 +209,12 @@ def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
 
     The tasks are first saved to a file. `peer task retry ID` restores one.
     """
-    peer = invocation.open_peer()
-    pending = peer.home.tasks.list_by_state(queue.PENDING_STATES, label)
-    path = None
-    if pending and not dry_run:
-        folder = get_task_dir(peer.context, "")
-        make_private_folder(folder)
-        path = os.path.join(folder, f"stopped-{SystemClock().wall_ms()}.jsonl")
-        pending = queue.drain_pending_tasks(peer.context, label, path)
+    peer = invocation.open_peer().context
+    pending, path = queue.drain_pending_tasks(peer, label, dry_run=dry_run)
     count = format_count(len(pending), "task")
-    summary = (
-        f"{count} would be stopped" if path is None else f"{count} stopped, and saved in {path}"
-    )
+    summary = f"{count} would be stopped" if dry_run else f"{count} stopped"
+    if path is not None:
+        summary += f", and saved in {path}"
     value = {"ids": [task.id for task in pending], "saved": path, "dry_run": dry_run}
     output.print_committed(invocation, value, lambda: [output.sanitize_line(summary)])
 

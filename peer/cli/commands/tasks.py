@@ -62,7 +62,7 @@ def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> I
     for task in tasks:
         if task.state == "waiting":
             yield f"{task.id[: output.ID_CHARS]}: {describe_task_state(task)}"
-    if any(task.who == "nobody" for task in tasks):
+    if any(task.is_unassigned for task in tasks):
         yield "claim an unassigned task with `peer task take ID`"
     if total > len(tasks):
         yield f"and {total - len(tasks)} more; --limit shows them"

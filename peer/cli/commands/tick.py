@@ -5,8 +5,6 @@ Schedulers run this often, so imports that a plain tick does not need are deferr
 
 from __future__ import annotations
 
-import os
-from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -17,14 +15,13 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
 from peer.core.clock import sleep_ms
-from peer.core.settings import load_settings
 from peer.formatting import output
 from peer.formatting.ticks import (
     format_tick_report,
     label_identities,
 )
-from peer.storage import open_home_in
-from soma_protocol.errors import HomeError, SomaError, UsageError
+from peer.tick.runner import is_active_here
+from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
     from peer.api.identity import Identities
@@ -54,7 +51,8 @@ def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
         return
     folder, identity = invocation.identity()
     if spread:
-        sleep_ms(_prepare_spread_delay_ms(folder, identity))
+        [(delay_ms, _, _)] = _order_by_delay([(folder, identity)], spread)
+        sleep_ms(delay_ms)
     report = _run_tick(folder, identity)
     output.print_committed(invocation, report, lambda: format_tick_report(report))
     raise click.exceptions.Exit(_report_exit_code(report))
@@ -65,7 +63,7 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     reports: list[dict[str, Any]] = []
     exit_code = waited_ms = 0
     errors: list[HomeError] = []
-    identities = [entry for entry in invocation.identities(errors) if _is_active_here(entry[0])]
+    identities = [entry for entry in invocation.identities(errors) if is_active_here(entry[0])]
     labels = label_identities(identities)
     for delay_ms, folder, identity in _order_by_delay(identities, spread):
         sleep_ms(delay_ms - waited_ms)
@@ -94,41 +92,13 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     raise click.exceptions.Exit(exit_code)
 
 
-def _is_active_here(folder: str) -> bool:
-    """Return whether a peer has neither left nor moved. Its tick reports a damaged home."""
-    try:
-        with closing(open_home_in(folder)) as home:
-            return not home.state.get_many("left", "moved")
-    except HomeError:
-        return True
-
-
 def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
     """Return the delay in milliseconds, directory and identity of each peer, earliest first."""
-    entries = [
-        (_prepare_spread_delay_ms(folder, identity) if spread else 0, folder, identity)
-        for folder, identity in identities
-    ]
-    return sorted(entries, key=lambda entry: entry[0])
+    if not spread:
+        return [(0, folder, identity) for folder, identity in identities]
+    from peer.scheduling.spread import prepare_scheduled_ticks
 
-
-def _prepare_spread_delay_ms(folder: str, identity: Identity) -> int:
-    """Trim the scheduler's log and return the peer's jitter in milliseconds.
-
-    Invalid settings give no delay, and the tick then reports the error.
-    """
-    from peer.core.schedule import Timetable
-    from peer.scheduling.log import trim_log
-
-    trim_log(folder)
-    try:
-        schedule = load_settings(folder, os.environ).schedule
-    except UsageError:
-        return 0
-    timetable = Timetable(
-        schedule.cron, schedule.zone, schedule.active_hours, schedule.spread_s, identity.address
-    )
-    return timetable.jitter_ms()
+    return prepare_scheduled_ticks(identities)
 
 
 def _run_tick(folder: str, identity: Identity) -> TickReport:

@@ -28,7 +28,8 @@ DEFAULT_PORT = 8420
     "--port",
     type=click.IntRange(1024, 65535),
     default=DEFAULT_PORT,
-    help=f"[default: {DEFAULT_PORT}]",
+    metavar="N",
+    help=f"Local port to listen on  [default: {DEFAULT_PORT}]",
 )
 @click.option("--no-open", is_flag=True, help="Print the login link without opening a browser")
 @click.option(

@@ -25,5 +25,5 @@ def command(invocation: Invocation) -> None:
     apply_user_path(peer)
     task_count = run_worker(peer, make_task_runner)
     output.print_result(
-        invocation, {"done": task_count}, lambda: [format_count(task_count, "task")]
+        invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )

@@ -1,0 +1,39 @@
+"""Delay scheduled ticks by a per-peer jitter, so that peers do not all sync at the same moment."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+from peer.core.schedule import Timetable
+from peer.core.settings import load_settings
+from peer.scheduling.log import trim_log
+from peer.storage.paths import Identity
+from soma_protocol.errors import UsageError
+
+
+def prepare_scheduled_ticks(
+    identities: Iterable[tuple[str, Identity]],
+) -> list[tuple[int, str, Identity]]:
+    """Trim each peer's scheduler log and order the peers by their jitter.
+
+    Returns:
+        The delay in milliseconds, the directory and the identity of each peer, earliest first.
+    """
+    entries = []
+    for folder, identity in identities:
+        trim_log(folder)
+        entries.append((compute_jitter_ms(folder, identity), folder, identity))
+    return sorted(entries, key=lambda entry: entry[0])
+
+
+def compute_jitter_ms(folder: str, identity: Identity) -> int:
+    """Return a peer's jitter, or 0 if its settings are invalid; the tick reports that error."""
+    try:
+        schedule = load_settings(folder, os.environ).schedule
+    except UsageError:
+        return 0
+    timetable = Timetable(
+        schedule.cron, schedule.zone, schedule.active_hours, schedule.spread_s, identity.address
+    )
+    return timetable.jitter_ms()
