@@ -21,6 +21,10 @@ class HttpRequestError(Exception):
     """An HTTP request failed. The message omits the URL, which may contain a secret."""
 
 
+class HttpConnectionError(HttpRequestError):
+    """The server could not be reached, or the connection broke."""
+
+
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
     """Refuses redirects, so that an API key reaches only the URL that the user configured."""
 
@@ -62,7 +66,9 @@ def post_json(
         ) from error
     except (OSError, http.client.HTTPException) as error:
         reason = getattr(error, "reason", error)
-        raise HttpRequestError(f"connection failed ({type(reason).__name__})") from error
+        raise HttpConnectionError(
+            f"the server could not be reached ({type(reason).__name__})"
+        ) from error
     except ValueError:
         body = {}  # Webhooks often reply with a plain "ok".
     return body if isinstance(body, dict) else {}

@@ -89,9 +89,10 @@ class _AgentSession:
             )
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
+        # The usage of these sessions has already been recorded.
         self._earlier_sessions = [
             session for session in sessions if session.handle == self._session
-        ]  # The usage of these sessions has already been recorded.
+        ]
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
             self._session_row_id = self._peer.home.tasks.start_session(
@@ -113,9 +114,8 @@ class _AgentSession:
             prompt = join_sections(notes)
             self._resumed = True
         with self._peer.home.transaction():
-            ended_ms = (
-                self._now_ms() if outcome.retry_at_ms is None else None
-            )  # A postponed session stays open, so that it can be resumed.
+            # A postponed session stays open, so that it can be resumed.
+            ended_ms = self._now_ms() if outcome.retry_at_ms is None else None
             self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended_ms)
             if ended_ms is None:
                 self._set_state("paused")
@@ -184,7 +184,9 @@ class _AgentSession:
         final_event = (
             self._final_event if self._final_event.ended else engine.handle_exit(exit_code)
         )
-        return self._build_outcome(final_event.answer or answer, final_event.error)
+        return self._build_outcome(
+            final_event.answer or answer, final_event.error, final_event.is_outage
+        )
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task.
@@ -299,21 +301,20 @@ class _AgentSession:
         # JSON can hold a lone surrogate, which cannot be stored.
         return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
 
-    def _build_outcome(self, answer: str, error: str) -> AttemptOutcome:
+    def _build_outcome(self, answer: str, error: str, is_outage: bool) -> AttemptOutcome:
         if (outcome := self._find_result("" if error else answer)) is not None:
             clear_cooldown(self._peer, self._choice.name)
             return outcome
         if (budget_outcome := _check_budget(self._peer, self._attempt.task)) is not None:
             return budget_outcome  # The engine probably stopped for this reason.
         error = one_line(error or "the agent exited without a result", 300)
-        until_ms = cooldown_end_ms(error, self._now_ms())
+        until_ms = cooldown_end_ms(error, self._now_ms(), is_outage=is_outage)
         if until_ms is not None:
             start_cooldown(
                 self._peer, self._choice.name, error, until_ms, self._choice.engine.login_command
             )
-            return AttemptOutcome(
-                error=error, retry_at_ms=self._now_ms()
-            )  # Another engine may be able to start at once.
+            # Another engine may be able to start at once.
+            return AttemptOutcome(error=error, retry_at_ms=self._now_ms())
         return AttemptOutcome(error=error)
 
     def _now_ms(self) -> int:

@@ -18,7 +18,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
-from peer.core.http import HttpRequestError, post_json, read_secret
+from peer.core.http import HttpConnectionError, HttpRequestError, post_json, read_secret
 from peer.core.settings import ApiSettings
 from soma_protocol.records import record
 
@@ -271,7 +271,7 @@ class ApiAgent:
                 )
                 reply = self._format.parse_reply(response)
             except HttpRequestError as error:
-                return {"error": str(error)}
+                return {"error": str(error), "is_outage": isinstance(error, HttpConnectionError)}
             except (LookupError, TypeError, ValueError, AttributeError):
                 return {
                     "error": (

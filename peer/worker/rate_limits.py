@@ -1,8 +1,8 @@
 """Detect rate limits, outages and login failures in engine errors, and start a cooldown.
 
-Agent programs report these only as free text, which can change between versions. An unrecognized
-error counts as a failed attempt. A rate limit without a reset time causes a cooldown of half an
-hour.
+Third-party agent programs report these only as free text, which can change between versions. An
+unrecognized error counts as a failed attempt. A rate limit without a reset time causes a cooldown
+of half an hour.
 """
 
 from __future__ import annotations
@@ -33,8 +33,13 @@ _OUTAGE_COOLDOWN_MS = 5 * 60_000
 _LOGIN_COOLDOWN_MS = 10 * 60_000
 
 
-def cooldown_end_ms(error: str, now_ms: int) -> int | None:
+def cooldown_end_ms(error: str, now_ms: int, *, is_outage: bool = False) -> int | None:
     """Return the Unix time until which an engine should be avoided after reporting an error.
+
+    Args:
+        error: The error text that the engine reported.
+        now_ms: The current Unix time in milliseconds.
+        is_outage: Whether the engine itself classified the error as an outage.
 
     Returns:
         The time in milliseconds, or None if the error is not a rate limit, outage or login failure.
@@ -43,7 +48,7 @@ def cooldown_end_ms(error: str, now_ms: int) -> int | None:
         return _parse_reset_time(error, now_ms) or now_ms + _RATE_LIMIT_COOLDOWN_MS
     if _LOGIN.search(error):
         return now_ms + _LOGIN_COOLDOWN_MS
-    return now_ms + _OUTAGE_COOLDOWN_MS if _OUTAGE.search(error) else None
+    return now_ms + _OUTAGE_COOLDOWN_MS if is_outage or _OUTAGE.search(error) else None
 
 
 def _parse_reset_time(error: str, now_ms: int) -> int | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -73,7 +74,7 @@ def test_api_agent_finishes_task_with_tools_and_records_its_cost(
         assert "add_task" in str(requests[0]["tools"])
 
 
-def test_api_engine_is_refused_until_api_paid_is_enabled(cli: PeerCli) -> None:
+def test_api_engine_is_refused_until_paid_api_use_is_enabled(cli: PeerCli) -> None:
     error = cli("do", "--as", "core", "--engine", "api", "what is it?", code=6).stderr
     assert "`peer config set api.paid yes" in error
 
@@ -84,6 +85,15 @@ def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
         cli("do", "--as", "core", "what is it?")
         wait_until(lambda: "in cooldown until" in cli("engines", "--as", "core").stdout)
         cli("task", "stop", cli("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core")
+
+
+def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        configure_api(cli, f"http://127.0.0.1:{closed_port.getsockname()[1]}")
+        task_id = cli("do", "--as", "core", "--json", "what is it?").json["id"]
+        wait_until(lambda: "in cooldown until" in cli("engines", "--as", "core").stdout)
+        cli("task", "stop", task_id, "--as", "core")
 
 
 class KilledError(BaseException):

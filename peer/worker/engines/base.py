@@ -91,6 +91,7 @@ class EngineEvent:
         compacted: Whether the agent's context was compacted, so that it may have lost its task.
         answer: The agent's answer.
         error: The error that ended the turn.
+        is_outage: Whether the engine knows that the error is an outage of the model's service.
     """
 
     text: str = ""
@@ -102,6 +103,7 @@ class EngineEvent:
     compacted: bool = False
     answer: str = ""
     error: str = ""
+    is_outage: bool = False
 
 
 class Engine(Protocol):
