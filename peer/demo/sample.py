@@ -34,7 +34,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
-from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript
+from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript, DemoTexts
 from peer.storage.paths import IdentityRole, list_identities, save_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer
@@ -43,6 +43,16 @@ from soma_registry import layout
 FOLDER = "sample_network"
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
 ROLES: tuple[IdentityRole, ...] = ("peers", "stewards")
+# The signed sample is a compatibility fixture, so it keeps the wording of version 0.2.
+SAMPLE_TEXTS = DemoTexts(
+    drives_goal="Know how drives lose files, and lose none.",
+    nights_goal="Nobody is woken for what can wait.",
+    rename_plan="I rename 10,000 files.",
+    count_plan="I count what is lost.",
+    logo_plan="I draw a logo for us.",
+    endorsement="So it is: the retry helps.",
+    dispute="20 ms were too few for mine.",
+)
 
 
 class StoppedClock:
@@ -129,7 +139,7 @@ def _run_script(scratch: str) -> tuple[str, str]:
     clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
     network = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
     try:
-        DemoScript(network, lambda event: None).run_until_last_round()
+        DemoScript(network, lambda event: None, SAMPLE_TEXTS).run_until_last_round()
     finally:
         network.close()
     return home, share

@@ -3,7 +3,8 @@
 `peer.demo.sample` takes its snapshot between `run_until_last_round` and `run_last_round`, while
 mail is still waiting. Each event describes an action that really happened in the network.
 
-The item texts are signed into `sample_network/`, so changing one changes the sample.
+The item texts are signed into `sample_network/`, which must not change. To reword a text, move it
+into `DemoTexts` and keep its old wording in `peer.demo.sample`.
 """
 
 from __future__ import annotations
@@ -35,10 +36,22 @@ ROUND_LEAD_MS = 300_000
 INITIAL_PEERS = tuple(name for name in PEERS if name != NEWCOMER)
 ONLINE_PEERS = tuple(name for name in PEERS if name != "scout")  # scout goes offline halfway.
 STEP_MS = 15_000
-GOALS = {
-    "safe-drives": "Know how drives lose files, and lose none.",
-    "quiet-nights": "Nobody is woken for what can wait.",
-}
+
+
+@record(kw_only=True)
+class DemoTexts:
+    """The item texts whose wording differs between the live demo and the sample network."""
+
+    drives_goal: str = "Find out how drives lose files, and prevent it."
+    nights_goal: str = "Wake a human only for urgent problems."
+    rename_plan: str = "I am renaming 10,000 files."
+    count_plan: str = "I am counting the lost files."
+    logo_plan: str = "I am drawing a team logo."
+    endorsement: str = "Confirmed: the retry helps."
+    dispute: str = "20 ms was too short for my drive."
+
+
+LIVE_TEXTS = DemoTexts()
 
 
 @record
@@ -113,16 +126,22 @@ DemoEvent = (
 class DemoScript:
     """The demo's sequence of actions on a network; each is reported to `on_event`."""
 
-    def __init__(self, network: DemoNetwork, on_event: Callable[[DemoEvent], None]) -> None:
+    def __init__(
+        self,
+        network: DemoNetwork,
+        on_event: Callable[[DemoEvent], None],
+        texts: DemoTexts = LIVE_TEXTS,
+    ) -> None:
         self._network = network
+        self._texts = texts
         self._on_event = on_event
         self._round = 0
 
     def run_until_last_round(self) -> None:
         """Run the first four rounds, and leave mail waiting for the fifth."""
         self._begin_round()
-        for id, text in GOALS.items():
-            self._set_goal(id, text)
+        self._set_goal("safe-drives", self._texts.drives_goal)
+        self._set_goal("quiet-nights", self._texts.nights_goal)
         self._tick_round(*INITIAL_PEERS)
         self._send("core", "all", Note(text="This week: find out how drives lose our files."))
         insight_text = "SMB: an open file cannot be replaced; retry after 20 ms."
@@ -136,14 +155,14 @@ class DemoScript:
         question_id = self._send("smith", "librarian", question)
         request_id = self._ask_mentor("smith")
         rename_plan = Announcement(
-            text="I rename 10,000 files.", topics=("drives",), serves=("safe-drives",)
+            text=self._texts.rename_plan, topics=("drives",), serves=("safe-drives",)
         )
         rename_plan_id = self._send("smith", "all", rename_plan)
         count_plan = Announcement(
-            text="I count what is lost.", topics=("drives",), serves=("safe-drives",)
+            text=self._texts.count_plan, topics=("drives",), serves=("safe-drives",)
         )
         count_plan_id = self._send("core", "all", count_plan)
-        self._send("warden", "all", Announcement(text="I draw a logo for us."))
+        self._send("warden", "all", Announcement(text=self._texts.logo_plan))
         drives_question_id = self._send(
             "core", "scout", Question(text="Which drives have you tried so far?")
         )
@@ -154,8 +173,8 @@ class DemoScript:
         self._report_automatic_replies("core", rename_plan_id)
         self._report_automatic_replies("smith", count_plan_id)
         self._reply("scout", drives_question_id, Answer(text="NFS, SMB and one Syncthing folder."))
-        self._send("smith", "all", Endorsement(text="So it is: the retry helps."), re=insight_id)
-        self._send("warden", "all", Dispute(because="20 ms were too few for mine."), re=insight_id)
+        self._send("smith", "all", Endorsement(text=self._texts.endorsement), re=insight_id)
+        self._send("warden", "all", Dispute(because=self._texts.dispute), re=insight_id)
         self._send("warden", "all", Alert(text="My disk is 97 % full."))
         self._sign_order("warden", "its disk is full")
 

@@ -71,7 +71,10 @@ def test_demo_prints_newcomer_mentoring_and_overlapping_work(
     assert has_line(output, "smith", "→ scout", "mentoring", "be my mentor?")
     assert has_line(output, "scout", "→ smith", "mentoring", "[automatic]")
     assert has_line(output, "mentor", "scout mentors smith")
-    for name, other, plan in (("smith", "core", "I rename"), ("core", "smith", "I count")):
+    for name, other, plan in (
+        ("smith", "core", LIVE_TEXTS.rename_plan),
+        ("core", "smith", LIVE_TEXTS.count_plan),
+    ):
         assert has_line(output, name, f"→ {other}", "answer", f"I am working on that, too: {plan}")
     smith = open_named_peer(folder / "home", "smith")
     mentoring = get_mentoring_status(smith).to_json()
