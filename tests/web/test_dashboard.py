@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from peer import TaskOptions
 from peer.api.peer import Peer
 from peer.api.runtime import RuntimeApi
 from peer.core import lock
@@ -390,6 +391,19 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post("/do", 403, form="g", text="an agent would have to do this")
 
 
+def test_spending_total_counts_a_task_with_several_labels_once(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    with Peer.open(name="kay", home=str(cli.home)) as peer:
+        now_ms = peer.context.clock.wall_ms()
+        options = TaskOptions(labels=("docs", "urgent"))
+        task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
+        session_id = homes.start_session(peer.home, task, "claude", now_ms)
+        homes.set_session_usage(peer.home, session_id, tokens=1_111, micro_usd=1)
+    page = kay.get("/spending")
+    assert page.count("1,111 tokens") == 4  # The total, the engine and the two labels.
+
+
 def test_form_submitted_repeatedly_is_executed_once(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -423,7 +437,9 @@ def test_dashboard_of_another_peer_cannot_sign_with_the_stewards_key(cli: PeerCl
     assert cli("network", "show", "--json").json["halts"] == []
 
 
-def test_check_from_the_dashboard_needs_work_shell(cli: PeerCli, kay: WebClient) -> None:
+def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_enabled(
+    cli: PeerCli, kay: WebClient
+) -> None:
     """WEB-3."""
     form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
     cli("config", "set", "engines.stub", "true", "--as", "kay")
