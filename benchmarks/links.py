@@ -64,9 +64,8 @@ def run(rounds: int) -> None:
             forward_knowledge(bridge, TickReport("gate"))
             pending_ids = [entry.id for _, entry in bridge.home.relays.list_pending()]
             with bridge.home.transaction(durable=False):
-                bridge.home.relays.remove_pending(
-                    "lab", pending_ids
-                )  # These claims cannot be forwarded, because their authors published no pages.
+                # These claims cannot be forwarded, because their authors published no pages.
+                bridge.home.relays.remove_pending("lab", pending_ids)
         trials = {
             SMALL_SOURCE: lambda: _measure_one_claim(*few),
             LARGE_SOURCE: lambda: _measure_one_claim(*many),

@@ -91,7 +91,6 @@ def _update_issue(peer: Context, key: str, issue: HealthIssue | None) -> str | N
 
 def _update_notice(peer: Context, key: str) -> None:
     """Open or update the local notice for an issue, keyed by its alert if it has one."""
-
     notices = peer.home.notices
     now_ms = peer.clock.wall_ms()
     issue = next(issue for issue in peer.home.health_issues.list_all() if issue.key == key)

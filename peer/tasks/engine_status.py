@@ -50,10 +50,11 @@ def has_available_engine(peer: Context) -> bool:
     path = get_search_path(peer)
     names = {entry.partition(":")[0] for entry in f"{work.light} {work.normal} {work.hard}".split()}
     if peer.settings.api.paid == "yes":
+        # The API engine runs in Python.
         commands = {
             "api": quote_argument(sys.executable),
             **commands,
-        }  # The API engine runs in Python.
+        }
     return any(
         get_cooldown(peer, name) is None
         and find_program(os.path.expanduser(split_command(commands.get(name, name))[0]), path)

@@ -45,9 +45,8 @@ def start_worker(peer: Context) -> bool:
     for name in AGENT_MARKERS:
         environment.pop(name, None)
     devnull = subprocess.DEVNULL
-    _started_workers[:] = [
-        worker for worker in _started_workers if worker.poll() is None
-    ]  # Polling reaps the workers that have exited.
+    # Polling reaps the workers that have exited.
+    _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
     command = [
         *PEER_COMMAND,
         "work",
@@ -91,8 +90,7 @@ def _is_worker_needed(peer: Context) -> bool:
 
         if has_dispatchable_task(peer):
             return True
-    occupied_slots = {
-        task.slot or 0 for task in tasks.list_running()
-    }  # If one of these slots is unlocked, its worker has died.
+    # If one of these slots is unlocked, its worker has died.
+    occupied_slots = {task.slot or 0 for task in tasks.list_running()}
     candidate_slots = list_worker_slots(peer) if tasks.has_open_task() else occupied_slots
     return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)

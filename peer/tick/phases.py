@@ -201,7 +201,7 @@ def _run_preflight_checks(peer: Context, report: TickReport) -> None:
     cache_halt_status(peer)
     _update_lost_key_notice(peer, authorization)
     if authorization.member is None:
-        raise HumanNeededError(_explain_non_membership(peer, authorization))
+        raise HumanNeededError(_explain_non_membership(peer))
     if authorization.withheld_orders:
         return
     key_state.detect_invitation_reuse(peer)
@@ -229,7 +229,7 @@ def _follow_relocation(peer: Context) -> bool:
     return follow_relocation(peer)
 
 
-def _explain_non_membership(peer: Context, authorization: Authorization) -> str:
+def _explain_non_membership(peer: Context) -> str:
     revocation = key_state.describe_revoked_key(peer)
     if revocation is not None:
         return f"{revocation[0]}: {revocation[1]}"

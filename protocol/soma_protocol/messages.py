@@ -310,16 +310,16 @@ class TaskOffer:
     Inside an approval request, it describes a task that the author wants to run itself.
 
     Attributes:
-        task: The id of the task at its owner.
-        check: A command that the owner runs to verify the result.
+        task: The id of the task at its coordinator.
+        check: A command that the coordinator runs to verify the result.
         attempt: The number of the attempt. Each attempt is assigned to one peer.
         lease: The milliseconds without a heartbeat that lists the attempt, after which the task is
             reassigned.
         before: Background notes for the agent.
         budget: The cost limit in millionths of a dollar, or 0 for none.
         tokens: The token limit of this attempt.
-        epoch: The assignee's epoch as the owner last saw it. In a later epoch, the assignee may
-            have no record of running the task.
+        epoch: The assignee's epoch as the coordinator last saw it. In a later epoch, the assignee
+            may have no record of running the task.
         by_agent: Whether an agent, not a person, created the task.
         context: Texts that the agent receives as files, by file name.
     """
@@ -346,7 +346,7 @@ class TaskUpdate:
 
     Attributes:
         step: From the assignee: `done`, `failed`, `declined`, `refused` (permanently) or `note`.
-            From the owner: `note` or `cancelled`. From a peer that wants the task: `claim`.
+            From the coordinator: `note` or `cancelled`. From a peer that wants the task: `claim`.
         made: Result metadata, such as a commit.
         tokens: The tokens that the sender has used on all attempts at the task.
         micros: The cost of those attempts, in millionths of a dollar.

@@ -57,7 +57,7 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("open", "failed permanently"): "failed",  # It cannot be assigned to any peer.
     ("failed", "retried"): "open",
     ("cancelled", "retried"): "open",
-    # The owner of a remote task assigns it to this peer again.
+    # The coordinator of a remote task assigns it to this peer again.
     ("done", "reassigned"): "open",
     ("failed", "reassigned"): "open",
     ("cancelled", "reassigned"): "open",

@@ -22,13 +22,14 @@ SYSTEMATIC_METHODS = {
     "lie": injection.fake_syscall_success,
     "short": injection.inject_short_writes,
 }
+# The value of `--thin` for each method under `--short`.
 SHORT_RUN_STRIDES = {
     "share": 160,
     "call": 400,
     "error": 1400,
     "lie": 200,
     "short": 120,
-}  # The value of `--thin` for each method under `--short`.
+}
 SHORT_RUN_KILLS = 30
 
 

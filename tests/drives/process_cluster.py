@@ -381,9 +381,8 @@ def run_open_files_scenario(
             cluster.exchange_messages(
                 f"while files are held{label}, {number}", SUCCESS_OR_SHARE_FAILED
             )
-    settle_rounds = cluster.settle(
-        SUCCESS_OR_SHARE_FAILED
-    )  # The server may still hold closed handles.
+    # The server may still hold closed handles.
+    settle_rounds = cluster.settle(SUCCESS_OR_SHARE_FAILED)
     cluster.assert_consistent()
     failed_ticks = cluster.failed_ticks - failed_before
     return (
@@ -418,9 +417,8 @@ def run_hung_server_scenario(
             time.sleep(0.5)
     finally:
         resume()  # A process blocked on a FUSE mount cannot exit until the server resumes.
-    _, *results = cluster.finish_commands(
-        running, SUCCESS_OR_SHARE_FAILED
-    )  # The first result is from `send`, which queues the message and returns.
+    # The first result is from `send`, which queues the message and returns.
+    _, *results = cluster.finish_commands(running, SUCCESS_OR_SHARE_FAILED)
     timed_out = [
         item
         for item in results

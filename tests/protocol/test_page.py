@@ -136,9 +136,8 @@ def test_unmodified_raw_page_verifies() -> None:
     )
     value = decode(make_raw_page([ITEM_JSON]))
     value["signed"] |= {"prev": None}
-    assert (
-        get_broken_rule(encode(value)) == "PAGE-4"
-    )  # Null parses as absent but changes the signed bytes.
+    # Null parses as absent but changes the signed bytes.
+    assert get_broken_rule(encode(value)) == "PAGE-4"
 
 
 def test_unknown_header_fields_are_ignored_but_signed() -> None:

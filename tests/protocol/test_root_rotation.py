@@ -427,9 +427,8 @@ def test_key_rotation_recovers_from_fast_forward_attack(number: int) -> None:
     """AUTH-17: versions signed by a withdrawn key stop counting once a new key signs."""
     stolen = (number, "ff", 1)
     assert compute_effective(1, (), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
-    assert (
-        compute_effective(2, (2,), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
-    )  # It has no replacement yet.
+    # It has no replacement yet.
+    assert compute_effective(2, (2,), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
     assert (
         compute_effective(2, (2,), (1, "aa", 1), stolen, (2, "bb", 2)).newest[NETWORK_CHARTER]
         == "bb"

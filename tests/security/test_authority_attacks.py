@@ -129,10 +129,11 @@ def test_invalid_root_rotations_are_rejected(
                 red_team.sign_to_bytes(replace_fields(valid_root, version=1, prev="0" * 64), "kay"),
                 "ROOT-2",
             ),
+            # A rollback.
             (
                 red_team.sign_to_bytes(replace_fields(valid_root, version=2), "kay"),
                 "ROOT-7",
-            ),  # A rollback.
+            ),
             # A skipped version.
             (red_team.sign_to_bytes(replace_fields(valid_root, version=4), "kay"), "ROOT-7"),
             (

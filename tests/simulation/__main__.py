@@ -98,9 +98,8 @@ def run_replay(seed_or_path: str, shrink: bool) -> int:
         for key in sorted(plan.only or (), key=lambda key: int(key.split(":")[1])):
             print(f"{key}  {descriptions.get(key, 'reported as not injected')}")
         print(f"messages in {'all' if plan.messages is None else sorted(plan.messages)}")
-    click.echo(
-        "\n".join(format_outcome(result, replay_command))
-    )  # click strips the colours if the output is not a terminal.
+    # click strips the colours if the output is not a terminal.
+    click.echo("\n".join(format_outcome(result, replay_command)))
     return int(not result.ok)
 
 

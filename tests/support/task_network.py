@@ -17,10 +17,11 @@ from soma_protocol.governance.documents import Budget, Rule
 from tests.support import homes
 from tests.support.network import Network, make_network
 
+# `true` is installed everywhere.
 STUB_ENGINE_SETTINGS = {
     "engines.mine": "true",
     "work.normal": "mine",
-}  # `true` is installed everywhere.
+}
 
 ALLOW_NOOP = Rule(effect="run", kind="noop", verdict="free")
 

@@ -133,7 +133,7 @@ def test_task_waits_while_a_leftover_process_holds_the_slot_lock(cli: PeerCli) -
 
 
 def test_wrapper_can_hide_steward_keys_from_tasks(cli: PeerCli) -> None:
-    """`docs/guides/connect.md` recommends this."""
+
     keys = cli.home / "stewards"
     hidden = f"unshare -m sh -c 'mount -t tmpfs none {keys} && exec \"$@\"' sh"
     if subprocess.run([*shlex.split(hidden), "true"], check=False, capture_output=True).returncode:

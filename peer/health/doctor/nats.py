@@ -73,7 +73,6 @@ def check_nats_stream(identity: Identity) -> Findings:
 
 def _query_sync_always(host: str, port: int) -> bool | None:
     """Ask a server's monitoring port whether it syncs every write; return None if unknown."""
-
     try:
         with closing(HTTPConnection(host, port + MONITOR_PORT_OFFSET, timeout=3)) as http:
             http.request("GET", "/jsz")

@@ -1,7 +1,7 @@
 """Invariant checkers that observe a simulated network from the outside.
 
 Each invariant is a subclass of `Checker`, grouped into modules by subject. The first line of its
-docstring is shown by `peer simulate --list`.
+docstring is shown by `peer simulate run --list`.
 
 A checker inspects the ledger of sent and processed messages, the files on the drive and the home
 databases. It trusts no counter or report of the code under test.
@@ -34,7 +34,7 @@ class Checker:
     """Base class of invariant checkers; the simulator calls its hooks as events occur.
 
     Attributes:
-        name: The name shown in violations and in `peer simulate --list`.
+        name: The name shown in violations and in `peer simulate run --list`.
         has_quadratic_state: Whether the checker keeps state for every pair of peers. Such checkers
             are skipped in large networks.
     """
@@ -99,7 +99,7 @@ def load_checkers() -> dict[str, type[Checker]]:
 
 
 def describe_checker(name: str) -> str:
-    """Return the one-line description of a checker for `peer simulate --list`."""
+    """Return the one-line description of a checker for `peer simulate run --list`."""
     return (load_checkers()[name].__doc__ or "").partition("\n")[0]
 
 
