@@ -5,7 +5,8 @@ or answering the question first cancels the task. The agent only writes a text: 
 knowledge, and can neither add tasks nor send messages.
 
 The rate limits and policy for automatic replies apply. In addition, `answer.daily` limits the
-number of questions per day, and broadcast questions are never answered.
+number of questions per day, and a broadcast question is answered only if it lists this peer in
+`first`.
 """
 
 from __future__ import annotations
