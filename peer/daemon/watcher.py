@@ -160,7 +160,7 @@ class NativeNotifier:
                 watch = self._observer.schedule(self._handler, path, event_filter=self._events)
             except FileNotFoundError:  # The folder was just deleted; the next scan retries.
                 continue
-            except OSError as error:  # Other programs may have used up the system's watches.
+            except OSError as error:  # Other programs may have exhausted the system's watches.
                 self._polling_reason = describe_polling_fallback(error)
             else:
                 self._watches[folder] = (folder_id, watch)

@@ -43,7 +43,7 @@ def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) 
 
     An invited peer signs with the invitation key until it learns that a steward has admitted its
     own key, and then sends everything again. Such a file is never accepted, because anyone who saw
-    the code could have signed it, but it is no sign of an attack either. A file from an epoch that
+    the code could have signed it, but it is not a sign of attack either. A file from an epoch that
     the member is not known to have had is such a sign, and belongs in quarantine.
 
     Args:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from peer.storage.attachments import RequiredFile
 
 MAX_STRAY_FILES = 256
-# Per tick, because an attacker can delete the files again and again.
+# The limit applies per tick, because an attacker can delete the files repeatedly.
 MAX_REUPLOAD_BYTES = 256 << 20
 STRAY_RETENTION_DAYS = 30
 LOST_FILE_GRACE_DAYS = 2  # The wait before giving up on a lost file, since a disk may come back.

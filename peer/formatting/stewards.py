@@ -11,11 +11,11 @@ def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  root     {summary['root']}"
     for steward in summary["stewards"]:
         yield f"  steward  {steward['name']}  {steward['fingerprint']}"
-    yield from _format_signing_rights(summary["rights"])
+    yield from _format_signing_rules(summary["rights"])
 
 
-def _format_signing_rights(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield the delegated rights and the thresholds above one; the default is not shown."""
+def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield the delegated roles and the thresholds above one; the default is not shown."""
     roles_by_rule: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
         if row["delegated"] or row["threshold"] > 1:

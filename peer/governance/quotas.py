@@ -1,7 +1,7 @@
 """Limit how many valid documents each delegated steward can store in other peers' homes.
 
 Signature checks cannot stop a steward who signs too much; only revoking the key can. Once a
-steward's quota is used up, a home accepts only documents that affect its peer now, above all a
+steward's quota is exhausted, a home accepts only documents that affect its peer now, above all a
 halt. The rest is re-evaluated on each scan and does not count as withheld. Keys that the root gives
 a network-wide role have no quota.
 """

@@ -74,8 +74,8 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
 
 
 MAX_OPERATOR_DELAY_SLOTS = 3
-DECISION_PERMILLE = 300  # The chance per slot that the steward decides a request.
-APPROVAL_PERMILLE = 750  # The chance that a decision is an approval.
+DECISION_PERMILLE = 300  # The probability per slot that the steward decides a request.
+APPROVAL_PERMILLE = 750  # The probability that a decision is an approval.
 MAX_REQUEST_AGE_DAYS = 6  # An older request may lapse undecided (ASK-6).
 MAX_REPAIRS = 6  # Per peer in the quiet phase; more would mask a failure to converge.
 

@@ -464,7 +464,7 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
             for entry in member.keys
         ]
     else:
-        # Whoever has the old keys must not be able to pose as the new owner.
+        # A holder of the old keys must not be able to pose as the new owner.
         old_keys = [replace(entry, state="compromised") for entry in member.keys]
     if change in (None, "reuse"):  # A new owner does not inherit the previous owner's roles.
         member = replace(member, roles=(), reused=member.reused + 1)

@@ -188,7 +188,7 @@ def _read_usage(share: Share, identity: Identity) -> CodeUsage | None:
             published if identity.key in (published.key, find_predecessor_key(published)) else None
         )
     except (MissingError, RuleError):
-        pass  # A missing or invalid card is no evidence about this key.
+        pass  # A missing or invalid card proves nothing about this key.
     epoch_count = count_active_epochs(share, identity)
     return CodeUsage(card, epoch_count) if card is not None or epoch_count else None
 

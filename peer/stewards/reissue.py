@@ -206,7 +206,7 @@ def _remains_effective(
                 newest == summary.digest
                 or summary.number < catalog.documents.get_entry(newest).summary.number
             )
-    return True  # Halts and denials stay in effect whoever signed them.
+    return True  # Halts and denials stay in effect regardless of their signer.
 
 
 def _select_orders(catalog: DocumentCatalog, digests: Iterable[str], trust: Trust) -> list[str]:

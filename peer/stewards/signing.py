@@ -292,7 +292,7 @@ class SigningSession:
         """Return the `version` and `prev` fields for the document that follows `base`.
 
         Raises:
-            UsageError: An authorized steward has used up the version numbers.
+            UsageError: An authorized steward has exhausted the version numbers.
         """
         if base is not None and base.number < MAX_VERSION:
             return base.number + 1, base.digest

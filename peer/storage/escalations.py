@@ -68,7 +68,7 @@ class EscalationStore:
         self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *escalation)
 
     def delete_sent(self, key: str, mailbox: str) -> None:
-        """Delete a sent escalation after its mailbox was told that it is resolved."""
+        """Delete a sent escalation after its mailbox was notified that it is resolved."""
         self._db.write("DELETE FROM reported WHERE key = ? AND mailbox = ?", key, mailbox)
 
     def has_item(self, item_id: str, kind: str, audience: str) -> bool:

@@ -606,12 +606,12 @@ class TaskStore:
             self.apply_event(self.get(task_id), "failed permanently", now_ms, held=0, why=reason)
 
     def list_unreported_denials(self) -> list[Task]:
-        """Return the received tasks that were denied and whose coordinator has not been told."""
+        """Return the received tasks that were denied and whose coordinator is not yet notified."""
         sql = f"{_SELECT_TASKS} WHERE state = 'failed' AND tries = 0 AND {_RECEIVED}"
         return [Task(*row) for row in self._db.read_cached(sql)]
 
     def mark_denial_reported(self, task: Task) -> None:
-        """Record that the coordinator of a denied task has been told."""
+        """Record that the coordinator of a denied task has been notified."""
         self._db.write("UPDATE task SET tries = 1 WHERE n = ?", task.row_id)
 
     def submit_result(

@@ -93,7 +93,7 @@ def _load_electors(peer: Context, version: int) -> Electorate | None:
 def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
     """Return the voter keys whose ballots no longer count because they are compromised or revoked.
 
-    This reflects local knowledge only. A peer that has not heard of a revocation still counts the
+    This reflects local knowledge only. A peer that has not received a revocation still counts the
     key, and its certificates remain valid.
     """
     return peer.home.documents.get_derived(

@@ -87,8 +87,8 @@ class LazyPattern:
         return re.compile(self._text).match
 
 
-# A safe name is no device name (Windows opens `nul.json` as the device) and has no trailing dot. A
-# leading dot marks a hidden name.
+# A safe name is not a device name (Windows opens `nul.json` as the device) and has no trailing dot.
+# A leading dot marks a hidden name.
 _SAFE_NAME = LazyPattern(
     r"(?!(?i:con|prn|aux|nul|com[0-9]|lpt[0-9])(?:\.|\Z))"
     rf"\.?[A-Za-z0-9_-][A-Za-z0-9._-]{{0,{MAX_NAME_CHARS - 1}}}(?<!\.)\Z"

@@ -434,5 +434,5 @@ def test_finding_separates_problem_and_remedy_when_path_contains_semicolon(tmp_p
     identity = Identity(name="core", cluster="lab", network="0" * 64, share="", key="")
     (finding,) = checks._check_database(str(folder), identity, SystemClock())
     assert str(folder) in finding.text
-    assert "`peer repair`" in finding.mend
+    assert "`peer repair`" in finding.remedy
     assert "`peer repair`" not in finding.text

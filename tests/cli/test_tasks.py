@@ -301,10 +301,12 @@ def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
 
 
 def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
-    begun = peer.base / "begun"
+    started_file = peer.base / "begun"
     may_end = peer.base / "may-end"
     add_script_engine(
-        peer, "clerk", f"touch {begun}; until [ -e {may_end} ]; do sleep 0.1; done; echo done"
+        peer,
+        "clerk",
+        f"touch {started_file}; until [ -e {may_end} ]; do sleep 0.1; done; echo done",
     )
     waiting = subprocess.Popen(
         peer.build_argv("do", "--wait", "count the copper"),
@@ -313,7 +315,7 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
         stderr=subprocess.PIPE,
         text=True,
     )
-    wait_for_condition(begun.exists)
+    wait_for_condition(started_file.exists)
     waiting.send_signal(signal.SIGINT)
     _, stderr = waiting.communicate(timeout=TIMEOUT_S)
     (task,) = peer("tasks", "--json").json

@@ -81,7 +81,7 @@ scalars = st.one_of(
 )
 tables = st.recursive(
     scalars,
-    lambda inner: st.lists(inner, max_size=3).map(lambda found: f"[{', '.join(found)}]"),
+    lambda inner: st.lists(inner, max_size=3).map(lambda items: f"[{', '.join(items)}]"),
     max_leaves=5,
 )
 field_names = st.sampled_from(

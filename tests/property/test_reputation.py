@@ -153,8 +153,8 @@ class World:
 
     def advance_days(self, days: int) -> None:
         with self.home.transaction():
-            lived = homes.get_int(self.home, "lived_ms")
-            homes.set_value(self.home, "lived_ms", lived + days * DAY_MS)
+            age_ms = homes.get_int(self.home, "lived_ms")
+            homes.set_value(self.home, "lived_ms", age_ms + days * DAY_MS)
 
     def scores(self) -> list[Reputation]:
         return [self.scorer.get_reputation(author) for author in (GOOD, BAD, *LIARS)]

@@ -268,14 +268,14 @@ def test_peer_that_ticks_on_schedule_is_considered_alive(
     now = begin + offset_ms
     announced = table.announced_interval_ms(now)
     coming = table.next_slot(now - table.jitter_ms())
-    beat = coming.at_ms + table.jitter_ms()
+    heartbeat_ms = coming.at_ms + table.jitter_ms()
     following = table.next_slot(coming.at_ms).at_ms - coming.at_ms
     before = table.last_slot(now - table.jitter_ms())
     assert before is not None
     period = min(following, coming.at_ms - before.at_ms)
-    assert announced >= beat - now
-    assert classify_phi(compute_phi(beat + period // 10 - now, announced, 1)) == "alive"
-    assert announced <= max(beat - now, period + table.jitter_ms())
+    assert announced >= heartbeat_ms - now
+    assert classify_phi(compute_phi(heartbeat_ms + period // 10 - now, announced, 1)) == "alive"
+    assert announced <= max(heartbeat_ms - now, period + table.jitter_ms())
 
 
 def test_announced_interval_covers_inactive_hours() -> None:

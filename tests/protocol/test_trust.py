@@ -267,7 +267,7 @@ def test_ending_a_delegation_ends_its_subdelegations(cut: int) -> None:
     withdrawal = make_delegation(delegation.scope, holders[cut], version=2, roles=())
     ended = replace(signed[cut], delegation=replace(delegation, until=AT))
     cuts = {
-        "taken back": build_trust(*signed, withdrawal),
+        "withdrawn": build_trust(*signed, withdrawal),
         "ended": build_trust(
             *signed[:cut], ended, *signed[cut + 1 :], now=AT + EXPIRY_GRACE_MS + 1
         ),

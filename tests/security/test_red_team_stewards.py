@@ -217,14 +217,14 @@ def test_steward_can_decide_request_despite_decision_for_another_peer(
     assert decision.decision == ("approve" if yes else "deny")
 
 
-@pytest.mark.parametrize("difference", ["scope", "for ever", "long"])
+@pytest.mark.parametrize("difference", ["scope", "forever", "long"])
 def test_approve_does_not_cosign_pending_approval_with_broader_terms(
     stewards: Stewards, difference: str
 ) -> None:
     """ASK-3."""
     stewards.rotate(("kay", "lee"), 2, "kay", "lee")
     now = stewards.network.clock.wall_ms()
-    until = {"for ever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[difference]
+    until = {"forever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[difference]
     scope = "*" if difference == "scope" else "core@lab.eu"
     kay = stewards.signing("kay")
     pending = stewards.sign_to_bytes(build_decision(stewards, "approve", scope, until=until), "lee")

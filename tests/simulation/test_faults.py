@@ -436,16 +436,16 @@ def test_crash_during_leave_keeps_peer_active(worlds: list[World]) -> None:
 def test_crashed_command_is_retried_immediately_later_or_never(worlds: list[World]) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
-    tries: list[str] = []
+    attempts: list[str] = []
     descriptions = {
-        membership.maybe_retry_command(world, core, SeededRng(seed), lambda: tries.append(""))
+        membership.maybe_retry_command(world, core, SeededRng(seed), lambda: attempts.append(""))
         for seed in range(9)
     }
     assert descriptions == {f"tried again {when}" for when in ("immediately", "later", "never")}
-    at_once = len(tries)
+    at_once = len(attempts)
     while world.next_event_ms() is not None:
         world.run_next_event()
-    assert 0 < at_once < len(tries) < 9
+    assert 0 < at_once < len(attempts) < 9
 
 
 def test_crashed_join_is_retried_and_peer_is_admitted(

@@ -74,7 +74,7 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
         "check": finding.check,
         "level": finding.level,
         "text": finding.text,
-        "mend": finding.mend,
+        "mend": finding.remedy,
         "safe": finding.fix is not None,
     }
 

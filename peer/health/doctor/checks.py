@@ -224,8 +224,8 @@ def _check_settings(folder: str, identity: Identity) -> Findings:
     except UsageError as error:
         finding = finding_from_error(check, error)._replace(exit=1)
         path = os.path.join(folder, settings.SETTINGS_FILE)
-        remedy = finding.mend or f"correct the setting in {path} or in the environment"
-        yield finding._replace(mend=remedy)
+        remedy = finding.remedy or f"correct the setting in {path} or in the environment"
+        yield finding._replace(remedy=remedy)
     else:
         yield finding_ok(check, "valid")
 

@@ -17,7 +17,7 @@ class Finding(NamedTuple):
         check: The name of the check.
         level: "ok", "warn" or "bad".
         text: A one-line description of the result.
-        mend: The remedy to show to the user. It is empty if the check passed.
+        remedy: The advice to show to the user. It is empty if the check passed.
         exit: The exit code that this finding causes.
         fix: An automatic repair, if one is safe and needs no decision. It may raise SomaError or
             OSError.
@@ -26,7 +26,7 @@ class Finding(NamedTuple):
     check: str
     level: str
     text: str
-    mend: str = ""
+    remedy: str = ""
     exit: int = 0
     fix: Callable[[], object] | None = None
 

@@ -188,8 +188,10 @@ def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
 def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
     """Return the violation from a bug's saved run, trying other seeds if that run has changed."""
     runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
-    tries = chain([(saved["seed"], saved["ticks"])], runs)
-    violations = (run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in tries)
+    candidate_runs = chain([(saved["seed"], saved["ticks"])], runs)
+    violations = (
+        run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in candidate_runs
+    )
     return next(filter(None, violations), None)
 
 
