@@ -23,7 +23,7 @@ from soma_protocol.errors import UsageError
 # The summary of each command in `peer help --all`, by section. A command's module has its name.
 COMMANDS = {
     "Network": {
-        "init": "Create a network in a folder, with a mailbox for you",
+        "init": "Create a network in a folder, with you as its steward",
         "invite": "Print the command that adds a peer on another machine",
         "network": "Create a network in a folder, show its members, or move it",
         "join": "Add a peer on this machine and ask to be admitted",

@@ -187,7 +187,9 @@ def _read_text_file(path: str) -> str:
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error.strerror}); check --file") from error
     if len(data) > limits.item_bytes_max:
-        raise UsageError(f"{path} is larger than {limits.item_bytes_max} bytes; send it in parts")
+        raise UsageError(
+            f"{path} is larger than {limits.item_bytes_max} bytes; split it into smaller files"
+        )
     try:
         return data.decode("utf-8-sig")  # Some editors write a byte order mark.
     except UnicodeDecodeError as error:

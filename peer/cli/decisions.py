@@ -33,8 +33,8 @@ def decide_request(
         steward = signing.identity.name
         join_command = f"peer join {quote_argument(signing.identity.share)} --name {steward}"
         raise NotFoundError(
-            f"this home has no mailbox for {steward} to receive requests; "
-            f"run `{join_command}`, then `peer admit {steward} --steward`"
+            f"steward {steward} has no peer (mailbox) in this home to receive requests; run "
+            f"`{join_command}`, then `peer admit {steward} --steward`"
         )
     mailbox = Peer(*mailbox_identity, exit_on_hang=True).context
     subject = find_decision_subject(mailbox, id)
@@ -51,12 +51,15 @@ def decide_request(
     }
     already = " already" if decision.already_signed else ""
     verb = "approved" if approve else "denied"
-    caveat = "" if approve or subject.is_proposal else ", unless it has already been sent"
+    caveat = "" if approve or subject.is_proposal else ", unless the item has already been sent"
     output.print_committed(
         invocation,
         value,
         lambda: [
-            f"{subject.id} is{already} {verb}; {subject.scope} sees it at its next tick{caveat}"
+            (
+                f"{subject.id} is{already} {verb}; {subject.scope} sees the decision at its next "
+                f"tick{caveat}"
+            )
         ],
     )
 

@@ -174,7 +174,7 @@ def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
         lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
     if claim.inconsistent:
         names = sanitize_line(", ".join(claim.inconsistent))
-        lines.append(dim(f"    {names} both endorsed and disputed it, so neither counts"))
+        lines.append(dim(f"    {names} both endorsed and disputed this item, so neither counts"))
     return lines
 
 

@@ -187,7 +187,7 @@ def describe_delivery(sent: Sent) -> str:
         warnings = sanitize_line(", and ".join(sent.warnings))
         return f"{warnings}; check the address. Delivery to {recipients} is attempted anyway"
     if sent.state == "queued":
-        return f"queued for {recipients}; every tick tries to deliver it"
+        return f"queued for {recipients}; every tick retries the delivery"
     if sent.to == ("all",):
         return "published; other peers see it at their next tick"
     if any("@" in recipient for recipient in sent.to):
@@ -309,7 +309,7 @@ class GuardedStream(io.RawIOBase):
     def _write(self, data: memoryview) -> int:
         """Write part of `data` and return the number of bytes written."""
         if self._raw is None:
-            raise OSError("the stream is closed")
+            raise OSError("the output stream is closed")
         written = self._raw.write(data)
         if written is None:  # The parent made the pipe non-blocking, and it is full.
             from select import select

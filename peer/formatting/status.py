@@ -54,7 +54,7 @@ def _format_blockers(status: Status) -> Iterator[str]:
         since = f"{format_minute(status.away_since)} UTC"
         yield f"shared folder unreachable since {since}: {status.away_fault}"
     if status.moved:
-        yield "moved to another machine; use it there"
+        yield "this peer was moved to another machine; use it there"
     elif status.paused:
         yield f"paused: {status.paused}"
     elif status.left:
@@ -66,7 +66,7 @@ def _format_blockers(status: Status) -> Iterator[str]:
         halts = "; ".join(describe_halt(halt["scope"], halt["because"]) for halt in status.halts)
         yield f"halted by a steward: {halts}"
     elif status.hidden_orders:
-        yield "paused: a steward's order is being hidden in the shared folder"
+        yield "paused: a steward's order was announced but is missing from the shared folder"
 
 
 def _format_urgent_count(status: Status) -> Iterator[str]:
@@ -80,7 +80,7 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
     yield from _format_folder(status)
     yield from (f"  halted     {_fit_line(halt['signed'], max_columns)}" for halt in status.halts)
     if status.halts:
-        yield " " * FACT_INDENT + "a steward can lift it: `peer resume`"
+        yield " " * FACT_INDENT + "a steward can lift the halt: `peer resume`"
     if status.goals:
         yield f"  goals      {_fit_line(', '.join(goal.id for goal in status.goals), max_columns)}"
     yield f"  last tick  {_format_last_tick(status)}"
@@ -115,7 +115,7 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
 def _format_folder(status: Status) -> Iterator[str]:
     yield f"  folder     {output.sanitize_line(status.share)}"
     if status.away_since:
-        yield " " * FACT_INDENT + f"if it has moved: `peer join DIR --name {status.peer}`"
+        yield " " * FACT_INDENT + f"if the folder has moved: `peer join DIR --name {status.peer}`"
 
 
 def _format_last_tick(status: Status) -> str:
@@ -139,7 +139,7 @@ def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
         due += "; run `peer tick`"
     yield f"  next tick  {'not scheduled: `peer schedule install`' if unscheduled else due}"
     if unscheduled and seconds is not None:
-        yield " " * FACT_INDENT + (due if seconds < 0 else f"others expect it {due}")
+        yield " " * FACT_INDENT + (due if seconds < 0 else f"expected by other peers {due}")
 
 
 def _format_message_counts(status: Status) -> str:

@@ -49,7 +49,7 @@ def describe_task_state(task: Task) -> str:
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.who)} {activity}" if task.agent else "is running"
     if task.is_taken_by_user:
-        progress = "you are working on it"
+        progress = "you are working on this task"
     elif task.heard:
         progress += f", last heartbeat {format_minute(task.heard)} UTC"
     elif "@" in (task.agent or ""):
@@ -63,11 +63,13 @@ def describe_task_state(task: Task) -> str:
 def _describe_open(task: Task) -> str:
     """Describe which worker or peer a ready task is waiting for."""
     if task.is_unassigned:
-        return f"{sanitize_line(task.keeper or '')} submitted it, and no eligible peer is free"
+        return (
+            f"{sanitize_line(task.keeper or '')} submitted the task, and no eligible peer is free"
+        )
     if task.is_taken_by_user:
         return (
-            f"{sanitize_line(task.keeper or '')} was asked to assign it to you and replies at its "
-            "next tick"
+            f"{sanitize_line(task.keeper or '')} was asked to assign the task to you and replies "
+            "at its next tick"
         )
     is_local = task.who in (task.agent, task.method)
     reason = f"; {sanitize_line(task.why)}" if task.why and not is_local else ""
@@ -78,7 +80,7 @@ def _describe_open(task: Task) -> str:
 
 _LIFECYCLE_TEXTS = {
     "stuck": "seems stuck and will be stopped if it stays inactive",
-    "compacted": "had its context compacted and was sent the task again",
+    "compacted": "had its context shortened (compacted) and was sent the task again",
     "dead": "crashed; the next tick resumes the task",
 }
 _STATE_TEXTS = {
@@ -154,7 +156,7 @@ def format_task_details(task: Task) -> Iterator[str]:
     yield f"  added      {format_minute(task.added)} UTC"
     if task.keeper:
         yield (
-            f"  for        {sanitize_line(task.keeper)}, whose ID for it is "
+            f"  for        {sanitize_line(task.keeper)}, whose ID for this task is "
             f"{_get_coordinator_task_id(details['key'])}"
         )
     if task.labels:
@@ -208,7 +210,7 @@ def _format_metadata(name: str, value: Any) -> str:
     outcome = f"failed with status {value['status']}" if value["status"] else "passed"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
-    changed_inputs = f"; the task changed files that affect it: {', '.join(value['judges'])}"
+    changed_inputs = f"; the task changed files that affect the check: {', '.join(value['judges'])}"
     return outcome + changed_inputs if value["judges"] else outcome
 
 

@@ -137,7 +137,9 @@ def _send_message(peer: Peer, name: str, params: Row) -> str:
     texts = [_require_object(part).get("text") for part in parts] if isinstance(parts, list) else []
     valid_texts = [text for text in texts if isinstance(text, str)]
     if not valid_texts or len(valid_texts) < len(texts):
-        raise UsageError("a message must have at least one part, and all parts must be text")
+        raise UsageError(
+            "an A2A message must have at least one entry in `parts`, and all parts must be text"
+        )
     parent = message.get("taskId") or message.get("contextId")
     parent_id = str(parent) if parent else None
     call = orjson.dumps([name, str(message.get("messageId")), valid_texts, parent_id])

@@ -136,7 +136,10 @@ def _describe_unconfirmed_halts(peer: Context) -> list[str]:
             peer.share, peer.identity.cluster, auth.roster, scopes
         )
     except ShareError:
-        return [f"{halt} cannot be confirmed now" for halt in labels.values()]
+        return [
+            f"{halt} cannot be confirmed now: the shared folder is unreadable"
+            for halt in labels.values()
+        ]
     return [
         f"{labels[digest]} is {describe_confirmations(result)}"
         for digest, result in confirmations.items()

@@ -217,9 +217,9 @@ def _list_expired_leases(peer: Context) -> Iterator[Notice]:
             runner = _describe_assignee(peer, task, peer.home.tasks.list_sessions(task))
             status = f"{runner} {progress[task.state]}"
         elif task.state in ("open", "waiting"):
-            status = "it has not been reassigned yet"
+            status = "the task has not been reassigned yet"
         else:
-            status = f"its state is now {task.state}"
+            status = f"the task is now {task.state}"
         text = (
             f"the lease of {peer.short_name(address)} on task {task.id[:8]} expired, and {status}: "
             f"{one_line(task.text, 60)}"

@@ -185,7 +185,10 @@ class AuthMiddleware:
         is_bearer = scheme.lower() == "bearer"
         if is_bearer and await run_in_threadpool(self._dashboard.accepts_a2a_token, token):
             return None
-        reason = "The A2A token is missing, revoked or expired; create one with `peer web --a2a`"
+        reason = (
+            "The agent-to-agent (A2A) token is missing, revoked or expired; create one with `peer "
+            "web --a2a`"
+        )
         return PlainTextResponse(reason, 401, {"www-authenticate": "Bearer"})
 
     async def _get_rejection_reason(self, request: Request) -> str | None:

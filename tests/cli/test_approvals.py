@@ -15,7 +15,7 @@ def network(tmp_path: Path) -> TwoHomeNetwork:
     return TwoHomeNetwork(tmp_path)
 
 
-def test_new_network_gives_steward_a_working_mailbox(network: TwoHomeNetwork) -> None:
+def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(network: TwoHomeNetwork) -> None:
     """BOX-1: the mailbox has its own key, and a single agent needs no --as."""
     kay = network.kay
     core = network.core
@@ -38,7 +38,7 @@ def test_new_network_gives_steward_a_working_mailbox(network: TwoHomeNetwork) ->
     assert core("peers", "--json").json == []
 
 
-def test_only_a_stewards_name_can_be_admitted_as_mailbox(network: TwoHomeNetwork) -> None:
+def test_only_a_stewards_name_can_be_admitted_as_a_stewards_own_peer(network: TwoHomeNetwork) -> None:
     """BOX-1: a peer that reuses the name does not inherit the role."""
     kay = network.kay
     core = network.core
@@ -56,7 +56,7 @@ def test_only_a_stewards_name_can_be_admitted_as_mailbox(network: TwoHomeNetwork
     assert [row["fingerprint"] for row in mailboxes] == [fingerprint]
 
 
-def test_held_insight_is_published_only_after_approval(
+def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
     """ASK-1, ASK-10: the command exits with 6 and names the steward's command."""
@@ -104,7 +104,7 @@ def test_held_insight_is_published_only_after_approval(
     core("approve", id_, code=3)
 
 
-def test_request_is_a_steward_notice_until_it_is_decided(
+def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
     """A denial after an approval warns that the item may have been sent."""
@@ -118,10 +118,10 @@ def test_request_is_a_steward_notice_until_it_is_decided(
     assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["mend"]
     kay("approve", id_)
     assert f"request:{id_}" not in [row["key"] for row in kay("attention", "--json").json]
-    assert "unless it has already been sent" in kay("deny", id_).stdout
+    assert "unless the item has already been sent" in kay("deny", id_).stdout
 
 
-def test_mailbox_status_counts_open_approval_requests(
+def test_stewards_status_counts_open_approval_requests(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
 

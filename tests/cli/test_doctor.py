@@ -58,7 +58,7 @@ def test_doctor_runs_without_a_home_and_creates_none(tmp_path: Path) -> None:
     assert not cli.home.exists()
 
 
-def test_checks_shared_folder_in_steward_only_home(cli: PeerCli) -> None:
+def test_doctor_checks_shared_folder_in_a_home_with_only_a_steward_key(cli: PeerCli) -> None:
     (cli.home / "peers").rename(cli.base / "peers")
     result = cli("doctor", "--json")
     assert {"steward key", "kay: folder"} <= set(list_check_names(result, "ok"))
@@ -130,8 +130,8 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
         ("core: leftovers", "warn"),
         ("scout: folder", "warn"),
     }
-    assert "--fix would do this" in cli("doctor", "--fix", "--dry-run", code=1).stdout
-    assert "`peer doctor --fix` does this" in cli("doctor", code=1).stdout
+    assert "--fix would apply this fix" in cli("doctor", "--fix", "--dry-run", code=1).stdout
+    assert "`peer doctor --fix` applies this fix" in cli("doctor", code=1).stdout
     result = cli("doctor", "--fix", "--json")
     assert result.json["ok"]
     assert {fix["error"] for fix in result.json["mended"]} == {None}
@@ -172,7 +172,7 @@ def test_apply_fixes_reports_a_repair_that_fails(cli: PeerCli) -> None:
 
 
 @pytest.mark.parametrize("damage", ["stranger", "garbage", "folder"])
-def test_doctor_fix_rewrites_foreign_or_invalid_card(cli: PeerCli, damage: str) -> None:
+def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid(cli: PeerCli, damage: str) -> None:
     """LAYOUT-7."""
     card = cli.share / "peers" / "core" / "card.json"
     before = card.read_bytes()
@@ -190,7 +190,7 @@ def test_doctor_fix_rewrites_foreign_or_invalid_card(cli: PeerCli, damage: str) 
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 
 
-def test_doctor_accepts_and_restores_card_with_pending_rekey(cli: PeerCli) -> None:
+def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(cli: PeerCli) -> None:
     """REKEY-1."""
     request = cli("rekey", "--as", "core", "--json").json
     card = cli.share / "peers" / "core" / "card.json"
@@ -254,7 +254,7 @@ def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> No
     assert (check["level"], check["safe"]) == ("warn", False)
 
 
-def test_doctor_fix_keeps_only_metrics_textfile_readable(cli: PeerCli) -> None:
+def test_doctor_fix_leaves_only_the_metrics_file_readable_by_other_users(cli: PeerCli) -> None:
     core = cli.get_peer_dir("core")
     cli("config", "set", "metrics.textfile", "core.prom", "--as", "core")
     cli("tick", "--as", "core")
@@ -353,7 +353,7 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
         assert not list_finding_texts(checks._check_share(identity, SystemClock(), folder), "bad")
 
 
-def test_doctor_detects_shadowed_package(tmp_path: Path) -> None:
+def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "protocol" / "soma_protocol", tmp_path / "soma_protocol")
     program = (
         f"import sys; sys.path[:0] = [{str(tmp_path)!r}, {str(ROOT)!r}]\n"
@@ -427,7 +427,7 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
     assert cli("tick", "--as", "core", "--json").json["processed"] == 1
 
 
-def test_finding_separates_problem_and_remedy_when_path_contains_semicolon(tmp_path: Path) -> None:
+def test_doctor_keeps_problem_and_remedy_apart_when_a_path_contains_a_semicolon(tmp_path: Path) -> None:
     folder = tmp_path / "a; b"
     folder.mkdir()
     (folder / "home.db").write_bytes(b"not a database" * 100)

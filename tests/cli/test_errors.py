@@ -40,7 +40,7 @@ def make_other_network(base: Path) -> PeerCli:
 READ_ONLY_COMMANDS = ("inbox", "outbox", "feed", "peers", "status", "attention")
 
 
-def test_folder_unknown_to_the_home_is_rejected(peer: PeerCli) -> None:
+def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: PeerCli) -> None:
     (peer.base / "empty").mkdir()
     (peer.base / "file").write_text("x")
     for path in ("empty", "file", "missing"):
@@ -77,7 +77,7 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
     assert peer("outbox", "--as", "core", "--json").json == []
 
 
-def test_path_used_by_two_networks_selects_the_current_one(peer: PeerCli) -> None:
+def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer: PeerCli) -> None:
     other = make_other_network(peer.base / "other")
     root = other("network", "show", "--json").json["root"]
     away = peer.base / "away"
@@ -92,7 +92,7 @@ def test_path_used_by_two_networks_selects_the_current_one(peer: PeerCli) -> Non
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
 
 
-def test_forged_or_corrupt_network_marker_is_rejected(peer: PeerCli) -> None:
+def test_shared_folder_with_forged_or_corrupt_network_id_file_is_rejected(peer: PeerCli) -> None:
     marker = peer.share / layout.MARKER
     value = canonical.decode(marker.read_bytes())
     value["root"]["signed"]["at"] += 1
@@ -110,7 +110,7 @@ def test_forged_or_corrupt_network_marker_is_rejected(peer: PeerCli) -> None:
     peer("tick", "--as", "core", code=5)
 
 
-def test_missing_shared_folder_fails_tick_but_only_warns_readers(
+def test_missing_shared_folder_fails_tick_but_not_read_only_commands(
     peer: PeerCli,
 ) -> None:
     peer("send", "--as", "core", "librarian", "hello")
@@ -130,7 +130,7 @@ def test_missing_shared_folder_fails_tick_but_only_warns_readers(
     assert "empty" in error["error"]
 
 
-def test_tick_restores_deleted_steward_documents_and_marker(peer: PeerCli) -> None:
+def test_tick_restores_deleted_steward_documents_and_network_id_file(peer: PeerCli) -> None:
     """HALT-6, LAYOUT-12: deleting files that every home has cannot stop a network."""
     peer("halt", "librarian")
     peer("tick", "--as", "core")
@@ -313,7 +313,7 @@ def test_tick_all_continues_past_damaged_identity(peer: PeerCli) -> None:
     assert peer("inbox", "--as", "librarian").stdout
 
 
-def test_restored_backup_pauses_peer_until_repair(peer: PeerCli) -> None:
+def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None:
     folder = peer.get_peer_dir("core")
     backup = peer.base / "backup"
     shutil.copytree(folder, backup)
@@ -328,7 +328,7 @@ def test_restored_backup_pauses_peer_until_repair(peer: PeerCli) -> None:
     assert "peer repair" in peer("attention", "--as", "core").stdout
     assert "paused" in peer("status", "--as", "core").stdout
     assert "paused" in peer("doctor", "--as", "core", code=1).stdout
-    assert "starts epoch" in peer("repair", "--as", "core").stdout
+    assert "new ID (epoch)" in peer("repair", "--as", "core").stdout
     peer("tick", "--as", "core")
     peer("send", "--as", "core", "librarian", "again")
 

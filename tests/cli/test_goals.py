@@ -97,7 +97,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
-def test_announcement_without_known_goal_is_flagged(peer: PeerCli) -> None:
+def test_work_announcement_is_flagged_if_it_serves_no_known_goal(peer: PeerCli) -> None:
     """GOAL-1: the flag is shown to the author, in the feed and in other peers' notices."""
     free = peer("announce", "--as", "core", "anything", "--json").json
     assert free["flag"] is None
@@ -153,11 +153,11 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
     )
 
 
-def test_stale_charter_draft_is_rejected(peer: PeerCli) -> None:
+def test_charter_draft_based_on_an_outdated_version_cannot_be_signed(peer: PeerCli) -> None:
     file = write_draft(peer, RULE)
     peer("goal", "add", "a", "A.")
     assert peer("charter", "diff", str(file), "--json").json["stale"] is True
-    assert "not based on the latest version" in peer("charter", "diff", str(file)).stdout
+    assert "not based on the latest charter" in peer("charter", "diff", str(file)).stdout
     stderr = peer("charter", "sign", str(file), code=2).stderr
     assert "version 1" in stderr
     assert "version 2" in stderr
@@ -222,7 +222,7 @@ def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
     assert peer("admit", "new").stderr == "", "nothing is signed"
 
 
-def test_preview_is_printed_before_passphrase_is_needed(tmp_path: Path) -> None:
+def test_document_to_sign_is_previewed_before_the_passphrase_is_needed(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     (tmp_path / "right").write_text("correct horse\n")
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")

@@ -251,7 +251,7 @@ def test_remote_task_is_found_by_submitters_id_on_both_peers(peer: PeerCli) -> N
         id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
         dispatch.dispatch_pending(core)
     peer.tick_all()
-    assert f"whose ID for it is {id_}" in peer("task", "show", id_, "--as", "scout").stdout
+    assert f"whose ID for this task is {id_}" in peer("task", "show", id_, "--as", "scout").stdout
     assert "unknown, run by scout" in peer("spend", *CORE).stdout
 
 

@@ -123,7 +123,7 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
     status = peer("knowledge", "mentor", "--as", "core", "--json").json
     assert status["mentor"]["name"] == status["digest"]["from"] == "librarian"
     output = peer("knowledge", "mentor", "--as", "core").stdout
-    assert "Onboarding digest from librarian" in output
+    assert "Onboarding digest from mentor librarian" in output
     assert "  | - copper conducts (librarian, certainty" in output
     assert "mentored by librarian" in peer("status", "--as", "core").stdout
     assert "mentors core" in peer("status", "--as", "librarian").stdout

@@ -37,7 +37,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:
             details = await core("take_task")
-            assert "you are working on it" in details
+            assert "you are working on this task" in details
             assert "  | count the copper" in details
             assert "no open task to take" in await core("take_task", fails=True)
             assert "done" in await core("finish_task", id=task.id, text="two tons")

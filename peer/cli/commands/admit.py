@@ -38,14 +38,16 @@ from soma_protocol.governance.documents import Roster
 )
 @click.argument("name", required=False)
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
-@click.option("--rekey", is_flag=True, help="Replace its key after `peer rekey`")
+@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer rekey`")
 @click.option(
     "--compromised",
     is_flag=True,
-    help="Replace its key, because the old one may be compromised",
+    help="Replace the peer's key, which may be compromised",
 )
 @click.option("--reuse", is_flag=True, help="Give the name of a former peer to a new one")
-@click.option("--steward", is_flag=True, help="Admit the mailbox of the steward of this name")
+@click.option(
+    "--steward", is_flag=True, help="Admit the peer that receives the messages of steward NAME"
+)
 @link_option
 @click.option("--root", metavar="FP", help="Root fingerprint of the linked cluster")
 @passphrase_option
@@ -137,7 +139,7 @@ def _list_applicants(invocation: Invocation) -> None:
     lines = ["Confirm each fingerprint with its owner, then run:"]
     lines += [f"  {applicant.command}" for applicant in applicants]
     if not all(applicant.member for applicant in applicants):
-        lines += ["For a bridge, run the --link command that `peer link` shows to its owner"]
+        lines += ["For a peer that links another cluster, use its --link command from `peer link`"]
     output.print_result(
         invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
     )

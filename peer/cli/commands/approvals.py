@@ -50,7 +50,7 @@ def _format_approvals(approvals: list[Approval], notices: tuple[str, ...]) -> It
     if any(approval.state == "open" and approval.request for approval in approvals):
         yield output.dim("peer approve ID · peer deny ID --because TEXT · peer read REQUEST")
     for notice in notices:
-        yield f"in the next digest for stewards: {output.sanitize_line(notice)}"
+        yield f"in the next summary sent to stewards: {output.sanitize_line(notice)}"
 
 
 def _format_approval(approval: Approval) -> Iterator[str]:

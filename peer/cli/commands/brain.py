@@ -47,4 +47,4 @@ def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  skills  {', '.join(summary['skills']) or 'none'}"
     every = summary["every"]
     frequency = f"at most every {every} minutes" if every else "when asked: `peer think`"
-    yield f"  thinks  {frequency if summary['goals'] else 'once it has a goal'}"
+    yield f"  thinks  {frequency if summary['goals'] else 'once the peer has a goal'}"

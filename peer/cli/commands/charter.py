@@ -59,7 +59,7 @@ def command(invocation: Invocation) -> None:
 @click.option(
     "--toml",
     is_flag=True,
-    help="Print it as a TOML draft that you can edit",
+    help="Print the charter as a TOML draft that you can edit",
 )
 @scope_option
 @common_options
@@ -166,7 +166,7 @@ def _sign_draft(
     outcome = "is now in effect" if changed else "already matches the draft"
     lines = [f"charter {charter.version} of {scope_label} {outcome}"]
     if changed:
-        lines.append("peers apply it from their next tick")
+        lines.append("peers apply the new charter from their next tick")
     output.print_committed(invocation, value, lambda: lines)
 
 
@@ -227,7 +227,7 @@ def _cosign_file(
         "missing": missing,
     }
     incomplete = (
-        f"{missing_signatures.needed} more of {', '.join(missing)} must sign it; send them the file"
+        f"{missing_signatures.needed} more of {', '.join(missing)} must sign; send them the file"
     )
     complete = f"fully signed; next: peer charter place {quote_argument(to)}"
     summary = (
@@ -271,7 +271,7 @@ def list_pending(invocation: Invocation) -> None:
 def _format_pending(rows: list[Json]) -> Iterator[str]:
     """Yield each pending document with its signers and content."""
     for row in rows:
-        needed = "the new root to take effect"
+        needed = "the new root (list of stewards) to take effect"
         if row["more"]:
             needed = f"{row['more']} more from {', '.join(row['missing'])}"
         signers = ", ".join(row["signed"]) or "nobody"
@@ -334,4 +334,6 @@ def _format_diff(comparison: Json) -> Iterator[str]:
         line = output.sanitize_line(text)
         yield output.style_error(line) if is_warning(text) else line
     if comparison["stale"]:
-        yield output.style_error("the draft is not based on the latest version of the charter")
+        yield output.style_error(
+            "the draft is not based on the latest charter; redo it from `peer charter show --toml`"
+        )

@@ -61,7 +61,9 @@ def show_settings(invocation: Invocation) -> None:
 )
 @click.argument("name")
 @click.argument("value", required=False)
-@click.option("--default", "default", is_flag=True, help="Remove the line from settings.toml")
+@click.option(
+    "--default", "default", is_flag=True, help="Reset the setting by removing it from settings.toml"
+)
 @common_options
 def set_setting(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
     """Set NAME to VALUE in settings.toml, leaving all other lines unchanged."""

@@ -132,8 +132,8 @@ def _connect_agent(
     name = parse_peer(choose_peer_name(invocation, agent))
     if every == NEVER and not agent.parts:
         raise UsageError(
-            "--every never leaves nothing to connect; to stop the syncs, run `peer connect cron "
-            "--remove`"
+            "`--every never` leaves nothing to connect; to stop the syncs, run `peer connect "
+            "cron --remove`"
         )
     peer_invocation = Invocation(
         home=invocation.home, network=invocation.network, name=name, json=invocation.json
@@ -174,7 +174,9 @@ def _connect_agent(
     name = get_display_name(invocation, identity)
     if not dry_run and agent.name in ENGINES and not _has_auto_answer(peer_invocation):
         enable_command = f"`peer config set answer.with {agent.name} --as {name}`"
-        notes.append(f"it answers only during a session; to answer at any time: {enable_command}")
+        notes.append(
+            f"the agent answers only during a session; to answer at any time: {enable_command}"
+        )
     return _summarize_changes(agent, name, changes, dry_run) | {
         "every": cron,
         "notes": notes,
@@ -256,7 +258,7 @@ def _format_result(result: dict[str, Any]) -> Iterator[str]:
                 output.Verbatim(f"    {output.sanitize_text(line)}") for line in file["lines"]
             )
     if not result["files"] and agent.parts:
-        yield "  its configuration is already up to date"
+        yield "  the agent's configuration is already up to date"
     for note in result["notes"]:
         yield f"  ! {output.sanitize_line(note)}"
 

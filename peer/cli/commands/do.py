@@ -69,7 +69,7 @@ MAX_BUDGET_DOLLARS = 1_000_000
 )
 @click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
 @click.option("--every", default="", metavar="CRON", help="Repeat the task on this schedule")
-@click.option("--key", metavar="KEY", help="Idempotency key; reusing it adds no second task")
+@click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")
 @click.option(
     "--attach",
     "paths",
@@ -188,7 +188,9 @@ def _print_submission(
     """Print a new task's ID and what happens next, or raise if it needs approval."""
     output.print_committed(invocation, task, lambda: [task.id])
     if task.held and task.state == "waiting":
-        raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
+        raise HumanNeededError(
+            "a steward has to approve this task first; `peer approvals` lists it"
+        )
     if not invocation.json and (not is_blocked or task.state in FINISHED_STATES):
         output.print_note(_format_submission(task, assignee))
 

@@ -97,7 +97,9 @@ def _format_findings(
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
         if safe and not fix_results:
-            fix_hint = "--fix would do this" if fix else "`peer doctor --fix` does this"
+            fix_hint = (
+                "--fix would apply this fix" if fix else "`peer doctor --fix` applies this fix"
+            )
             yield f"{' ' * (name_width + 8)}→ {fix_hint}"
     problems = sum(finding.level == "bad" for finding in findings)
     warnings = sum(finding.level == "warn" for finding in findings)

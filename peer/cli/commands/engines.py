@@ -45,7 +45,7 @@ def _format_engines(summary: Json) -> Iterator[str]:
             )
         yield f"{output.bold(name)}  {state}"
         if engine["here"] and engine["login"]:
-            yield output.dim(f"          if it is not logged in: {engine['login']}")
+            yield output.dim(f"          if the engine is not logged in: {engine['login']}")
         if engine["here"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
     yield ""

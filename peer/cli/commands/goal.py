@@ -138,9 +138,11 @@ def _print_goal_change(
     scope_label = "the network" if charter.scope == "*" else charter.scope
     lines = [f"{summary}, by charter {charter.version} of {scope_label}"]
     if changed:
-        lines.append("peers see it at their next tick")
+        lines.append("peers see the change at their next tick")
     if changed and goal.state == "active":
-        lines.append("to have a peer work on it hourly: peer config set brain.every 60 --as NAME")
+        lines.append(
+            "to have a peer work on goals hourly: peer config set brain.every 60 --as NAME"
+        )
     output.print_committed(invocation, value, lambda: lines)
 
 
@@ -164,4 +166,4 @@ def _format_goals(rows: list[Json]) -> Iterator[str]:
         yield f"{output.bold(row['id'])}{scope_note}{state_note}"
         yield f"  {output.sanitize_line(row['text'])}"
     if rows:
-        yield output.dim("to check its signature: peer verify ID")
+        yield output.dim("to check a goal's signature: peer verify ID")

@@ -60,12 +60,15 @@ def command(
     state = "halted" if duration_ms is None else f"paused for {duration}"
     lines = [
         f"{subject} {state}; peers apply the order at their next tick",
-        "to see who has confirmed it: peer network show",
+        "to see which peers have confirmed the halt: peer network show",
         f"to lift it: {resume_command}",
     ]
     if signing.is_offline:
         lines[:1] = [
             f"{subject} {state} for the peers of this machine",
-            "the shared folder is unavailable or damaged; they publish the order once it is back",
+            (
+                "the shared folder is unavailable or damaged; local peers publish the halt once it "
+                "is back"
+            ),
         ]
     output.print_committed(invocation, value, lambda: lines)

@@ -51,7 +51,10 @@ def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
     if heartbeat["halted"]:
         yield "  halted     by a steward"
     feed = heartbeat["feed"]
-    yield f"  feed       {'page ' + str(feed['seq']) if feed else 'nothing published yet'}"
+    yield (
+        "  feed       "
+        f"{'published up to page ' + str(feed['seq']) if feed else 'nothing published yet'}"
+    )
     yield (f"  mail to    {output.sanitize_line(' '.join(heartbeat['mail'])) or 'none'}")
     heads = ", ".join(f"{_get_document_kind(head)} {head['number']}" for head in heartbeat["heads"])
     yield f"  documents  {output.sanitize_line(heads) or 'none'}"

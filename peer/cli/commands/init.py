@@ -68,7 +68,7 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     steward = network["steward"]
     yield f"created the network {output.bold(network['cluster'])} in {network['share']}"
     schedule = f" that syncs {describe_cron(network['every'])}" if network["every"] else ""
-    yield f"you are {steward}, its steward, with a mailbox{schedule}: `peer inbox --as {steward}`"
+    yield f"you are {steward}, its steward, with an inbox{schedule}: `peer inbox --as {steward}`"
     yield "only your key can admit or halt peers; back it up: `peer steward backup DIR`"
     yield "next, for each other machine: peer invite NAME"
 

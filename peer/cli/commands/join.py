@@ -173,5 +173,5 @@ def _format_join(
             yield f"to connect an agent: peer connect{agent}"
     else:
         if cron:
-            yield f"syncs {describe_cron(cron)} once it is admitted"
+            yield f"syncs {describe_cron(cron)} once a steward admits the peer"
         yield f"next, a steward runs: {joined.admit}"

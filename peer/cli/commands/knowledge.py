@@ -114,7 +114,7 @@ def _format_claims(claims: list[Claim], topics: tuple[str, ...], omitted: int) -
             yield ""
         yield from format_claim(claim, PREVIEW_LINES)
     if omitted > 0:
-        search_hint = f"`peer recall WORDS --topic {topics[0]}` searches them"
+        search_hint = f"`peer recall WORDS --topic {topics[0]}` searches this topic"
         yield output.dim(f"{format_count(omitted, 'more insight')}; {search_hint}")
 
 
@@ -138,7 +138,7 @@ def endorse_claim(invocation: Invocation, id: str) -> None:
     ),
 )
 @id_argument
-@because_option("What is wrong with it", required=True)
+@because_option("What is wrong with the item", required=True)
 @common_options
 def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
     """Publicly dispute an item that another peer published, giving a reason."""
@@ -150,7 +150,7 @@ def dispute_claim(invocation: Invocation, id: str, because: str) -> None:
     epilog=output.format_examples('peer knowledge retract k3vab2c7 --because "I measured wrongly"'),
 )
 @id_argument
-@because_option("Why you retract it")
+@because_option("Why you retract the item")
 @common_options
 def retract_claim(invocation: Invocation, id: str, because: str) -> None:
     """Publicly retract an item that you published.
@@ -335,7 +335,8 @@ def _format_mentorship(mentorship: MentoringStatus) -> Iterator[str]:
         digest = mentorship.digest
         yield ""
         yield (
-            f"Onboarding digest from {output.sanitize_line(digest['from'])} ({digest['at'][:10]}):"
+            f"Onboarding digest from mentor {output.sanitize_line(digest['from'])} "
+            f"({digest['at'][:10]}):"
         )
         for line in digest["text"].split("\n"):
             yield output.MARGIN + output.sanitize_text(line)

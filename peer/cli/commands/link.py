@@ -203,7 +203,7 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
                 (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
             )
             hint = "" if has_reverse else "; create it with `peer link add DIR`"
-            yield f"{heading} is waiting for its identity in {end.source}{hint}"
+            yield f"{heading} forwards once its peer in {end.source} is admitted{hint}"
             continue
         last_forward = (
             "no items yet" if end.last is None else f"last item {format_minute(end.last)}"
@@ -225,4 +225,4 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
                 f"{end.prove}"
             )
         if end.judge is not None:
-            yield f"  to forward one sooner, endorse it: {end.judge}"
+            yield f"  to forward a waiting item sooner, endorse it: {end.judge}"

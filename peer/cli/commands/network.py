@@ -133,7 +133,7 @@ def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Itera
     if "under" in summary:  # The home now has two clusters, so commands must select one.
         mailbox = f"{mailbox}@{summary['cluster']}"
         network_option = f" --network {quote_argument(summary['share'])}"
-    yield f"  mailbox  {mailbox}; to read it: peer inbox --as {mailbox}"
+    yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
     yield "next, for each peer:"
     yield f"  peer join {quote_argument(summary['share'])} --name core --root {summary['root']}"
     yield f"  peer admit core{network_option}"
@@ -184,7 +184,7 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
             f"  still using the old shared folder: {', '.join(summary['behind'])}"
         )
     elif summary["behind"] is not None:
-        yield "  all peers have followed the move"
+        yield "  all peers have followed the move to the new shared folder"
     for applicant in summary.get("waiting", ()):  # Only a steward's home lists applicants.
         yield (
             f"  pending  {applicant['name']}; if its owner confirms the fingerprint: "

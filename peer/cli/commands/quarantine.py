@@ -69,7 +69,9 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
     """
     home, _ = invocation.open_home()
     entry, requeued = quarantine.release_entry(home, entry_id)
-    next_step = "it is processed again" if requeued else "its next copy is checked again"
+    next_step = (
+        "the message is processed again" if requeued else "the file is checked again, if it exists"
+    )
     value = {"n": entry_id, "file": entry.file, "state": "retried", "item": entry.item}
     output.print_committed(
         invocation,

@@ -35,7 +35,7 @@ DEFAULT_LIMIT = 20
 @click.option(
     "--since",
     metavar="TIME|CURSOR",
-    help="Only items newer than an age such as 7d, or than a cursor",
+    help="Only items newer than an age such as 7d, or than an earlier search's cursor",
 )
 @click.option("--until", metavar="TIME", help="Only items older than an age such as 7d")
 @click.option(
@@ -104,7 +104,7 @@ def command(
     if results.unembedded:
         count = format_count(results.unembedded, "item was", "items were")
         output.print_note(
-            f"{count} searched by keyword only; index the rest with `peer recall --embed-all`"
+            f"{count} searched by keyword only; add semantic search with `peer recall --embed-all`"
         )
 
 

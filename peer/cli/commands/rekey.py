@@ -40,6 +40,6 @@ def _format_rekey(result: RekeyResult, command: str) -> Iterator[str]:
     """Yield the new fingerprint and the steps that complete the key change."""
     verb = "already requested" if result.already_requested else "requested"
     yield f"{output.bold(result.name)} {verb} a new key  {result.fingerprint}"
-    yield f"  until it is admitted, the peer uses the old key {result.old_fingerprint}"
+    yield f"  until the new key is admitted, the peer uses the old key {result.old_fingerprint}"
     yield f"next, a steward runs: {command}"
     yield f"then: peer tick --as {result.name}"

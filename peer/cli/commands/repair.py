@@ -37,7 +37,10 @@ def command(invocation: Invocation) -> None:
 
 def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
     """Yield the new epoch and the amount of data that was recovered."""
-    yield f"{output.bold(name)} was repaired and starts epoch {result.epoch[: output.ID_CHARS]}"
+    yield (
+        f"{output.bold(name)} was repaired; its database has the new ID (epoch) "
+        f"{result.epoch[: output.ID_CHARS]}"
+    )
     if result.salvaged is not None:
         yield f"  {format_count(result.salvaged, 'row')} recovered from the damaged database"
     if result.set_aside is not None:

@@ -70,7 +70,9 @@ def command(
         *format_pending_signatures(signing),
     ]
     output.print_committed(
-        invocation, value, lambda: [*lines, "to see who has confirmed it: peer network show"]
+        invocation,
+        value,
+        lambda: [*lines, "to see which peers have confirmed the revocation: peer network show"],
     )
 
 

@@ -46,12 +46,14 @@ EVENT_MESSAGES = {
 @click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
 @click.option(
-    "--poll", metavar="SECONDS", help="Interval between checks for messages, as in run.poll_s"
+    "--poll",
+    metavar="SECONDS",
+    help="Interval between checks for messages, as in the setting run.poll_s",
 )
 @click.option(
     "--watch",
     type=click.Choice(["auto", "native", "polling"]),
-    help="How to detect new files, as in run.watch",
+    help="How to detect new files, as in the setting run.watch",
 )
 @click.option("--web", is_flag=True, help="Also serve the `peer web` dashboard")
 @common_options

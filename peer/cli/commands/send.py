@@ -69,7 +69,7 @@ if TYPE_CHECKING:
     "--wait",
     "stage",
     type=click.Choice(["received", "processed", "answer"]),
-    help="Wait until all recipients reach this stage",
+    help="Wait until all recipients have received, processed or answered the message",
 )
 @click.option(
     "--timeout",

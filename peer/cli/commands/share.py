@@ -41,9 +41,13 @@ from peer.formatting import output
     metavar="ID",
     help="ID of an insight that this one replaces; repeatable",
 )
-@click.option("--valid-from", metavar="DATE", help="Start of its validity, such as 2026-11-30")
 @click.option(
-    "--valid-until", metavar="DATE", help="End of its validity, or a duration such as 30d"
+    "--valid-from", metavar="DATE", help="When the insight becomes valid, such as 2026-11-30"
+)
+@click.option(
+    "--valid-until",
+    metavar="DATE",
+    help="When the insight expires: a date, or a duration such as 30d",
 )
 @common_options
 def command(

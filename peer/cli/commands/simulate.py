@@ -253,7 +253,11 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
         return
     last = outcome.rounds[-1]
     waits = outcome.waits
-    remainder = f"{last.under_way} not processed in the end" if last.under_way else "all processed"
+    remainder = (
+        f"{last.under_way} still unprocessed when the run ended"
+        if last.under_way
+        else "all processed"
+    )
     yield "messages", f"{last.promised} sent, {remainder}"
     if waits:
         median = waits[len(waits) // 2]
@@ -301,7 +305,13 @@ def _format_duration(duration_ms: int) -> str:
 @click.option(
     "--peers", type=float, default=1e10, metavar="N", help="Largest network size  [default: 1e10]"
 )
-@click.option("--bridges", type=int, default=3, metavar="N", help="Bridges per link  [default: 3]")
+@click.option(
+    "--bridges",
+    type=int,
+    default=3,
+    metavar="N",
+    help="Forwarding peers (bridges) per link  [default: 3]",
+)
 # Accepted for consistency with `run`; the model is deterministic.
 @click.option("--seed", type=int, hidden=True)
 @common_options
@@ -353,6 +363,6 @@ def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
         *output.format_table(header, rows),
         "",
         "50 %, 99.99 %  ticks until that share of the peers has the claim",
-        "PEER, BRIDGE   data that each of them reads per tick",
-        "UNREACHED      peers that never get it if 0, 10 or 20 % of the bridges fail",
+        "PEER, BRIDGE   data that one peer or one bridge reads per tick",
+        "UNREACHED      peers that miss the claim if 0, 10 or 20 % of the bridges fail",
     ]

@@ -91,7 +91,10 @@ def create_steward_key(
         f"next, a steward runs: peer steward rotate --add {name}:{steward.identity.key}",
     ]
     if not steward.pinned:
-        output.print_note("the network was trusted on first use; confirm its root with a steward")
+        output.print_note(
+            "the network was trusted on first use, unverified; compare the root fingerprint in "
+            "`peer steward root` with a steward's"
+        )
     output.print_committed(invocation, value, lambda: lines)
 
 
@@ -162,7 +165,11 @@ def show_root(invocation: Invocation) -> None:
     help="Required signatures, for all roles or for one; repeatable",
 )
 @click.option("--new-key", is_flag=True, help="Replace your own steward key")
-@click.option("--until", metavar="TIME", help="Lifetime of the root, such as 365d, or never")
+@click.option(
+    "--until",
+    metavar="TIME",
+    help="How long the list of stewards (root) is valid, such as 365d, or never",
+)
 @click.option(
     "--disown",
     multiple=True,
@@ -209,7 +216,9 @@ def rotate_stewards(
         "stewards": [steward.name for steward in body.stewards],
         "thresholds": {role.role: role.threshold for role in body.roles},
     }
-    summary = f"root {body.version} is now in effect; peers see it at their next tick"
+    summary = (
+        f"root {body.version} (list of stewards) is now in effect; peers see it at their next tick"
+    )
     output.print_committed(
         invocation, value, lambda: [summary, *format_pending_signatures(signing)]
     )
@@ -293,7 +302,7 @@ def delegate_scope(
         "taken_back": take_back,
     }
     names = ", ".join(sorted(delegates))
-    summary = "the delegation has ended" if take_back else f"{names} may sign for it now"
+    summary = "the delegation has ended" if take_back else f"{names} may now sign for this scope"
     output.print_committed(
         invocation,
         value,

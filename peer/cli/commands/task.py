@@ -103,7 +103,9 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
 
 @command.command("stop", epilog=output.format_examples("peer task stop k3vab2c7"))
 @id_argument
-@click.option("--because", "reason", default="", metavar="TEXT", help="The reason for stopping it")
+@click.option(
+    "--because", "reason", default="", metavar="TEXT", help="The reason for stopping the task"
+)
 @common_options
 def stop_task(invocation: Invocation, id: str, reason: str) -> None:
     """Stop a task, or dismiss one that failed.

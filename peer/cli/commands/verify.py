@@ -47,4 +47,4 @@ def _format_proof(proof: SignatureProof) -> Iterator[str]:
         yield from (
             f"  {line}" for line in output.format_table(("DOCUMENT", "SIGNED BY", "KEY"), rows)
         )
-        yield output.dim(f"  root 1 is {proof.root}, which this home has pinned")
+        yield output.dim(f"  this home trusts the first list of stewards (root 1): {proof.root}")

@@ -130,7 +130,10 @@ def _format_compromised_votes(proposal: ProposalStatus, short_id: str) -> Iterat
     names = _format_names(proposal.compromised)
     yield output.style_error(f"    {count} not count, because the key may be compromised{names}")
     if proposal.needed and proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
-        yield f"    it passed with such a vote; a steward can undo it with `peer deny {short_id}`"
+        yield (
+            "    the proposal passed only with a suspect key's vote; a steward can undo it with "
+            f"`peer deny {short_id}`"
+        )
     elif proposal.state == "open":
         yield "    to let new keys vote, a steward must name a newer roster in the charter"
 

@@ -98,7 +98,7 @@ AGENTS = (
             *_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
             InstructionsBlock("~/.codex/AGENTS.md"),
         ),
-        notes=("Codex silently skips new or changed hooks; trust them there with /hooks",),
+        notes=("Codex silently skips new or changed hooks; type /hooks in Codex to trust them",),
     ),
     AgentProgram(
         name="gemini",
@@ -128,7 +128,7 @@ AGENTS = (
             SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
         ),
         notes=(
-            ("no hooks are installed: messages do not wake it and halts do not stop it"),
+            ("no hooks are installed, so messages do not wake this agent and halts do not stop it"),
             (
                 "Antigravity CLI does not pass the peer's name to its shell; add --as {name} to "
                 "commands there"

@@ -297,7 +297,7 @@ def _edit_json(text: str, file: str, path: Sequence[str], change: Callable[[Json
     try:
         document = json.loads(text) if text else {}
     except ValueError as error:
-        raise invalid_file_error(file, f"it is not valid JSON ({error})") from error
+        raise invalid_file_error(file, f"the file is not valid JSON ({error})") from error
     if not _apply_change(document, file, path, change):
         return text
     if not document:

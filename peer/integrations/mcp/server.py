@@ -255,7 +255,9 @@ class _InboxSession:
     ) -> Iterator[str]:
         """Yield halts and unseen messages, and append the newly reported IDs to `new_ids`."""
         if cursor not in self._shown_by_cursor:
-            raise UsageError("unknown cursor for this session; omit it to list all unread messages")
+            raise UsageError(
+                "unknown cursor for this session; omit `cursor` to list all unread messages"
+            )
         shown_in_full, shown_in_part = self._shown_by_cursor[cursor]
         unread = peer.inbox()
         if peer.warning is not None:
