@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @record
 class StoredDocument:
-    """A verified steward document, or the signed head of a withheld one.
+    """A verified steward document, or the signed summary (head) of a withheld one.
 
     Attributes:
         digest: The document's hash.
@@ -136,7 +136,7 @@ class DocumentStore:
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
     def record_withheld(self, head: DocumentHead, data: bytes, now_ms: int) -> None:
-        """Record that a signed head names a document that cannot be found.
+        """Record that a document is missing although its signed summary (head) was seen.
 
         Args:
             head: The verified head.
@@ -159,7 +159,10 @@ class DocumentStore:
             self._db.write("DELETE FROM hidden WHERE digest = ?", digest)
 
     def list_withheld(self) -> list[StoredDocument]:
-        """Return the announced documents that cannot be found. Their `data` is the signed head."""
+        """Return the announced documents that cannot be found.
+
+        Their `data` is the signed summary (head) that announced them.
+        """
         rows = self._db.read_cached(
             "SELECT digest, type, scope, number, data FROM hidden ORDER BY digest"
         )

@@ -1,4 +1,4 @@
-"""Store proofs of equivocation: conflicting pages, feed heads or votes signed with one key."""
+"""Store proofs that one key signed conflicting pages, feed announcements or votes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ class MisbehaviourProof(NamedTuple):
 
     Attributes:
         offender: The peer's full address.
-        kind: The type of misbehaviour, such as `double-use` or `false-head`.
+        kind: The type of misbehaviour, such as `double-use` or `false-head` (a heartbeat that
+            announces a feed page with a different hash than the stored page).
         key: The key that signed the statements.
         day: The home's age in days when the proof was found.
     """

@@ -136,8 +136,9 @@ class ReceiptStore:
     def reopen_unproven(self, epoch: str, age_ms: int) -> None:
         """Reopen the pages of a local epoch whose receipts do not prove their content.
 
-        If a receipt's head matches the local page, the hash chain proves every page up to it.
-        Ranges after a gap have no hash, and could be pages that a clone wrote.
+        A receipt's head is the hash of the last page received without a gap. If it matches the
+        local page, the hash chain proves every page up to it. Ranges after a gap have no hash, and
+        could be pages that a clone wrote.
         """
         from soma_protocol.peer_documents import Receipt
 

@@ -222,8 +222,8 @@ class ReceivedStore:
         """Return the progress of all unfrozen streams to an audience.
 
         Returns:
-            Tuples of the author, the epoch prefix, the highest gapless sequence number and the
-            highest stored or announced one.
+            Tuples of the author, the epoch prefix, the sequence number up to which no page is
+            missing, and the highest stored or announced one.
         """
         rows = self._db.read_cached(
             "SELECT author, substr(epoch, 1, 8), received, max(announced, received,"
@@ -346,7 +346,11 @@ class ReceivedStore:
         )
 
     def advance(self, stream: IncomingStream, floor: int) -> None:
-        """Advance a stream's gapless position past the author's floor and all consecutive pages."""
+        """Update the sequence number up to which a stream has no missing pages.
+
+        It moves past all consecutive stored pages, and past those below `floor`, the lowest
+        sequence number that the author still keeps available.
+        """
         floor = max(stream.floor, floor)
         received = max(stream.received, floor - 1)
         head = stream.head if received == stream.received else None
@@ -398,7 +402,10 @@ class ReceivedStore:
         )
 
     def get_announced_head(self, feed: Stream) -> tuple[int, str | None, int]:
-        """Return the (seq, digest, floor) that a feed's author announced; seq is 0 if none."""
+        """Return the latest page (head) that a feed's author announced, as (seq, digest, floor).
+
+        `seq` is 0 if none was announced. `floor` is the lowest sequence number still available.
+        """
         row = self._db.read_one(
             f"SELECT announced, announced_hash, floor FROM stream {_WHERE_STREAM}", *feed
         )
@@ -421,7 +428,7 @@ class ReceivedStore:
         )
 
     def get_feed_positions(self) -> dict[tuple[str, str], int]:
-        """Return the highest gapless sequence number of each feed, by (author, epoch)."""
+        """Return the page number up to which each feed has no gaps, by (author, epoch)."""
         rows = self._db.read_cached(
             "SELECT author, epoch, received FROM stream WHERE audience = 'all'"
         )

@@ -143,8 +143,8 @@ class RetentionStore:
     def requeue_old_pages(self, recipient: str, max_page_id: int, epoch: str) -> None:
         """Move the items of old unacknowledged pages back to the queue for new pages.
 
-        The recipient lost them. The old pages would soon expire, or are below the floor and would
-        not be read.
+        The recipient lost them. The old pages would soon expire, or are below the floor (the lowest
+        page number still available) and would not be read.
 
         Args:
             recipient: The recipient's full address.
@@ -199,7 +199,7 @@ class RetentionStore:
         return [PageRef(*row) for row in rows]
 
     def delete_pages(self, row_ids: list[int]) -> None:
-        """Delete outgoing pages, and raise their streams' floors accordingly."""
+        """Delete outgoing pages, and raise each stream's floor (lowest available page number)."""
         for table in ("own_page", "own_page_data"):
             self._db.write_many(
                 f"DELETE FROM {table} WHERE n = ?", [(row_id,) for row_id in row_ids]
@@ -211,10 +211,11 @@ class RetentionStore:
         )
 
     def skip_pages(self, pages: list[PageRef], epoch: str) -> None:
-        """Stop resending some pages, and raise their streams' floors past them where possible.
+        """Stop resending some pages, and mark them as no longer available where possible.
 
-        In `epoch`, the current one, a recipient may hold later pages and wait for the skipped ones,
-        so the new floor must be announced.
+        This raises their streams' floors, the lowest page numbers still available. In `epoch`, the
+        current one, a recipient may hold later pages and wait for the skipped ones, so the new
+        floor must be announced.
         """
         self._db.write_many(
             "UPDATE own_stream SET gone = max(gone, ?1),"
@@ -224,13 +225,18 @@ class RetentionStore:
         self.raise_floors(epoch)
 
     def has_lagging_floor(self) -> bool:
-        """Return whether an unacknowledged page is keeping a stream's floor below skipped pages."""
+        """Return whether an unacknowledged page keeps a stream's floor from passing skipped pages.
+
+        The floor is the lowest page number still available; recipients stop waiting for pages below
+        it.
+        """
         return bool(self._db.read_cached("SELECT 1 FROM own_stream WHERE gone >= floor LIMIT 1"))
 
     def raise_floors(self, epoch: str) -> None:
-        """Raise stream floors past skipped pages, but never past an unacknowledged page.
+        """Raise each stream's floor (its lowest available page number) past skipped pages.
 
-        In `epoch`, the current one, a floor that has later pages above it must be announced.
+        A floor never passes an unacknowledged page. In `epoch`, the current one, a floor that has
+        later pages above it must be announced.
         """
         floor = (
             "min(gone + 1, coalesce((SELECT min(seq) FROM own_page WHERE covered_at IS NULL AND"

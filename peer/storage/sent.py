@@ -178,7 +178,11 @@ class SentStore:
         return 0 if row is None else int(row[0])
 
     def list_pending_audiences(self) -> list[str]:
-        """Return the sorted audiences with waiting items, open pages or an unannounced floor."""
+        """Return the sorted audiences with waiting items, open pages or an unannounced floor.
+
+        The floor is the lowest page number still available; recipients stop waiting for pages below
+        it.
+        """
         rows = self._db.read_cached(
             "SELECT audience FROM item WHERE state = 'waiting' UNION"
             " SELECT audience FROM own_page WHERE covered_at IS NULL AND audience <> 'all'"
@@ -240,7 +244,10 @@ class SentStore:
         return int(rows[0][0]) if rows else 0
 
     def get_feed_head(self) -> tuple[str, int, str, int] | None:
-        """Return (epoch, seq, digest, floor) of the latest feed page of any epoch, or None."""
+        """Return the latest feed page (head) of any epoch as (epoch, seq, digest, floor), or None.
+
+        `floor` is the lowest sequence number still available.
+        """
         rows = self._db.read_cached(
             "SELECT epoch, own_page.seq, own_page.digest, floor FROM own_page"
             " JOIN own_stream USING (epoch, audience) WHERE audience = 'all'"
@@ -385,7 +392,10 @@ class SentStore:
         return [row[0] for row in rows]
 
     def end_streams(self) -> None:
-        """Cancel all pending floor announcements, because the local epoch has ended."""
+        """Cancel all pending floor announcements, because the local epoch has ended.
+
+        Such an announcement tells a recipient the lowest page number that is still available.
+        """
         self._db.write("UPDATE own_stream SET owes = 0")
 
     def requeue_published(self, after: int) -> int:

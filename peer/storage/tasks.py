@@ -42,7 +42,7 @@ class Task(NamedTuple):
         attempt: The number of attempts started.
         failed_attempts: The number of attempts that failed.
         interruptions: The number of attempts that ended because their worker was lost.
-        slot: The slot of the local worker that is running it.
+        slot: The number that identifies the local worker that is running it.
         cause: The id of the task or item that created it.
         depth: The length of that chain of causes.
         result: The result, which an agent may submit while the task is still running.
@@ -405,7 +405,10 @@ class TaskStore:
         return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
 
     def claim(self, slot: int, now_ms: int) -> Task | None:
-        """Start the most urgent, then oldest, open local task in a worker slot, or return None."""
+        """Start the most urgent, then oldest, open local task, or return None if there is none.
+
+        The task is recorded under `slot`, the number of the local worker that runs it.
+        """
         row = self._db.read_one(
             f"SELECT n FROM task WHERE {_OPEN_LOCALLY} ORDER BY priority, n LIMIT 1"
         )
@@ -430,7 +433,7 @@ class TaskStore:
         return int(rows[0][0])
 
     def list_running(self, slot: int | None = None) -> list[Task]:
-        """Return the tasks marked as running locally, optionally only those in one worker slot.
+        """Return the tasks marked as running locally, optionally only by worker number `slot`.
 
         This includes tasks whose worker has died.
         """
@@ -462,7 +465,7 @@ class TaskStore:
         return [Task(*row) for row in rows]
 
     def count_local_active(self) -> int:
-        """Count the tasks that are running locally or waiting only for a worker slot."""
+        """Count the tasks that are running locally or waiting only for a free worker."""
         sql = (
             f"SELECT count(*) FROM task WHERE ({_OPEN_LOCALLY}) OR (state = 'running' AND worker "
             "IS NULL)"

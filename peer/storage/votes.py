@@ -119,7 +119,7 @@ class VoteStore:
         )
 
     def list_ballots(self, slot: Slot) -> list[SignedBallot]:
-        """Return all ballots cast in a slot, whether or not their voters are eligible."""
+        """Return all ballots of one voting round (slot), even those of ineligible voters."""
         rows = self._db.read_cached(
             f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}", *slot
         )
@@ -167,7 +167,7 @@ class VoteStore:
 
         Args:
             item_id: The item that contains the certificate.
-            slot: The slot that it claims was decided.
+            slot: The voting round that it claims was decided.
             choice: The proposal that it claims won.
             day: The home's age in days.
         """
@@ -213,7 +213,7 @@ class VoteStore:
 
         Args:
             item_id: The item that contains the certificate.
-            slot: The slot that was decided.
+            slot: The voting round that was decided.
             choice: The winning proposal.
             data: The certificate's encoded body.
             day: The home's age in days.
@@ -242,7 +242,7 @@ class VoteStore:
         )
 
     def list_certificates(self) -> list[StoredCertificate]:
-        """Return all verified certificates, sorted by slot."""
+        """Return all verified certificates, sorted by voting round (slot)."""
         rows = self._db.read_cached(
             "SELECT item, key, roster, members, version, proposal, value, data, day"
             " FROM certificate WHERE taken ORDER BY key, roster, members, version, proposal, value"

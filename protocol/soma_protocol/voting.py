@@ -125,7 +125,7 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
 
 
 def get_slot(body: Vote | Certificate | Ballot) -> Slot:
-    """Return the decision slot that a vote, certificate or ballot refers to."""
+    """Return the slot (one voting round on one key) that a vote, certificate or ballot is for."""
     return Slot(body.key, body.roster, body.members, body.version)
 
 
@@ -184,7 +184,10 @@ def _check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:
 
 
 def ballots_conflict(first: SignedBallot, second: SignedBallot) -> bool:
-    """Return whether two ballots conflict: yes on two choices of a slot, or yes and no on one."""
+    """Return whether two ballots of one voting round (slot) conflict.
+
+    They do if they say yes to two choices, or both yes and no to one.
+    """
     if first.slot != second.slot:
         return False
     if first.choice == second.choice:
@@ -216,7 +219,7 @@ class Electorate:
         return max(-(-2 * len(self.names) // 3), 1)
 
     def make_slot(self, key: str, version: int) -> Slot:
-        """Return the slot for this electorate's `version`-th decision on `key`."""
+        """Return the identifier (slot) of this electorate's `version`-th voting round on `key`."""
         return Slot(key, self.roster, self.digest, version)
 
 
@@ -238,7 +241,10 @@ def build_electorate(roster: Roster, digest: str) -> Electorate:
 
 @record
 class Tally:
-    """The voters for and against each choice in a slot, and those disqualified for voting twice."""
+    """The voters for and against each choice in one voting round, and those who voted twice.
+
+    A member that voted twice is disqualified in that round (slot).
+    """
 
     yes: Mapping[Choice, frozenset[str]]
     no: Mapping[Choice, frozenset[str]]
@@ -251,7 +257,7 @@ def tally_ballots(
     ballots: Iterable[SignedBallot],
     compromised_keys: Collection[str] = (),
 ) -> Tally:
-    """Count the electorate's ballots in one slot, ignoring all others.
+    """Count the electorate's ballots in one voting round (slot), ignoring all others.
 
     Args:
         electorate: The members that may vote.
@@ -296,13 +302,13 @@ def _freeze_counts(counted: Mapping[Choice, set[str]]) -> dict[Choice, frozenset
 def find_double_votes(
     electorate: Electorate, slot: Slot, ballots: Iterable[SignedBallot]
 ) -> dict[str, list[SignedBallot]]:
-    """Return two conflicting ballots as proof for each member that voted twice in a slot.
+    """Return two conflicting ballots as proof for each member that voted twice in one round.
 
     The result depends only on the set of ballots.
 
     Args:
         electorate: The members that may vote.
-        slot: The decision to examine.
+        slot: The voting round to examine.
         ballots: Verified ballots.
     """
     by_voter: dict[str, list[SignedBallot]] = {}
@@ -389,7 +395,7 @@ def verify_certificate(
     if (slot.roster, slot.members) != (electorate.roster, electorate.digest):
         raise RuleError(
             "VOTE-5",
-            f"the certificate refers to a different roster than version {electorate.roster}",
+            f"the vote certificate refers to a different roster than version {electorate.roster}",
         )
     voter_indexes = _unpack_voter_indexes(certificate.voters, len(electorate.names))
     signature_bytes = canonical.decode_base64(
@@ -398,7 +404,7 @@ def verify_certificate(
     if len(voter_indexes) < electorate.quorum:
         raise RuleError(
             "VOTE-7",
-            f"the certificate has {len(voter_indexes)} ballots but needs {electorate.quorum}",
+            f"the vote certificate has {len(voter_indexes)} ballots but needs {electorate.quorum}",
         )
     message = _ballot_message(slot, choice, True, network)
     ballots = []
@@ -420,7 +426,7 @@ def _unpack_voter_indexes(voters: str, count: int) -> list[int]:
     raw = canonical.decode_base64(voters, -(-count // 8))
     bits = "".join(f"{byte:08b}" for byte in raw)
     if "1" in bits[count:]:
-        raise RuleError("VOTE-6", "the certificate marks more voters than the roster has")
+        raise RuleError("VOTE-6", "the vote certificate marks more voters than the roster has")
     return [index for index, bit in enumerate(bits) if bit == "1"]
 
 
@@ -431,7 +437,7 @@ def _is_signed_by(key: str, message: bytes, sig: bytes) -> bool:
 def resolve_decisions(
     certified: Iterable[tuple[Slot, Choice]], denied: Collection[str]
 ) -> dict[Slot, Choice | None]:
-    """Return the winning choice of each certified slot, or None if the slot is invalid.
+    """Return the winning choice of each certified voting round (slot), or None if it is invalid.
 
     A slot is invalid if two choices were certified or a steward denied its choice.
 
@@ -480,7 +486,7 @@ def next_version(
     Args:
         electorate: The members that will vote.
         key: The votable key.
-        slots: The slots that have a certificate.
+        slots: The voting rounds that have a certificate.
         closed: The versions to skip because a steward denied a proposal in them.
     """
     versions = [
