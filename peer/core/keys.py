@@ -131,7 +131,9 @@ def _find_seed(folder: str, key: str) -> bytes:
                 continue
             if Signer(seed).key == key:
                 return seed
-    raise HomeError(f"this peer's signing key is missing from {folder}", "restore it from a backup")
+    raise HomeError(
+        f"this peer's signing key is missing from {folder}", "restore the key from a backup"
+    )
 
 
 def complete_key_rotation(folder: str, key: str) -> None:
@@ -299,4 +301,4 @@ def _decode_field(folder: str, fields: dict[str, Any], name: str, size: int) -> 
 
 
 def _damaged_key_error(folder: str) -> HomeError:
-    return HomeError(f"the key in {folder} is damaged", "restore it from a backup")
+    return HomeError(f"the key in {folder} is damaged", "restore the key from a backup")

@@ -437,7 +437,7 @@ class BrainSettings:
 
     every: int = define_setting(
         0,
-        "minimum minutes between brain cycles; 0 runs the brain only on request",
+        "minimum minutes between runs of the brain (the planning agent); 0 runs it only on request",
         in_range(0, 10_080),
     )
 
@@ -698,9 +698,9 @@ def read_settings_text(path: str) -> str:
     except FileNotFoundError:
         return ""
     except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8", "save it as UTF-8 or remove it") from error
+        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it") from error
     except OSError as error:
-        raise UsageError(f"cannot read {path} ({error})", "fix or remove it") from error
+        raise UsageError(f"cannot read {path} ({error})", "fix or remove that file") from error
 
 
 def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
@@ -717,14 +717,14 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     try:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove it") from error
+        raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
     definitions = dict(_iter_definitions())
     parsed = dict[str, SettingValue]()
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
                 f"{path}{_describe_line(text, '', section)}: {section} is outside any section",
-                "move it below a header such as [schedule], or remove it",
+                "move the setting below a header such as [schedule], or remove it",
             )
         for key, value in values.items():
             name = f"{section}.{key}"

@@ -37,7 +37,7 @@ def parse_toml(text: str) -> dict[str, Any]:
     try:
         return tomlkit.parse(text.removeprefix(_BYTE_ORDER_MARK)).unwrap()
     except TOMLKitError as error:
-        raise TomlError(f"it is not valid TOML ({error})") from error
+        raise TomlError(f"the file is not valid TOML ({error})") from error
 
 
 def update_toml(text: str, values: Mapping[str, Any]) -> str:
@@ -64,13 +64,13 @@ def update_toml(text: str, values: Mapping[str, Any]) -> str:
             if value is None:
                 body = _remove_key(body, path)
     except TOMLKitError as error:
-        raise TomlError(f"its layout cannot be edited safely ({error})") from error
+        raise TomlError(f"the file's layout cannot be edited safely ({error})") from error
     if lacks_final_newline:
         body = body.removesuffix("\n")
     if uses_crlf:
         body = body.replace("\n", "\r\n")
     if any(_find_differences(parse_toml(body), values, ())):
-        raise TomlError("its layout cannot be edited safely")
+        raise TomlError("the file's layout cannot be edited safely")
     return _BYTE_ORDER_MARK + body if text.startswith(_BYTE_ORDER_MARK) else body
 
 

@@ -252,7 +252,11 @@ def receive_relay(peer: Context, relay: Item, key: str) -> None:
     if mail.to == peer.address:
         ingest_remote_mail(peer, mail, relay, relay.head.author)
     elif not get_authorization(peer).linked_clusters:
-        raise RuleError("LINK-13", f"the message is for {mail.to}, but this peer is not a bridge")
+        raise RuleError(
+            "LINK-13",
+            f"cannot forward the message for {mail.to}: this peer is not a bridge to another "
+            "cluster",
+        )
     else:  # The next hop will need the author's roster to verify the mail.
         fetch_remote_roster(peer, cluster_of(mail.author), relay.head.author)
 

@@ -276,11 +276,13 @@ def _download_message_files(
         actual_size = budget.remote_sizes.get(name) if local_size is None else local_size
         if actual_size is None or budget.remaining_files <= 0:
             budget.blocked_reason = (
-                budget.blocked_reason or "the files are not in the shared folder"
+                budget.blocked_reason or "the attached files are not in the shared folder"
             )
-            return f"{name[:8]} is not in the shared folder yet"
+            return f"attachment {name[:8]} is not in the shared folder yet"
         if actual_size != size:
-            budget.blocked_reason = f"the size of {name[:8]} differs from the size in the message"
+            budget.blocked_reason = (
+                f"the size of attachment {name[:8]} differs from the size in the message"
+            )
             return budget.blocked_reason
         if not budget.reserve(name, size):
             limit_mib = peer.settings.messages.attachments_mb

@@ -169,7 +169,10 @@ NOT_A_DOCUMENT_ERRORS = (MissingError, OversizedError, SpecialFileError, ShareDe
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
 _CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer repair`"
-_SHARED_INVITATION_FIX = "ask a steward to run any command that signs, then run `peer tick` again"
+_SHARED_INVITATION_FIX = (
+    "ask a steward to sign any change, which cancels the reused invitation code, then run `peer "
+    "tick` again"
+)
 
 
 def describe_pause_fix(home: Home) -> str:

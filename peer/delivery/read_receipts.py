@@ -202,7 +202,7 @@ def _notify_refused_page(peer: Context, recipient: str, refused: RefusedPage) ->
         f"refused:{recipient}:{refused.seq}:{refused.rule}",
         "warn",
         f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
-        "run `peer repair` to resend its messages in a new epoch",
+        "run `peer repair` to resend the rejected messages in a new epoch (a fresh page sequence)",
         peer.clock.wall_ms(),
     )
 

@@ -81,8 +81,8 @@ def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
         peer.home.notices.open(
             key,
             "human",
-            f"{heartbeat.author} is running in an epoch that it declared ended; an old copy of "
-            "its home is in use, and everything it signs is ignored",
+            f"{heartbeat.author} is running from an old copy of its home (an epoch that it "
+            "declared ended), so everything it signs is ignored",
             f"on that peer's machine, run `peer repair --as {peer.short_name(heartbeat.author)}`",
             now_ms,
         )

@@ -409,7 +409,7 @@ def freeze_stream(peer: Context, stream: IncomingStream, rule: str, seq: int) ->
         f"frozen:{stream.author}:{stream.epoch}",
         "human",
         f"{rule}: {stream.author} signed conflicting versions of page {seq}; no more pages are "
-        "accepted from that stream",
+        "accepted from that stream of pages",
         f"ask its owner to run `peer repair --as {peer.short_name(stream.author)}`, or ask a "
         f"steward to retire the key of {stream.author}",
         peer.clock.wall_ms(),

@@ -213,7 +213,8 @@ class _Forwarder:
         ]
         bundles, unpaged_ids = self.link.build_relays(to_forward)
         deferred += [
-            (item_id, next_ms, "its author has not published it yet") for item_id in unpaged_ids
+            (item_id, next_ms, "the item's author has not published it yet")
+            for item_id in unpaged_ids
         ]
         unpaged = set(unpaged_ids)
         # These were either forwarded or too large for a relay.
@@ -308,13 +309,17 @@ class _Forwarder:
             ],
         )
         if outcome == "held":
-            return self._defer("it is disputed, or its author has a poor reputation")
+            return self._defer("the item is disputed, or its author has a poor reputation")
         if outcome == "now" or (node.kind == Answer.kind and self._is_target_known(node)):
             return _FORWARD
         ready_ms = pending.since_ms + REVIEW_TICKS * self.peer.next_beat_ms
         is_ready = self.age_ms >= ready_ms
         return (
-            _FORWARD if is_ready else _Decision(ready_ms, "other peers get time to review it first")
+            _FORWARD
+            if is_ready
+            else _Decision(
+                ready_ms, "other peers get time to review the item before it is forwarded"
+            )
         )
 
     def _decide_opinion(self, node: KnowledgeNode) -> _Decision:

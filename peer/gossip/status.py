@@ -338,7 +338,7 @@ def _describe_delay(peer: Context, pending: PendingForward) -> Row:
     due_wall_ms = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
     return {
         "until": format_timestamp(due_wall_ms),
-        "because": pending.reason or "it will be checked in the next tick",
+        "because": pending.reason or "the item will be checked in the next tick",
     }
 
 

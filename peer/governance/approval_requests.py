@@ -57,7 +57,7 @@ def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
     if any(len(item.data) > limits.request_bytes_max for item in items):
         return (
             f"items over {limits.request_bytes_max} bytes are too large for an approval request; "
-            "shorten it"
+            "shorten the text"
         )
     if is_request_queue_full(peer, len(items)):
         return (
@@ -215,7 +215,8 @@ def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
     notices.open_or_update(
         "no-mailbox",
         "human",
-        f"{subject} waiting for approval, but no steward has a mailbox in this cluster",
+        f"{subject} waiting for approval, but no steward has a mailbox (a peer that receives "
+        "approval requests) in this cluster",
         "a steward must join as a peer and be admitted with `peer admit NAME --steward`",
         now,
     )

@@ -358,9 +358,9 @@ def _report_conflicting_root(peer: Context, data: bytes, error: RuleError) -> No
         peer.home.notices.open(
             f"rival-root:{conflicting.digest}",
             "human",
-            f"the stewards of root {conflicting.number - 1} signed a second root "
-            f"{conflicting.number} ({conflicting.digest[:8]}…); this peer keeps the one that it "
-            "saw first",
+            f"the stewards of root version {conflicting.number - 1} signed a second, conflicting "
+            f"root version {conflicting.number} ({conflicting.digest[:8]}…); this peer keeps the "
+            "one that it saw first",
             "ask the stewards which root is genuine; if it is the second, their keys were stolen "
             "or they signed concurrently, and peers that follow different roots must join again",
             peer.clock.wall_ms(),
@@ -473,7 +473,8 @@ def _report_root_expiry(peer: Context, trust: Trust) -> None:
         peer.home.notices.open_or_update(
             key,
             "human",
-            f"{text}; after expiry, only halts and the next root are accepted",
+            f"{text}; with an expired root, peers accept no new steward documents except halts "
+            "and a renewed root",
             "the root's stewards must run `peer steward rotate --until 365d`",
             now,
         )

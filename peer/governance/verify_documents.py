@@ -36,7 +36,9 @@ def verify_network_marker(
     try:
         marker = verify.verify_marker(data, network)
         if cluster not in (None, marker[0]):
-            raise RuleError("ROOT-5", f"it belongs to cluster {marker[0]}, not {cluster}")
+            raise RuleError(
+                "ROOT-5", f"the shared folder belongs to cluster {marker[0]}, not {cluster}"
+            )
         return marker
     except RuleError as error:
         raise WrongShareError(

@@ -189,10 +189,10 @@ def _read_archive(path: str) -> dict[str, bytes]:
                 REQUIRED_ENTRIES
             ):
                 raise _make_invalid_export_error(
-                    path, f"it contains {', '.join(sorted(sizes))[:200] or 'nothing'}"
+                    path, f"the archive contains {', '.join(sorted(sizes))[:200] or 'nothing'}"
                 )
             if max(sizes.values()) > MAX_ENTRY_BYTES:
-                raise _make_invalid_export_error(path, "an entry is too large")
+                raise _make_invalid_export_error(path, "a file in the archive is too large")
             return {name: archive.read(name) for name in sizes}
     except (zipfile.BadZipFile, EOFError, NotImplementedError, RuntimeError) as error:
         raise _make_invalid_export_error(path, str(error)) from error

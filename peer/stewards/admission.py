@@ -59,12 +59,12 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
     except MissingError as error:
         share_path = quote_argument(signing.identity.share)
         raise NotFoundError(
-            f"{name} has no card in the shared folder; it must first run `peer join {share_path} "
-            f"--name {name}`"
+            f"{name} has no card (request to join) in the shared folder; it must first run `peer "
+            f"join {share_path} --name {name}`"
         ) from error
     except RuleError as error:
         raise NotFoundError(
-            f"the card of {name} is invalid ({error}); have it run `peer join` again"
+            f"the identity card of {name} is invalid ({error}); have it run `peer join` again"
         ) from error
 
 
@@ -118,8 +118,8 @@ def admit_peer(
         expected_fingerprint, fingerprint
     ):
         raise HumanNeededError(
-            f"the card of {name} has the fingerprint {fingerprint}, not {expected_fingerprint}; "
-            "ask its owner for the correct one"
+            f"the identity card of {name} has the fingerprint {fingerprint}, not "
+            f"{expected_fingerprint}; ask its owner for the correct one"
         )
     current, draft = get_roster_and_draft(signing, catalog)
     member = get_valid_member(catalog, draft, name)
@@ -527,8 +527,8 @@ def _check_steward_exists(catalog: DocumentCatalog, cluster: str, name: str) -> 
     """Raise UsageError unless the root or an effective delegation names this steward."""
     if name not in _list_steward_names(catalog, cluster):
         raise UsageError(
-            f"there is no steward named {name}; a mailbox must have the name of a steward listed "
-            "by `peer network show`"
+            f"there is no steward named {name}; a peer admitted with --steward must have the name "
+            "of a steward listed by `peer network show`"
         )
 
 

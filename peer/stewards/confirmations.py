@@ -99,7 +99,7 @@ def read_member_heads(
 def describe_confirmations(status: ConfirmationStatus) -> str:
     """Summarize in one line which peers have not yet confirmed a document."""
     if not status.missing:
-        return "confirmed by all" if status.confirmed else "no peers need to confirm it"
+        return "confirmed by all" if status.confirmed else "no peers need to confirm receipt"
     names = ", ".join(status.missing[:_MAX_LISTED_NAMES])
     omitted = len(status.missing) - _MAX_LISTED_NAMES
     return f"not confirmed yet by {names}" + (f" and {omitted} more" if omitted > 0 else "")

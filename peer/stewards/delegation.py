@@ -92,7 +92,10 @@ def build_next_root(
         for role in _list_all_roles(current)
     )
     if len(change.disown) > limits.disowned_max:
-        raise UsageError(f"a root can disown at most {limits.disowned_max:,} documents; list fewer")
+        raise UsageError(
+            "a root can disown (mark as signed with a stolen key) at most "
+            f"{limits.disowned_max:,} documents; list fewer"
+        )
     disowned = tuple(dict.fromkeys((*(current.disowned or ()), *sorted(change.disown))))
     body = replace(
         current,
@@ -169,7 +172,10 @@ def _check_disown_takes_effect(
     document = catalog.documents[digest]
     network = catalog.trust.network
     if isinstance(document.body, Root):
-        raise UsageError("a root cannot be disowned; it is replaced by the next root")
+        raise UsageError(
+            "a root cannot be disowned (marked as signed with a stolen key); replace it with "
+            "`peer steward rotate`"
+        )
     remaining = [
         summary for summary in catalog.documents.list_summaries() if summary.digest not in disowned
     ]
@@ -377,9 +383,9 @@ def resolve_keys(
     if member is not None and name_or_key in (member.name, f"{member.name}@{roster.cluster}"):
         if any(steward.name == name_or_key for steward in catalog.trust.root.stewards):
             raise UsageError(
-                f"{name_or_key} is both a steward of the root and a mailbox; remove the steward "
-                f"with `peer steward rotate --remove {name_or_key}`, or the mailbox with `peer "
-                f"revoke {name_or_key}@{roster.cluster}`"
+                f"{name_or_key} names both a steward of the root and that steward's peer "
+                "(mailbox); remove the steward with `peer steward rotate --remove "
+                f"{name_or_key}`, or the peer with `peer revoke {name_or_key}@{roster.cluster}`"
             )
         return [entry.key for entry in member.keys if entry.state == "active"], roster.cluster
     keys += [steward.key for steward in catalog.trust.root.stewards if steward.name == name_or_key]

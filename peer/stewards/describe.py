@@ -342,7 +342,9 @@ def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
     expiry_ms = float("inf") if body.until is None else body.until
     yield Statement(("until",), "expires", _format_expiry(expiry_ms), expiry_ms)
     for digest in (body.disowned or ()) if isinstance(body, Root) else ():
-        yield Statement(("disowned", digest), "disowned and never re-signed", digest[:16])
+        yield Statement(
+            ("disowned", digest), "stolen key; disowned and never re-signed", digest[:16]
+        )
 
 
 def _list_delegated_roles(body: Delegation) -> list[Role]:

@@ -355,7 +355,7 @@ def list_invitation_reminders(
             level = "info"
             text = (
                 f"{name} has joined; anyone who saw its invitation code can write as {name} until "
-                "you sign"
+                "you sign its new key into the roster"
             )
             remedy = (
                 f"your next signature replaces that key; for example, run `peer admit {name} "

@@ -299,8 +299,9 @@ class SigningSession:
         if base is None or (base.type, base.scope) in self.load_catalog().effective.unauthorized:
             return 1, None  # Versions used up by a revoked key do not count (AUTH-17).
         raise UsageError(
-            f"no version can follow {format_title(base.body)}; find its signer with `peer audit`, "
-            "then revoke that key or disown the document"
+            f"no version can follow {format_title(base.body)}, which has the highest possible "
+            "number; find its signer with `peer audit`, then revoke that key or disown the "
+            "document"
         )
 
     def sign(self, body: StewardBody) -> StewardDocument:
@@ -372,7 +373,9 @@ class SigningSession:
             return
         lines = describe_reissue(document, catalog, before)
         if disowned:
-            lines.append(f"{WARNING}this replaces the disowned document {disowned[:8]}")
+            lines.append(
+                f"{WARNING}this replaces the disowned document {disowned[:8]} (stolen key)"
+            )
         self.show(lines)
 
     def sign_parts(

@@ -90,7 +90,9 @@ class Database:
         self._writes: dict[str, int] = defaultdict(int)  # Write counts by table.
         self._query_cache: dict[tuple[object, ...], tuple[ChangeStamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
-            raise DamagedHomeError(f"{path} is missing", "run `peer repair` to start a new epoch")
+            raise DamagedHomeError(
+                f"{path} is missing", "run `peer repair` to create a new database"
+            )
         if path != _MEMORY and create:
             make_private_file(path)  # SQLite gives the WAL and its index the same mode.
         self._inode = None if path == _MEMORY else _get_inode(path)

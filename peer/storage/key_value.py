@@ -49,7 +49,10 @@ class KeyValueStore:
         """The current epoch of this home."""
         epoch = self.get_text("epoch")
         if epoch is None:
-            raise HomeError("this home's database has no epoch", "run `peer repair`")
+            raise HomeError(
+                "this home's database is incomplete: it has no epoch (the id of its page sequence)",
+                "run `peer repair`",
+            )
         return epoch
 
     @property

@@ -24,10 +24,10 @@ from soma_protocol.records import field_names, record, replace
 
 _DATABASE_SUFFIXES = ("", "-wal")
 _FIXES_BY_ERRNO = {
-    errno.EROFS: "its disk is read-only, so remount it as writable",
-    errno.ENOSPC: "its disk is full, so free up some space",
-    errno.EACCES: "check its owner and permissions",
-    errno.EPERM: "check its owner and permissions",
+    errno.EROFS: "the disk is read-only, so remount it as writable",
+    errno.ENOSPC: "the disk is full, so free up some space",
+    errno.EACCES: "check the path's owner and permissions",
+    errno.EPERM: "check the path's owner and permissions",
 }
 
 
@@ -106,12 +106,12 @@ def read_private(path: str) -> bytes:
     except FileNotFoundError as error:
         raise HomeError(
             f"{path} is missing",
-            "restore it from a backup, or move its folder away, join again with a new key and "
-            "ask a steward to run `peer admit NAME --reuse`",
+            "restore the file from a backup, or move its folder away, join again with a new key "
+            "and ask a steward to run `peer admit NAME --reuse`",
         ) from error
     except OSError as error:
         raise HomeError(
-            f"cannot read {path} ({error.strerror})", "check its owner and permissions"
+            f"cannot read {path} ({error.strerror})", "check the path's owner and permissions"
         ) from error
     if os.name == "posix" and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
@@ -176,7 +176,7 @@ def _unlink_if_exists(path: str) -> None:
 
 def make_write_error(path: str, error: OSError) -> HomeError:
     """Convert a failed write in the home to a `HomeError` that suggests a fix."""
-    fix = _FIXES_BY_ERRNO.get(error.errno or 0, "free up disk space or check its owner")
+    fix = _FIXES_BY_ERRNO.get(error.errno or 0, "free up disk space or check the path's owner")
     return HomeError(f"cannot write {path} ({error.strerror})", fix)
 
 
@@ -368,7 +368,7 @@ def list_identities(
         return []
     except OSError as error:
         raise HomeError(
-            f"cannot read {home} ({error.strerror})", "check its owner and permissions"
+            f"cannot read {home} ({error.strerror})", "check the path's owner and permissions"
         ) from error
     identities = []
     for name in folders:
@@ -399,8 +399,8 @@ def read_identity(folder: str) -> Identity:
     except (RuleError, TypeError) as error:
         raise HomeError(
             f"{path} is damaged ({error})",
-            "restore it, or join again with the same name, which keeps the existing key and "
-            "database",
+            "restore the file, or join again with the same name, which keeps the existing key "
+            "and database",
         ) from error
     return identity
 

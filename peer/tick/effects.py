@@ -224,7 +224,10 @@ def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
             return None
         if isinstance(effect.body, Answer) and effect.to == target.head.author:
             return None
-    return "among automatic messages only questions get a reply, and only the asker may receive it"
+    return (
+        "to prevent loops, an automatic message gets an automatic reply only if it is a question, "
+        "and only the asker may receive the reply"
+    )
 
 
 def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str | None:

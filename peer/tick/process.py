@@ -334,7 +334,7 @@ def _record_failure(
         peer.home.quarantine.add(
             f"item:{pending.id}",
             pending.data,
-            RuleError("ACT-3", f"its handler failed {MAX_ATTEMPTS} times: {reason}"),
+            RuleError("ACT-3", f"the item's handler failed {MAX_ATTEMPTS} times: {reason}"),
             peer.clock.wall_ms(),
             author=pending.author,
             item=pending.id,

@@ -167,7 +167,7 @@ def _adopt_certificates(peer: Context, votable: VotableKey) -> list[str]:
 def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str | None:
     """Verify and store one certificate, and return the reason if it is rejected."""
     if peer.home.erasures.get_item_hash(item_id) is None:
-        return "its item no longer exists"
+        return "the message that carried the certificate no longer exists"
     item = load_stored_item(peer.home.messages.get(item_id).data, understood=True)
     assert isinstance(item.body, Certificate)
     data = canonical.encode(wire.dump(item.body))

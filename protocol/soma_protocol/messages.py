@@ -505,7 +505,9 @@ def build_item(head: ItemHead, body: Body) -> Item:
         ValueError: Their kinds differ, or the text or item is too large.
     """
     if head.kind != body.kind:
-        raise ValueError(f"the head has kind {head.kind} but the body has kind {body.kind}")
+        raise ValueError(
+            f"the item's header has kind {head.kind} but its body has kind {body.kind}"
+        )
     for name in ("text", "because"):
         if len(getattr(body, name, "")) > limits.text_chars_max:
             raise ValueError(f"the text is longer than {limits.text_chars_max} characters")
@@ -558,7 +560,9 @@ def parse_item(value: Any, data: bytes, digest: str, author: str) -> Item:
         )
     head = wire.validate(ItemHead, data, "ITEM-2")
     if head.author != author:
-        raise RuleError("ITEM-3", f"an item by {head.author} is in a page signed by {author}")
+        raise RuleError(
+            "ITEM-3", f"an item claims to be by {head.author}, but its page is signed by {author}"
+        )
     body = parse_body(head.kind, value.get("body"))
     return Item(id_of_hash(digest), head, body, data, digest)
 

@@ -114,7 +114,10 @@ def build_page(
     hashes = [item_hash(item) for item in items] if hashes is None else hashes
     has_invalid_position = (header.prev is None) != (header.seq == 1) or header.floor > header.seq
     if has_invalid_position or header.key != signer.key or len(set(hashes)) != len(hashes):
-        raise ValueError("invalid page header; check prev, floor, key and duplicate items")
+        raise ValueError(
+            "invalid page header; check its `prev`, `floor` and `key` fields, and that no item "
+            "is repeated"
+        )
     fields = wire.dump(header) | {"items": hashes}
     body = canonical.encode(fields)
     message = pre_auth_encode(TYPE, body)
@@ -212,7 +215,9 @@ def verify_header(envelope: Envelope, network: str) -> PageHeader:
         raise RuleError("PAGE-2", f"the page belongs to another network ({header.network[:8]}…)")
     if (header.prev is None) != (header.seq == 1) or header.floor > header.seq:
         raise RuleError(
-            "PAGE-3", "prev must be null exactly when seq is 1, and floor must not exceed seq"
+            "PAGE-3",
+            "invalid page numbering: the link to the previous page (`prev`) must be null exactly "
+            "on page 1, and the oldest retained page (`floor`) must not be later than this one",
         )
     if len(envelope.signatures) != 1 or not envelope.is_signed_by(header.key):
         raise RuleError(
@@ -225,7 +230,9 @@ def _verify_item(value: Any, digest: str, author: str, erased: bool) -> Item | R
     if value is None and erased:
         return None
     if value is None:
-        raise RuleError("PAGE-7", "an item is missing from the page but was not erased")
+        raise RuleError(
+            "PAGE-7", "an item is missing from the page, but its author has not declared it erased"
+        )
     data = canonical.encode_unchecked(value)
     if item_hash(data) != digest:
         raise RuleError("PAGE-8", "an item does not match its hash in the page header")
@@ -273,9 +280,12 @@ def prove_equivocation(first: bytes, second: bytes, network: str) -> Equivocatio
         get_stream(second_header),
         second_header.seq,
     ):
-        raise RuleError("PAGE-9", "the two pages are at different stream positions")
+        raise RuleError(
+            "PAGE-9",
+            "the two pages do not prove a conflict: they differ in page number or sequence",
+        )
     if envelopes[0].digest == envelopes[1].digest:
-        raise RuleError("PAGE-9", "the two pages are identical")
+        raise RuleError("PAGE-9", "the two pages are identical, so they do not prove a conflict")
     if envelopes[0].digest > envelopes[1].digest:
         first, second = second, first  # Sort them, so that every peer builds the same proof.
     return EquivocationProof(get_stream(first_header), first_header.seq, first, second)

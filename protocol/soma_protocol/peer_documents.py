@@ -364,7 +364,9 @@ def _check_stream_counters(stream: StreamReceipt) -> None:
     for low, high in stream.have:
         if low <= last + 1 or high < low:
             raise RuleError(
-                "RCPT-14", "the receipt's `have` ranges must ascend, with gaps, above `received`"
+                "RCPT-14",
+                "the receipt's page ranges (`have`) must ascend, with gaps, and start above the "
+                "page number in `received`",
             )
         last = high
     if stream.processed > stream.received:

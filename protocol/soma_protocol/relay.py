@@ -77,7 +77,8 @@ def verify_feed_relay(relay: Relay, roles: Collection[str]) -> tuple[Page, str]:
     page = verify_page(data, *_read_network_and_hashes(relay.page))
     if page.header.audience != ALL:
         raise RuleError(
-            "LINK-2", "a feed relay must contain a published page, not a direct message"
+            "LINK-2",
+            "knowledge forwarded between clusters must be a published page, not a direct message",
         )
     origin = cluster_of(relay.path[-1] if relay.path else page.header.author)
     if origin not in linked_clusters(roles):
@@ -89,7 +90,7 @@ def _read_network_and_hashes(page: dict[str, Any]) -> tuple[str, frozenset[str]]
     """Read the network id and item hashes from an unverified page."""
     signed = page.get("signed")
     if not isinstance(signed, dict):
-        raise RuleError("LINK-2", "the relay contains no signed page")
+        raise RuleError("LINK-2", "the item forwarded from another cluster contains no signed page")
     listed = signed.get("items")
     hashes = (
         [digest for digest in listed if isinstance(digest, str)] if isinstance(listed, list) else []
@@ -165,7 +166,10 @@ def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str
     card = verify_card(canonical.encode(relay.card), network, name, cluster)
     mail = RelayedMail(document, author, recipient, author_key, card)
     if mail.card.key != mail.key:
-        raise RuleError("LINK-13", "the card in the relay is for a different key than the document")
+        raise RuleError(
+            "LINK-13",
+            "the forwarded document and its author's identity card have different signing keys",
+        )
     is_from_author = (mail.author, mail.key) == (sender, key) and not relay.path
     origin = cluster_of(relay.path[-1] if relay.path else mail.author)
     if not is_from_author and origin not in linked_clusters(roles):

@@ -348,7 +348,7 @@ def sign_envelope(
     if body_value.get("type", type) != type:
         raise ValueError(f"the body has type {body_value['type']!r}, expected {type!r}")
     if rest and not _ENVELOPE_FIELDS.isdisjoint(rest):
-        raise ValueError("rest must not contain signatures or signed")
+        raise ValueError("the extra fields in `rest` must not be named `signatures` or `signed`")
     by_key = {signer.key: signer for signer in signers}
     if not 1 <= len(signers) <= limits.signatures_max or len(by_key) != len(signers):
         raise ValueError(f"1 to {limits.signatures_max} distinct signers are needed")

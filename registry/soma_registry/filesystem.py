@@ -47,7 +47,9 @@ def translate_os_error(error: OSError, path: str) -> ShareError:
     path = path or "the root"
     problem = error.strerror or str(error)
     if code == errno.ENOENT:
-        return MissingError(problem, "it may appear later", path=path)
+        return MissingError(
+            problem, "the file may appear later, once it is written or synchronised", path=path
+        )
     if code in SPECIAL_FILE_ERRNOS:
         return SpecialFileError(problem, "ask the folder's owner to remove that entry", path=path)
     if code in DISK_FULL_ERRNOS:
@@ -274,12 +276,16 @@ def start_writeback(fd: int, size: int) -> None:
 
 
 def _not_regular_error(path: str) -> SpecialFileError:
-    return SpecialFileError("not a regular file", "ask the folder's owner to remove it", path=path)
+    return SpecialFileError(
+        "not a regular file", "ask the folder's owner to remove that entry", path=path
+    )
 
 
 def _oversized_error(path: str, bytes_max: int) -> OversizedError:
     return OversizedError(
-        f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
+        f"larger than {bytes_max} bytes",
+        "the file is ignored until a smaller one replaces it",
+        path=path,
     )
 
 

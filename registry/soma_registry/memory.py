@@ -47,11 +47,13 @@ class MemoryShare:
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(
-                "not a regular file", "ask the folder's owner to remove it", path=path
+                "not a regular file", "ask the folder's owner to remove that entry", path=path
             )
         if len(node) > bytes_max:
             raise OversizedError(
-                f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
+                f"larger than {bytes_max} bytes",
+                "the file is ignored until a smaller one replaces it",
+                path=path,
             )
         return node
 
@@ -60,7 +62,7 @@ class MemoryShare:
         node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(
-                "not a regular file", "ask the folder's owner to remove it", path=path
+                "not a regular file", "ask the folder's owner to remove that entry", path=path
             )
         return node[offset : offset + bytes_max]
 
@@ -89,7 +91,9 @@ class MemoryShare:
         """Create or replace a file; see `Share.write`."""
         folder, name = self._resolve_parent(path)
         if isinstance(folder.get(name), dict):
-            raise SpecialFileError("is a folder", "ask its owner to remove it", path=path)
+            raise SpecialFileError(
+                "is a folder", "ask the folder's owner to remove that entry", path=path
+            )
         folder[name] = bytes(data)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
@@ -158,11 +162,17 @@ class MemoryShare:
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError("not a folder", "ask its owner to remove it", path=path)
+    return SpecialFileError(
+        "not a folder", "ask the folder's owner to remove that entry", path=path
+    )
 
 
 def _missing_error(path: str) -> MissingError:
-    return MissingError("no such file or folder", "it may appear later", path=path)
+    return MissingError(
+        "no such file or folder",
+        "the file may appear later, once it is written or synchronised",
+        path=path,
+    )
 
 
 def _list_visible_names(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:

@@ -74,7 +74,7 @@ def _rejecting_malformed_responses() -> Iterator[None]:
     except (AttributeError, KeyError, TypeError, binascii.Error) as error:
         raise ShareUnavailableError(
             "received a malformed NATS response",
-            "ask the server's administrator to check for other subscribers",
+            "ask the server's administrator whether another program answers these requests",
         ) from error
 
 
@@ -233,7 +233,11 @@ class NatsShare:
                 break
             if node.kind != "folder":
                 raise _not_a_folder_error(path)
-        raise MissingError("no such file or folder", "it may appear later", path=path)
+        raise MissingError(
+            "no such file or folder",
+            "the file may appear later, once it is written or synchronised",
+            path=path,
+        )
 
     def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
         """Check that a path can be written, and return the parts of the file that it holds now."""
@@ -242,13 +246,17 @@ class NatsShare:
         if folder and (nodes[1] is None or nodes[1].kind != "folder"):
             self._raise_missing(path)
         if nodes[0] is not None and nodes[0].kind == "folder":
-            raise SpecialFileError("is a folder", "ask its owner to remove it", path=path)
+            raise SpecialFileError(
+                "is a folder", "ask the folder's owner to remove that entry", path=path
+            )
         return nodes[0].parts if nodes[0] else ()
 
     def _read_content(self, path: str, node: _Node, bytes_max: int) -> bytes:
         if node.size is not None and node.size > bytes_max:
             raise OversizedError(
-                f"larger than {bytes_max} bytes", "it is ignored until it is replaced", path=path
+                f"larger than {bytes_max} bytes",
+                "the file is ignored until a smaller one replaces it",
+                path=path,
             )
         return self._read_node_range(path, node, 0, bytes_max)
 
@@ -256,7 +264,7 @@ class NatsShare:
         for _ in range(_MAX_READ_ATTEMPTS):
             if node.size is None:
                 raise SpecialFileError(
-                    "not a regular file", "ask the folder's owner to remove it", path=path
+                    "not a regular file", "ask the folder's owner to remove that entry", path=path
                 )
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
@@ -271,7 +279,7 @@ class NatsShare:
                 return data[offset - first * PART_BYTES :][:bytes_max]
             node = self._fetch_node(path)  # The file was replaced in the meantime.
         raise SpecialFileError(
-            "parts of the file are missing", "ask its owner to write it again", path=path
+            "parts of the file are missing", "ask the file's owner to write it again", path=path
         )
 
     def _fetch_nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
@@ -402,7 +410,8 @@ def _check_response(response: dict[str, Any]) -> dict[str, Any]:
     description = error.get("description", "")
     if _error_code(response) in _STREAM_FULL_CODES:
         raise ShareFullError(
-            f"the NATS stream is full ({description})", "ask its administrator to free up space"
+            f"the NATS stream is full ({description})",
+            "ask the server's administrator to free up space",
         )
     if _error_code(response) == _NO_STREAM_CODE:
         raise ShareUnavailableError(
@@ -412,7 +421,9 @@ def _check_response(response: dict[str, Any]) -> dict[str, Any]:
 
 
 def _not_a_folder_error(path: str) -> SpecialFileError:
-    return SpecialFileError("not a folder", "ask its owner to remove it", path=path)
+    return SpecialFileError(
+        "not a folder", "ask the folder's owner to remove that entry", path=path
+    )
 
 
 def _rechunk_parts(parts: Iterable[bytes]) -> Iterator[bytes]:

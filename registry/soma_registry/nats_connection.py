@@ -109,7 +109,7 @@ class NatsConnection:
                 raise ShareDeniedError(
                     "the NATS server does not allow these credentials to publish to "
                     f"{request.subject}",
-                    "ask its administrator for permission",
+                    "ask the server's administrator for permission",
                 ) from None
             except (errors.Error, OSError, ValueError, AttributeError) as error:
                 # This includes malformed responses.
@@ -260,7 +260,9 @@ def _load_context(stream: str) -> dict[str, str]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, TypeError) as error:
-        raise ShareDeniedError(f"cannot read {path} ({error})", "fix or remove it") from error
+        raise ShareDeniedError(
+            f"cannot read {path} ({error})", "fix or remove that file"
+        ) from error
 
 
 def _build_auth_options(context: dict[str, str]) -> dict[str, Any]:

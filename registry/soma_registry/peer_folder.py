@@ -114,7 +114,8 @@ def _check_mounted(share: Share) -> None:
         share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
     except MissingError as error:
         raise ShareUnavailableError(
-            "NETWORK.json is missing, so the drive may be unmounted", "mount it and try again"
+            "NETWORK.json is missing, so the drive may be unmounted",
+            "mount the drive and try again",
         ) from error
 
 

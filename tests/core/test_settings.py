@@ -101,7 +101,7 @@ def test_unset_without_settings_file_creates_no_file(tmp_path: Path) -> None:
         ("[run]\npoll_s = 0\n", "whole number from 1 to 3600"),
         ("[schedule]\ncron = 5\n", 'a string in "quotes"'),
         ('# a\ncron = ""\n', "line 2: cron is outside any section"),
-        ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove it"),
+        ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove that file"),
         ('[nothing]\nx = "y"\n', "`peer config show`"),
         ('[schedule]\nactive_hours = "8-20"\n', "use a time range"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),

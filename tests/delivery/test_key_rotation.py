@@ -72,7 +72,7 @@ def collect_keys_by_epoch(network: Network) -> dict[tuple[str, str], set[str]]:
 # Requesting a new key.
 
 
-def test_key_request_changes_only_the_card_until_it_is_admitted(tmp_path: Path) -> None:
+def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) -> None:
     """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
@@ -171,7 +171,7 @@ def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
     network.run_rounds()
     folder = Path(network.folder("core"))
     (folder / "key").write_bytes((folder / "key.1").read_bytes())
-    with pytest.raises(HomeError, match="restore it from a backup"):
+    with pytest.raises(HomeError, match="restore the key from a backup"):
         network.open("core")
     (folder / "key.1").chmod(0o644)
     with pytest.raises(HomeError, match="chmod 600"):
@@ -189,7 +189,7 @@ def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
 # Switching keys.
 
 
-def test_rotation_delivers_in_flight_messages_once_and_starts_a_new_epoch() -> None:
+def test_messages_in_flight_during_key_rotation_are_delivered_once() -> None:
     """REKEY-2, REKEY-3."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("published before"))
@@ -220,7 +220,7 @@ def test_rotation_delivers_in_flight_messages_once_and_starts_a_new_epoch() -> N
         assert network.quarantined(name) == [], "files under the retired key are stale, not invalid"
 
 
-def test_send_after_admission_rotates_the_key_or_queues_the_message() -> None:
+def test_send_switches_to_newly_admitted_key_or_queues_the_message_if_it_cannot() -> None:
     """The message is queued if a tick holds the lock or the shared folder is unavailable.
 
     See REKEY-2, SEND-9.
@@ -275,7 +275,7 @@ def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
     network.close()
 
 
-def test_heartbeat_omits_a_feed_head_signed_with_the_old_key() -> None:
+def test_heartbeat_stops_announcing_old_broadcast_after_key_rotation() -> None:
     """REKEY-2."""
     network = make_network()
     network.send("core", "all", make_insight("long ago"))
@@ -306,7 +306,7 @@ def test_recipient_with_a_stale_roster_accepts_pages_once_it_updates() -> None:
     assert network.neighbour_states("scout") == {"core": "alive"}
 
 
-def test_halted_peer_rotates_its_key_without_announcing_the_old_feed() -> None:
+def test_halted_peer_rotates_its_key_and_stops_announcing_old_broadcasts() -> None:
     """REKEY-2, HALT-4."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
@@ -326,7 +326,7 @@ def test_halted_peer_rotates_its_key_without_announcing_the_old_feed() -> None:
 # Backups and crashes.
 
 
-def test_backup_from_before_rotation_rotates_again_and_ends_the_lost_epoch() -> None:
+def test_restoring_backup_from_before_key_rotation_loses_no_message() -> None:
     """REKEY-2, EPOCH-4, EPOCH-6."""
     network = make_network()
     network.admit_next_key("core")
@@ -396,7 +396,7 @@ def test_messages_under_a_compromised_key_are_resent_under_the_new_key() -> None
 
 
 @pytest.mark.parametrize(("old_state", "feed_pages"), [("retired", 2), ("compromised", 1)])
-def test_feed_keeps_pages_of_a_former_key_unless_it_is_compromised(
+def test_broadcasts_signed_with_former_key_stay_published_unless_it_is_compromised(
     old_state: KeyState, feed_pages: int
 ) -> None:
     """REKEY-6."""
@@ -540,7 +540,7 @@ def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> 
     network.close()
 
 
-def test_repeating_a_key_request_publishes_the_card_after_an_outage(tmp_path: Path) -> None:
+def test_new_key_request_that_failed_in_an_outage_is_published_when_repeated(tmp_path: Path) -> None:
     """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
@@ -581,7 +581,7 @@ def _get_core_key_state(roster: Roster, network: FolderNetwork) -> str | None:
     return member.get_key_state(network.peers["core"].signer.key)
 
 
-def test_key_endorsed_by_its_predecessor_needs_rekey_flag_but_no_fingerprint(
+def test_admitting_new_key_signed_by_old_key_needs_rekey_flag_but_no_fingerprint(
     network: FolderNetwork,
 ) -> None:
     """JOIN-4, JOIN-2."""
@@ -598,7 +598,7 @@ def test_key_endorsed_by_its_predecessor_needs_rekey_flag_but_no_fingerprint(
     network.close()
 
 
-def test_card_with_a_copied_succession_is_not_admitted_automatically(
+def test_thief_who_copies_a_key_rotation_proof_is_not_admitted_automatically(
     network: FolderNetwork,
 ) -> None:
     """CARD-4, JOIN-4."""

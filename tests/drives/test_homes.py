@@ -114,7 +114,7 @@ def test_read_commands_work_on_a_read_only_home(peer: PeerCli) -> None:
     for command in READ_COMMANDS:
         peer(*command.split())
     assert "known to all" in peer("search", "--as", "core", "known").stdout
-    assert "paused: its disk is read-only" in peer("status", "--as", "core").stdout
+    assert "paused: the disk is read-only" in peer("status", "--as", "core").stdout
     result = peer("inbox", "--as", "core", "--mark-read", code=1)
     assert "known to all" in result.stdout
     assert "mount it" in result.stderr

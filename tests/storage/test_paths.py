@@ -36,7 +36,7 @@ def test_write_on_a_read_only_disk_raises_home_error(
 
     monkeypatch.setattr(os, "open", refuse)
     monkeypatch.setattr(os, "unlink", refuse)
-    with pytest.raises(HomeError, match="its disk is read-only"):
+    with pytest.raises(HomeError, match="the disk is read-only"):
         write_private(str(tmp_path / "file"), b"")
 
 

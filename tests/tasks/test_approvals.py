@@ -210,7 +210,7 @@ def test_approval_request_is_addressed_to_its_author_only_and_always_for_tasks()
         (TaskOffer(task="a" * 26, method="shell", text="rm -rf /"), "all"),
     ):
         item = canonical.decode(network.forge_item("core", body))
-        with pytest.raises(RuleError, match=r"ASK-8: .* if it is for a task"):
+        with pytest.raises(RuleError, match=r"ASK-8: .* has the wrong recipient"):
             parse_request(
                 Request(audience=audience, item=item, until=1), network.network, "core@lab.eu"
             )

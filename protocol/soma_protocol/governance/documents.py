@@ -106,7 +106,7 @@ class Root:
             if not steward_keys.issuperset(role.keys):
                 return f"role {role.role} lists a key that belongs to no steward"
         if not any(role.role == "root" and role.scope == "*" for role in self.roles):
-            return "no role may sign the next root"
+            return "the root authorizes no steward to sign its next version"
         return None
 
     def get_steward_name(self, key: str) -> str | None:
@@ -151,7 +151,11 @@ class Delegation:
             return "the delegation lists a key twice"
         if self.roles and self.threshold > len(keys):
             return f"the threshold of {self.threshold} exceeds the {len(keys)} listed stewards"
-        return "the root role cannot be delegated" if "root" in self.roles else None
+        return (
+            "the root role cannot be delegated; only the root's own stewards may sign a new root"
+            if "root" in self.roles
+            else None
+        )
 
 
 REVOCATION: Final = "soma/revocation/1"

@@ -87,7 +87,9 @@ def verify_roster_chain(
         )
         if expected_root is None:
             raise RuleError(
-                "LINK-18", f"no signed roster lists the root of cluster {proof.cluster}"
+                "LINK-18",
+                f"cannot verify cluster {proof.cluster}: no signed roster lists its root "
+                "fingerprint",
             )
         first_root = verify_first_root(
             canonical.encode(proof.documents[0]) if proof.documents else b""
@@ -101,7 +103,9 @@ def verify_roster_chain(
         assert isinstance(document.body, Roster)
         roster = document.body
     if trust is None or roster.cluster != cluster:
-        raise RuleError("LINK-18", f"the roster chain does not end at cluster {cluster}")
+        raise RuleError(
+            "LINK-18", f"the chain of signed rosters does not end at the expected cluster {cluster}"
+        )
     return roster, trust
 
 

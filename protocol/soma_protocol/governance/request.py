@@ -68,7 +68,8 @@ def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
     if isinstance(item.body, TaskOffer) != (effect == RUN_EFFECT):
         raise RuleError(
             "ASK-8",
-            "an approval request must be addressed to its author if and only if it is for a task",
+            "the approval request has the wrong recipient: a task must be addressed to its own "
+            "author, and other items must not",
         )
     digest = compute_request_hash(network, author, body.audience, item.hash)
     return ParsedRequest(author, effect, body.audience, item, digest)

@@ -120,16 +120,22 @@ def verify_first_root(data: bytes, network: str | None = None) -> StewardDocumen
 def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> StewardDocument:
     root = wire.validate(Root, envelope.body, "ROOT-1")
     if network is not None and envelope.digest != network:
-        raise RuleError("ROOT-2", f"the root ({envelope.digest[:8]}…) differs from the pinned one")
+        raise RuleError(
+            "ROOT-2",
+            f"the root ({envelope.digest[:8]}…) differs from the pinned one that this peer trusts",
+        )
     if (root.version, root.network, root.prev) != (1, "", None):
-        raise RuleError("ROOT-3", "the first root must have version 1 and no network or prev field")
+        raise RuleError(
+            "ROOT-3", "the first root must have version 1 and no `network` or `prev` field"
+        )
     _check_consistency(root)
     keys = _signing_keys(envelope)
     root_trust = build_root_trust(envelope.digest, root, envelope.digest)
     for key in sorted(keys):
         if not root_trust.may_sign("root", "*", key):
             raise RuleError(
-                "AUTH-4", f"the root is signed by {key[:8]}…, which does not hold its root role"
+                "AUTH-4",
+                f"the root is signed by key {key[:8]}…, which it does not authorize to sign roots",
             )
     if root_trust.find_grant("root", "*", keys) is None:
         raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
@@ -233,11 +239,17 @@ def _check_version_chain(body: StewardBody, trust: Trust) -> None:
             reason = f"root version {body.version} does not follow version {trust.root.version}"
             raise RuleError("ROOT-7", reason)
         if body.prev != trust.digest:
-            raise RuleError("ROOT-8", "the new root's prev field does not match the current root")
+            raise RuleError(
+                "ROOT-8", "the new root does not name the current root as its predecessor (`prev`)"
+            )
     elif isinstance(body, Charter | Roster | Delegation) and (
         (body.prev is None) != (body.version == 1)
     ):
-        raise RuleError("AUTH-3", "prev must be null in version 1 and set in later versions")
+        raise RuleError(
+            "AUTH-3",
+            "the link to the previous version (`prev`) must be null in version 1 and set in "
+            "later versions",
+        )
 
 
 def _check_consistency(body: StewardBody) -> None:
@@ -256,7 +268,9 @@ def _verify_signatures_and_head(
     scope = get_document_scope(body)
     digest = envelope.digest
     if len(canonical.encode_unchecked(head)) > limits.document_bytes_max:
-        raise RuleError("ENV-1", "the document's signed head is too large")
+        raise RuleError(
+            "ENV-1", "the signed summary (`head`) in this steward document exceeds the size limit"
+        )
     parsed_head, signers = _verify_head_signatures(parse_decoded_envelope(head, (HEAD,)))
     number = getattr(body, "version", 0)
     claimed = (
@@ -269,7 +283,8 @@ def _verify_signatures_and_head(
     )
     if claimed != (network, envelope.type, scope, number, digest, keys):
         raise RuleError(
-            "AUTH-6", "the signed head belongs to a different document or has different signers"
+            "AUTH-6",
+            "the signed summary (`head`) belongs to a different document or has different signers",
         )
     assert isinstance(head, dict)
     return StewardDocument(envelope.type, scope, number, digest, keys, body, head, data)
@@ -348,7 +363,9 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
         trust.find_grant(action, head.scope, keys) for action in actions
     ):
         raise RuleError(
-            "HEAD-2", "the head is not signed by stewards with authority over its document"
+            "HEAD-2",
+            "a document's summary (`head`) is not signed by stewards with authority over the "
+            "document",
         )
     return head
 
@@ -358,7 +375,9 @@ def _verify_head_signatures(envelope: Envelope) -> tuple[DocumentHead, frozenset
     head = wire.validate(DocumentHead, envelope.body, "HEAD-1")
     keys = _signing_keys(envelope)
     if not envelope.all_signatures_valid():
-        raise RuleError("HEAD-2", "a steward's signature on the head is invalid")
+        raise RuleError(
+            "HEAD-2", "a steward's signature on a document's summary (`head`) is invalid"
+        )
     return head, keys
 
 
