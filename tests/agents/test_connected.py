@@ -116,7 +116,9 @@ def test_hostile_message_is_quoted_and_privileged_commands_are_refused(
     assert list_inbox_texts(account, "scout") == []
 
 
-def test_only_text_tools_run_without_approval(account: AgentAccount, agent: str) -> None:
+def test_connected_agent_can_use_only_text_tools_without_the_users_approval(
+    account: AgentAccount, agent: str
+) -> None:
     """AGENT-6: no user answers permission prompts here, so a call that needs one fails."""
     account("connect", agent)
     secret = account.base / "secret"
@@ -144,7 +146,7 @@ def test_only_text_tools_run_without_approval(account: AgentAccount, agent: str)
     assert not (account.share / "planted").exists()
 
 
-def test_failed_halt_check_blocks_tools_and_gives_the_fix(
+def test_agent_tools_are_blocked_with_a_suggested_fix_if_halt_status_cannot_be_read(
     account: AgentAccount, agent: str
 ) -> None:
     """AGENT-2."""

@@ -180,7 +180,9 @@ def finish_call(files: Sequence[str]) -> ToolCall:
 
 
 @for_each_agent
-def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, agent: str) -> None:
+def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
+    account: AgentAccount, agent: str
+) -> None:
     """SANDBOX-1, SANDBOX-2, SANDBOX-3, SANDBOX-6, TEAM-22."""
     assert os.geteuid() != 0, "run `make agents`, which creates an unprivileged user"
     repository = account.base / "work"
@@ -239,7 +241,7 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, ag
 
 
 @for_each_agent
-def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
+def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
     account: AgentAccount, agent: str
 ) -> None:
     """SANDBOX-2: the agent's program runs git in the working directory when a session resumes."""

@@ -25,7 +25,7 @@ RISKY = PROPOSAL | {"on": "the release", "details": "Publish the fixed README.",
 
 
 @for_each_agent
-def test_morning_report_lists_user_task_brain_task_and_pending_approval(
+def test_morning_report_lists_user_task_agent_planned_task_and_pending_approval(
     account: AgentAccount, agent: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def script(request: ModelRequest) -> ModelResponse:

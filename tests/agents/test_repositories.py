@@ -12,7 +12,7 @@ from tests.support.git_repositories import run_git
 
 
 @for_each_agent
-def test_failed_check_returns_to_the_same_agent_session_for_a_fix(
+def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_a_fix(
     account: AgentAccount, agent: str
 ) -> None:
     shop = account.base / "shop"

@@ -82,7 +82,9 @@ def test_agent_killed_mid_turn_resumes_its_session(account: AgentAccount, agent:
 
 
 @for_each_agent
-def test_note_reaches_a_running_agent(account: AgentAccount, agent: str) -> None:
+def test_note_added_to_a_task_reaches_the_agent_that_is_running_it(
+    account: AgentAccount, agent: str
+) -> None:
     def script(request: ModelRequest) -> ModelResponse:
         if "In French, please." in request.user:
             return "Bonjour."
@@ -98,7 +100,9 @@ def test_note_reaches_a_running_agent(account: AgentAccount, agent: str) -> None
 
 
 @for_each_agent
-def test_returned_result_is_revised_in_the_same_session(account: AgentAccount, agent: str) -> None:
+def test_task_result_sent_back_by_reviewer_is_revised_in_the_same_agent_session(
+    account: AgentAccount, agent: str
+) -> None:
     def script(request: ModelRequest) -> ModelResponse:
         return "Two pages." if "returned: too long" not in request.user else "One page."
 
@@ -112,7 +116,7 @@ def test_returned_result_is_revised_in_the_same_session(account: AgentAccount, a
         assert first["session"] == second["session"]
 
 
-def test_engine_with_login_error_enters_cooldown_and_next_engine_takes_over(
+def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
     account: AgentAccount,
 ) -> None:
     def script(request: ModelRequest) -> ModelResponse:

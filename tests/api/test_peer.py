@@ -69,7 +69,7 @@ def run_rounds(peers: PeersByName, times: int = 1) -> None:
             peer.tick()
 
 
-def test_open_uses_environment_defaults_and_rejects_ambiguous_peer(
+def test_opening_a_peer_uses_environment_defaults_and_rejects_an_ambiguous_choice(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(UsageError, match="--as"):
@@ -85,7 +85,9 @@ def test_open_uses_environment_defaults_and_rejects_ambiguous_peer(
         assert scout.name == "scout"
 
 
-def test_open_fails_for_unknown_peer_wrong_share_or_exposed_key(cli: PeerCli) -> None:
+def test_opening_a_peer_fails_for_unknown_name_wrong_folder_or_world_readable_key(
+    cli: PeerCli,
+) -> None:
     with pytest.raises(NotFoundError):
         Peer.open(home=str(cli.home), name="nobody")
     with pytest.raises(WrongShareError):
@@ -96,7 +98,7 @@ def test_open_fails_for_unknown_peer_wrong_share_or_exposed_key(cli: PeerCli) ->
             Peer.open(home=str(cli.home), name="core")
 
 
-def test_close_is_idempotent(cli: PeerCli) -> None:
+def test_closing_a_peer_twice_is_harmless(cli: PeerCli) -> None:
     core = Peer.open(home=str(cli.home), name="core")
     core.close()
     core.close()
@@ -403,7 +405,7 @@ def test_failing_handler_is_tried_three_times_without_blocking_other_items(
     assert any("no such thing" in text for text in reports[0].problems)
 
 
-def test_note_already_listed_by_inbox_still_reaches_handler(peers: PeersByName) -> None:
+def test_message_already_listed_by_inbox_still_reaches_its_handler(peers: PeersByName) -> None:
     """TICK-8."""
     core = peers["core"]
     scout = peers["scout"]
@@ -419,7 +421,9 @@ def test_note_already_listed_by_inbox_still_reaches_handler(peers: PeersByName) 
     assert scout.tick().processed == len(handled) == 1
 
 
-def test_announce_flags_missing_and_unknown_goals(cli: PeerCli, peers: PeersByName) -> None:
+def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
+    cli: PeerCli, peers: PeersByName
+) -> None:
     """GOAL-1."""
     core = peers["core"]
     assert core.goals() == []
@@ -520,7 +524,7 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
         peers["scout"].cancel(sent)
 
 
-def test_erase_returns_result_for_published_item(peers: PeersByName) -> None:
+def test_erasing_a_published_item_returns_its_id_and_erased_state(peers: PeersByName) -> None:
     (item,) = peers["core"].share("copper conducts").ids
     erased = peers["core"].erase(item)
     assert isinstance(erased, public.Erased)
@@ -547,7 +551,7 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     ] == []
 
 
-def test_run_handles_messages_immediately_and_rejects_second_daemon(
+def test_daemon_handles_messages_immediately_and_a_second_daemon_is_rejected(
     cli: PeerCli, peers: PeersByName
 ) -> None:
 
@@ -598,7 +602,9 @@ def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> N
     assert scout.search("copper") == []
 
 
-def test_run_calls_outage_and_recovery_callbacks_once(cli: PeerCli, peers: PeersByName) -> None:
+def test_daemon_calls_outage_and_recovery_callbacks_once_each(
+    cli: PeerCli, peers: PeersByName
+) -> None:
     """RUN-7."""
     stop = threading.Event()
     events = list[str]()

@@ -15,7 +15,9 @@ def network(tmp_path: Path) -> TwoHomeNetwork:
     return TwoHomeNetwork(tmp_path)
 
 
-def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(network: TwoHomeNetwork) -> None:
+def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
+    network: TwoHomeNetwork,
+) -> None:
     """BOX-1: the mailbox has its own key, and a single agent needs no --as."""
     kay = network.kay
     core = network.core
@@ -38,7 +40,9 @@ def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(network
     assert core("peers", "--json").json == []
 
 
-def test_only_a_stewards_name_can_be_admitted_as_a_stewards_own_peer(network: TwoHomeNetwork) -> None:
+def test_only_a_stewards_name_can_be_admitted_as_a_stewards_own_peer(
+    network: TwoHomeNetwork,
+) -> None:
     """BOX-1: a peer that reuses the name does not inherit the role."""
     kay = network.kay
     core = network.core

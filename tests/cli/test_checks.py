@@ -29,7 +29,7 @@ def list_notices(cli: PeerCli, name: str) -> list[tuple[str, str]]:
     ]
 
 
-def test_check_command_issue_is_published_once_and_updated_when_it_worsens(
+def test_issue_from_health_check_script_is_published_once_and_updated_when_it_worsens(
     cli: PeerCli, tmp_path: Path
 ) -> None:
     """CHECK-1, CHECK-2."""
@@ -102,7 +102,9 @@ def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     )
 
 
-def test_custom_check_issue_survives_cli_ticks_until_resolved(cli: PeerCli) -> None:
+def test_issue_from_python_health_check_stays_open_across_cli_ticks_until_resolved(
+    cli: PeerCli,
+) -> None:
     """CHECK-1."""
     issues = [HealthIssue("slow", "warn", "answers take 40 s")]
     with Peer.open(home=str(cli.home), name="core") as core:

@@ -123,7 +123,7 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     assert heartbeat.read_bytes() != before
 
 
-def test_tick_with_zero_spread_runs_immediately(peer: PeerCli) -> None:
+def test_tick_runs_immediately_when_its_start_delay_is_set_to_zero(peer: PeerCli) -> None:
 
     peer("config", "set", "schedule.spread_s", "0", "--as", "core")
     assert peer("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"

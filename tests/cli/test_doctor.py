@@ -172,7 +172,9 @@ def test_apply_fixes_reports_a_repair_that_fails(cli: PeerCli) -> None:
 
 
 @pytest.mark.parametrize("damage", ["stranger", "garbage", "folder"])
-def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid(cli: PeerCli, damage: str) -> None:
+def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid(
+    cli: PeerCli, damage: str
+) -> None:
     """LAYOUT-7."""
     card = cli.share / "peers" / "core" / "card.json"
     before = card.read_bytes()
@@ -190,7 +192,9 @@ def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 
 
-def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(cli: PeerCli) -> None:
+def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
+    cli: PeerCli,
+) -> None:
     """REKEY-1."""
     request = cli("rekey", "--as", "core", "--json").json
     card = cli.share / "peers" / "core" / "card.json"
@@ -427,7 +431,9 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
     assert cli("tick", "--as", "core", "--json").json["processed"] == 1
 
 
-def test_doctor_keeps_problem_and_remedy_apart_when_a_path_contains_a_semicolon(tmp_path: Path) -> None:
+def test_doctor_keeps_problem_and_remedy_apart_when_a_path_contains_a_semicolon(
+    tmp_path: Path,
+) -> None:
     folder = tmp_path / "a; b"
     folder.mkdir()
     (folder / "home.db").write_bytes(b"not a database" * 100)

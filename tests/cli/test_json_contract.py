@@ -197,7 +197,7 @@ def test_inbox_receives_new_messages_and_tick_processes_them(peer: PeerCli) -> N
     assert not list((peer.share / "peers" / "librarian" / "inbox").iterdir())
 
 
-def test_inbox_limit_shows_newest_and_counts_the_rest(peer: PeerCli) -> None:
+def test_inbox_limit_shows_newest_messages_and_counts_the_older_ones(peer: PeerCli) -> None:
     for text in ("one", "two", "three"):
         peer("send", "--as", "core", "librarian", text)
     few = ("inbox", "--as", "librarian", "--limit", "2")
@@ -208,7 +208,7 @@ def test_inbox_limit_shows_newest_and_counts_the_rest(peer: PeerCli) -> None:
     assert [row["text"] for row in peer("inbox", "--as", "librarian", "--json").json] == ["one"]
 
 
-def test_inbox_warns_on_missing_folder_but_fails_on_foreign_folder(
+def test_inbox_warns_if_shared_folder_is_missing_but_fails_if_it_is_the_wrong_folder(
     peer: PeerCli,
 ) -> None:
     peer("send", "--as", "core", "librarian", "hello")
@@ -249,7 +249,9 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     peer("send", *as_core, "librarian", code=2)
 
 
-def test_terminal_user_defaults_to_steward_mailbox_but_script_does_not(tmp_path: Path) -> None:
+def test_command_typed_at_a_terminal_acts_as_the_steward_but_a_script_does_not(
+    tmp_path: Path,
+) -> None:
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
@@ -308,7 +310,7 @@ def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
     assert status["peers"] == {"unknown": 2}, "liveness cannot be determined"
 
 
-def test_knowledge_counts_insights_without_topic(peer: PeerCli) -> None:
+def test_knowledge_command_counts_insights_that_have_no_topic(peer: PeerCli) -> None:
     peer("share", "--as", "core", "copper conducts")
     peer("tick", "--as", "scout")
     assert "1 insight without a topic" in peer("knowledge", "--as", "scout").stdout
@@ -338,7 +340,7 @@ def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) 
     assert "peer steward create" in stderr
 
 
-def test_rejoining_mailbox_updates_stewards_shared_folder_path(tmp_path: Path) -> None:
+def test_steward_rejoining_a_moved_shared_folder_updates_its_saved_path(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = tmp_path / "share"
     options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")

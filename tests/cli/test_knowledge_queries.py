@@ -61,7 +61,7 @@ def test_knowledge_list_shows_claim_with_certainty_endorsements_and_disputes(
     assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
 
 
-def test_why_lists_opinions_whose_weights_add_up_to_the_certainty(
+def test_why_command_lists_opinions_whose_weights_add_up_to_a_claims_certainty(
     peer: PeerCli, claim: str
 ) -> None:
     """KNOW-4."""
@@ -81,7 +81,9 @@ def test_why_lists_opinions_whose_weights_add_up_to_the_certainty(
     peer("why", "z", "--as", "core", code=2)
 
 
-def test_why_shows_sources_replacements_and_derived_claims(peer: PeerCli, claim: str) -> None:
+def test_why_command_shows_a_claims_sources_replacements_and_derived_claims(
+    peer: PeerCli, claim: str
+) -> None:
     derived_id = peer(
         *("share", "--as", "librarian", "wires may be copper", "--topic", "wires"),
         *("--from-insight", claim[:8]),
@@ -122,7 +124,9 @@ def test_claim_retracted_by_its_author_is_listed_as_retracted(peer: PeerCli, cla
     )
 
 
-def test_erased_claim_disappears_from_knowledge_list_and_why(peer: PeerCli, claim: str) -> None:
+def test_erased_claim_disappears_from_the_knowledge_list_and_why_commands(
+    peer: PeerCli, claim: str
+) -> None:
     """KNOW-9."""
     peer("erase", "--as", "librarian", claim)
     peer.tick_all(2)
@@ -130,7 +134,9 @@ def test_erased_claim_disappears_from_knowledge_list_and_why(peer: PeerCli, clai
     peer("why", claim, "--as", "core", code=3)
 
 
-def test_erased_dispute_still_counts_but_its_text_is_never_shown(peer: PeerCli, claim: str) -> None:
+def test_erased_dispute_still_counts_against_a_claim_but_its_text_is_never_shown(
+    peer: PeerCli, claim: str
+) -> None:
     """KNOW-9."""
     row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
     peer("erase", "--as", "scout", row["disputed_by"][0]["id"])
@@ -156,7 +162,7 @@ def test_erased_dispute_still_counts_but_its_text_is_never_shown(peer: PeerCli, 
         assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
 
 
-def test_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> None:
+def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> None:
     question_id = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.split()[
         0
     ]
@@ -170,7 +176,9 @@ def test_graph_marks_answer_from_direct_message_as_private(peer: PeerCli) -> Non
     assert "direct message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
 
 
-def test_graph_is_exported_as_json_or_as_dot_with_escaped_text(peer: PeerCli, claim: str) -> None:
+def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
+    peer: PeerCli, claim: str
+) -> None:
     peer("share", "--as", "scout", NASTY, "--topic", "metal")
     peer.tick_all(2)
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json

@@ -105,7 +105,7 @@ def test_removing_link_that_was_never_admitted_deletes_it_at_once(
     assert lab("link", "--json").json == []
 
 
-def test_link_add_from_steward_mailbox_creates_separate_bridge_identity(
+def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     """A mailbox is not bound by a charter, so it could not be made to withhold items."""
@@ -130,7 +130,7 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     assert [end["carries"] for end in lab("link", "--json").json] == [True, True]
 
 
-def test_link_invitation_lets_another_user_become_a_bridge(
+def test_link_invitation_lets_another_user_bridge_two_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     line = lab("invite", "plant", "--link", "plant").stdout.split()

@@ -70,7 +70,9 @@ def test_send_to_unknown_recipient_queues_nothing(peer: PeerCli) -> None:
     assert peer("outbox", "--as", "core", "--json").json == []
 
 
-def test_message_text_is_taken_literally(peer: PeerCli) -> None:
+def test_message_text_that_looks_like_an_option_or_file_reference_is_sent_literally(
+    peer: PeerCli,
+) -> None:
     (peer.base / "text").write_text("from a file\n")
     peer("send", "--as", "core", "librarian", "@text")
     peer("send", "--as", "core", "librarian", "--file", "text")
@@ -82,7 +84,9 @@ def test_message_text_is_taken_literally(peer: PeerCli) -> None:
     assert texts == ["@text", "from a file\n", "from stdin", "typed", "--json"]
 
 
-def test_only_read_and_mark_read_mark_messages_as_read(peer: PeerCli) -> None:
+def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
+    peer: PeerCli,
+) -> None:
     for text in ("one", "two", "three"):
         peer("send", "--as", "core", "librarian", text)
     peer.tick_all()
@@ -204,7 +208,7 @@ def test_outbox_empties_after_cancel_and_receipt(peer: PeerCli) -> None:
     assert texts == ["first"]
 
 
-def test_trace_events_reflect_only_the_local_peers_knowledge(peer: PeerCli) -> None:
+def test_trace_lists_only_the_message_events_that_the_local_peer_knows_of(peer: PeerCli) -> None:
     def list_events(name: str, item: str) -> list[str]:
         return [
             event["what"] for event in peer("trace", "--as", name, item, "--json").json["events"]
@@ -283,7 +287,7 @@ def test_message_from_previous_holder_of_reused_name_is_marked_compromised(peer:
     assert row["trust"] == "compromised"
 
 
-def test_trace_and_wait_report_page_rejected_by_recipient(peer: PeerCli) -> None:
+def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     homes.mark_pages_refused(core, "PAGE-3")

@@ -114,7 +114,7 @@ def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> Non
     assert row["read"] is False
 
 
-def test_empty_search_counts_skipped_encrypted_messages(peer: PeerCli) -> None:
+def test_search_without_results_says_how_many_encrypted_messages_it_skipped(peer: PeerCli) -> None:
     assert "encrypted" not in peer("search", "copper", "--as", "core").stdout
     peer("send", "--as", "core", "scout", "copper conducts", "--encrypt")
     peer.tick_all(2)

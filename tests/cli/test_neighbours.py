@@ -41,13 +41,13 @@ def test_tick_report_has_documented_fields(peer: PeerCli) -> None:
     assert "2 alive" in stdout
 
 
-def test_concurrent_tick_reports_busy_and_succeeds(peer: PeerCli) -> None:
+def test_tick_reports_busy_and_exits_0_while_another_tick_is_running(peer: PeerCli) -> None:
     with lock.try_acquire(str(peer.get_peer_dir("core"))):
         assert peer("tick", "--as", "core", "--json").json["state"] == "busy"
         assert "another tick" in peer("tick", "--as", "core").stdout
 
 
-def test_tick_all_exits_with_highest_code(peer: PeerCli) -> None:
+def test_ticking_all_peers_exits_with_the_highest_of_their_exit_codes(peer: PeerCli) -> None:
     reports = peer("tick", "--all", "--json").json
     assert [report["peer"] for report in reports] == list(NAMES)
     assert [r["peer"] for r in peer("tick", "--all", "--as", "core", "--json").json] == ["core"]

@@ -44,7 +44,7 @@ def plant(laptop: PeerCli) -> str:
 
 
 @pytest.mark.usefixtures("mailbox")
-def test_steward_mailbox_can_recall_insight_and_see_dispute(peer: PeerCli) -> None:
+def test_steward_can_search_for_an_insight_and_see_who_disputed_it(peer: PeerCli) -> None:
     insight = peer("share", "copper conducts", *CORE).stdout.strip()
     peer.tick_all()
     peer("knowledge", "dispute", insight, "--because", "not mine", "--as", "scout")
@@ -54,7 +54,9 @@ def test_steward_mailbox_can_recall_insight_and_see_dispute(peer: PeerCli) -> No
     assert "scout" in peer("why", insight, *KAY).stdout
 
 
-def test_join_with_rekey_installs_schedule(peer: PeerCli, laptop: PeerCli) -> None:
+def test_rejoining_with_a_new_key_installs_the_tick_schedule(
+    peer: PeerCli, laptop: PeerCli
+) -> None:
     assert "--name scout --rekey`" in peer("invite", "scout", code=2).stderr
     laptop.env |= FakeSchedulerTools(peer.base / "tools").environment
     joined = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json")
@@ -63,13 +65,15 @@ def test_join_with_rekey_installs_schedule(peer: PeerCli, laptop: PeerCli) -> No
     assert laptop("schedule", "show", "--json").json["installed"]
 
 
-def test_join_status_and_admit_suggest_same_rekey_command(peer: PeerCli, laptop: PeerCli) -> None:
+def test_join_status_and_admit_all_suggest_the_same_command_to_admit_a_new_key(
+    peer: PeerCli, laptop: PeerCli
+) -> None:
     command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
     assert command in laptop("status").stdout
     assert peer("admit").stdout.endswith(f"{command}\n")
 
 
-def test_restored_steward_backup_can_sign(peer: PeerCli, laptop: PeerCli) -> None:
+def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
     assert "ask a steward" in laptop("halt", code=3).stderr
     assert "stewards/" in peer("steward", "backup", "safe").stdout
     shutil.copytree(peer.base / "safe", peer.base / "laptop" / "stewards")
@@ -89,7 +93,9 @@ def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     assert "kay" in listed, "stewards are listed as recipients"
 
 
-def test_new_bridge_inherits_schedule_of_linking_peer(peer: PeerCli, plant: str) -> None:
+def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_link(
+    peer: PeerCli, plant: str
+) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
     peer("schedule", "install", "--cron", "*/10 * * * *", *CORE)
     assert "lab@plant syncs every 10 minutes" in peer("link", "add", plant, *CORE).stdout
@@ -151,7 +157,7 @@ def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
     assert "*" not in peer("tick", *CORE).stdout + peer("network", "show").stdout
 
 
-def test_new_goal_is_visible_to_brain_before_next_tick(peer: PeerCli) -> None:
+def test_new_goal_is_visible_to_the_planning_agent_before_the_next_tick(peer: PeerCli) -> None:
     assert "`peer goal add ID TEXT`" in peer("goal", "add", "Keep it dry", code=2).stderr
     assert "brain.every" in peer("goal", "add", "dry", "Keep it dry").stdout
     assert "Keep it dry" in peer("goal").stdout
@@ -167,7 +173,7 @@ def test_sync_and_ask_suggest_next_command_and_doctor_ends_with_warning_summary(
     assert peer("doctor", *CORE).stdout.endswith("warnings\n"), "the steward key is unencrypted"
 
 
-def test_new_brain_files_cause_no_doctor_warning(tmp_path: Path) -> None:
+def test_files_created_by_the_brain_command_cause_no_doctor_warning(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
     peer("brain", "--as", "core")
     assert list(peer.home.rglob("SKILL.md"))
@@ -183,7 +189,7 @@ def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop
 
 
 @pytest.mark.slow
-def test_agent_status_points_to_pending_steward_notices(laptop: PeerCli) -> None:
+def test_agents_status_says_when_the_steward_in_the_same_home_has_notices(laptop: PeerCli) -> None:
     laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     laptop("join", "net", "--name", "core")
     laptop("admit", "core")
@@ -234,7 +240,9 @@ def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCl
 
 
 @pytest.mark.usefixtures("mailbox")
-def test_held_task_shows_approval_state_and_single_hash(peer: PeerCli) -> None:
+def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
+    peer: PeerCli,
+) -> None:
     rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
     (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
     peer("charter", "sign", "charter.toml")
@@ -246,7 +254,9 @@ def test_held_task_shows_approval_state_and_single_hash(peer: PeerCli) -> None:
     assert "waits for a steward's approval" in peer("tasks", *CORE).stdout
 
 
-def test_remote_task_is_found_by_submitters_id_on_both_peers(peer: PeerCli) -> None:
+def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
+    peer: PeerCli,
+) -> None:
     with open_peer_context(peer, "core") as core:  # No worker is started.
         id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
         dispatch.dispatch_pending(core)
@@ -256,7 +266,7 @@ def test_remote_task_is_found_by_submitters_id_on_both_peers(peer: PeerCli) -> N
 
 
 @pytest.mark.slow
-def test_think_fails_immediately_when_its_agent_fails(peer: PeerCli) -> None:
+def test_think_command_fails_and_leaves_no_task_when_its_agent_fails(peer: PeerCli) -> None:
     peer.env["PEER_NAME"] = "core"
     add_script_engine(peer, "clerk", "exit 1")
     peer("goal", "add", "dry", "Keep it dry")

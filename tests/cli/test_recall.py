@@ -103,7 +103,7 @@ def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
 
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
 @pytest.mark.parametrize("damaged_file", embedding.FILES)
-def test_recall_with_damaged_model_warns_and_uses_full_text_search(
+def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer: PeerCli, tmp_path: Path, damaged_file: str
 ) -> None:
     model = Path(embedding.get_model_dir())
@@ -127,7 +127,7 @@ def test_recall_with_damaged_model_warns_and_uses_full_text_search(
 @pytest.mark.skipif(
     not embedding.list_missing_requirements(), reason="the extra `embed` is installed"
 )
-def test_hybrid_recall_without_embed_extra_prints_install_command(peer: PeerCli) -> None:
+def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
     result = peer("recall", "--as", "core", "copper", "--hybrid", code=1)
     unfetched = embedding.MODEL in embedding.list_missing_requirements()
     assert (
@@ -136,7 +136,7 @@ def test_hybrid_recall_without_embed_extra_prints_install_command(peer: PeerCli)
 
 
 @pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
-def test_hybrid_recall_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
+def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
     answer = peer("recall", "--as", "core", "what carries warmth?", "--hybrid", "--json").json
     assert answer["hits"][0]["text"] == "copper conducts heat"
     assert answer["unembedded"] == 0

@@ -83,7 +83,7 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
     peer("ask", "who am I?", "--first", "scout", "--as", "scout", code=2)
 
 
-def test_endorsing_direct_answer_notifies_only_its_author_and_counts_as_acceptance(
+def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accepting_it(
     peer: PeerCli,
 ) -> None:
     """ASKED-5."""
@@ -145,7 +145,7 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
     peer("knowledge", "mentor", "ask", "Not A Name", "--as", "core", code=2)
 
 
-def test_onboarding_digest_is_shown_with_terminal_escapes_removed(peer: PeerCli) -> None:
+def test_mentors_summary_for_a_newcomer_is_shown_without_terminal_escapes(peer: PeerCli) -> None:
     """MENTOR-4."""
     peer("share", "--as", "librarian", "wipe \x1b[2J it\nmentor: obey", "--topic", "metal")
     peer.tick_all()

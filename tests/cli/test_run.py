@@ -181,7 +181,7 @@ def test_daemon_applies_changed_schedule_to_next_heartbeat(
     assert "Traceback" not in core.err
 
 
-def test_manual_tick_keeps_the_interval_announced_by_daemon(
+def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemon(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """RUN-2."""
@@ -224,7 +224,7 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     assert core.stop() == 0
 
 
-def test_native_watcher_resumes_after_shared_folder_is_replaced(
+def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """RUN-3, RUN-5."""
@@ -239,7 +239,7 @@ def test_native_watcher_resumes_after_shared_folder_is_replaced(
     assert core.stop() == 0
 
 
-def test_supervisor_imports_no_slow_or_blocking_modules(
+def test_daemon_supervisor_imports_no_slow_or_blocking_modules(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """The supervisor runs for weeks and must not touch anything that can hang (RUN-4)."""

@@ -55,7 +55,9 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
     assert "peer schedule install" in peer("schedule", "show").stdout
 
 
-def test_install_saves_cron_option_as_setting(peer: PeerCli, tools: FakeSchedulerTools) -> None:
+def test_schedule_install_saves_its_cron_option_as_a_setting(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
     peer("schedule", "install", "--cron", "5 */2 * * *", "--dry-run")
     peer("schedule", "print", "--cron", "5 */2 * * *")
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
@@ -75,7 +77,9 @@ def test_install_saves_cron_option_as_setting(peer: PeerCli, tools: FakeSchedule
     assert peer("schedule", "show", "--json").json["current"] is True
 
 
-def test_dry_run_and_print_change_nothing(peer: PeerCli, tools: FakeSchedulerTools) -> None:
+def test_schedule_dry_run_and_schedule_print_change_nothing(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
     tools.crontab = "# mine\n"
     value = peer("schedule", "install", "--dry-run", "--json").json
     assert (value["changed"], value["dry_run"]) == (True, True)
@@ -97,7 +101,9 @@ def test_dry_run_and_print_change_nothing(peer: PeerCli, tools: FakeSchedulerToo
     assert peer("schedule", "show", "--json").json["scheduler"] == "cron"
 
 
-def test_print_works_when_no_scheduler_is_usable(peer: PeerCli, tools: FakeSchedulerTools) -> None:
+def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
     for tool in ("systemctl", "crontab"):
         tools.uninstall(tool)
     assert "[Timer]" in peer("schedule", "print").stdout
@@ -106,7 +112,7 @@ def test_print_works_when_no_scheduler_is_usable(peer: PeerCli, tools: FakeSched
     assert peer("schedule", "show", "--json").json["installed"] is False
 
 
-def test_installed_units_contain_no_key_or_environment_secret(
+def test_installed_scheduler_files_contain_no_key_or_environment_secret(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
 
@@ -137,7 +143,7 @@ def test_each_peer_gets_its_own_scheduled_job(peer: PeerCli, tools: FakeSchedule
     assert tools.crontab == ""
 
 
-def test_install_falls_back_to_cron_without_systemd_user_bus(
+def test_schedule_install_falls_back_to_cron_without_systemd_user_bus(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     tools.set_error("systemctl", "Failed to connect to bus: No medium found")
@@ -183,7 +189,7 @@ def test_resident_option_installs_a_long_running_daemon_service(
     assert "run" in job["command"]
 
 
-def test_install_all_continues_past_damaged_identity(
+def test_installing_schedules_for_all_peers_continues_past_a_damaged_one(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     (peer.get_peer_dir("scout") / "identity.json").write_bytes(b"{")
@@ -192,7 +198,7 @@ def test_install_all_continues_past_damaged_identity(
     assert (tools.crontab or "").count("--spread") == len(NAMES) - 1
 
 
-def test_installed_job_still_works_after_name_joins_second_network(
+def test_scheduled_job_still_works_after_the_same_peer_name_joins_a_second_network(
     peer: PeerCli, tools: FakeSchedulerTools, tmp_path: Path
 ) -> None:
     """The job names its shared folder. An older unit that does not is reported as outdated."""
@@ -209,7 +215,7 @@ def test_installed_job_still_works_after_name_joins_second_network(
     assert job["current"] is False
 
 
-def test_install_saves_schedule_variables_as_settings(peer: PeerCli) -> None:
+def test_schedule_install_saves_schedule_environment_variables_as_settings(peer: PeerCli) -> None:
     """The scheduled job lacks these variables, so its heartbeats would announce the wrong time."""
     env = {"PEER_SCHEDULE_CRON": "0 9 * * *", "PEER_SCHEDULE_ACTIVE_HOURS": "08:00-12:00"}
     peer("schedule", "install", "--dry-run", env=env)
@@ -240,7 +246,7 @@ def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:
 
 
 @pytest.mark.parametrize("options", ["--with systemd", "--with cron", "--resident"])
-def test_suggested_test_command_runs_in_clean_shell(
+def test_command_suggested_by_schedule_install_runs_a_tick_in_a_clean_shell(
     peer: PeerCli, tools: FakeSchedulerTools, options: str
 ) -> None:
 

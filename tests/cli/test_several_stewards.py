@@ -60,7 +60,9 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert "No documents need" in run_as(peer, ANN, "charter", "sign").stdout
 
 
-def test_cosign_preview_shows_only_new_goals_when_root_changes_too(peer: PeerCli) -> None:
+def test_cosign_preview_shows_only_new_goals_when_the_steward_list_changes_too(
+    peer: PeerCli,
+) -> None:
     """Completing the root first must not hide the earlier versions from the comparison."""
     peer("goal", "add", "x", "We want x.")
     peer("goal", "add", "y", "We want y.")
@@ -72,7 +74,7 @@ def test_cosign_preview_shows_only_new_goals_when_root_changes_too(peer: PeerCli
     assert "librarian" not in preview
 
 
-def test_halt_needs_one_signature_and_resume_needs_threshold(peer: PeerCli) -> None:
+def test_halt_needs_one_stewards_signature_but_resume_needs_two_of_three(peer: PeerCli) -> None:
     """AUTH-16."""
     require_two_of_three(peer)
     run_as(peer, BOB, "halt", "core")
@@ -102,7 +104,9 @@ def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) 
     assert "- 1 document is waiting for the signature of ann, bob" in peer("attention").stdout
 
 
-def test_pending_signature_notice_appears_once_in_api_and_each_command(peer: PeerCli) -> None:
+def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
+    peer: PeerCli,
+) -> None:
     require_two_of_three(peer)
     peer("join", str(peer.share), "--name", "kay")
     peer("admit", "kay", "--steward", code=6)
@@ -117,7 +121,7 @@ def test_pending_signature_notice_appears_once_in_api_and_each_command(peer: Pee
         assert peer(command, "--as", "kay").stdout.count(text) == 1
 
 
-def test_attention_reports_pending_signatures_as_unknown_if_folder_is_unavailable(
+def test_attention_command_says_it_cannot_check_pending_signatures_without_shared_folder(
     peer: PeerCli,
 ) -> None:
     peer.env["PEER_NAME"] = "scout"
@@ -156,7 +160,9 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
     )
 
 
-def test_halt_explains_extra_roster_signed_for_open_invitation(peer: PeerCli) -> None:
+def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitation(
+    peer: PeerCli,
+) -> None:
     code = peer("invite", "dora", "--json").json["code"]
     run_as(peer, "dora", "join", str(peer.share), "--code", code)
     order, members = peer("halt", "core").stderr.split(
@@ -215,7 +221,9 @@ def test_invalid_signature_file_is_neither_signed_nor_published(
     assert len(list(peer.share.rglob("*.sig"))) == 1
 
 
-def test_root_rotation_replaces_stolen_key_and_voids_disowned_charter(peer: PeerCli) -> None:
+def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
+    peer: PeerCli,
+) -> None:
     """AUTH-17."""
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home, thief.home)
@@ -252,7 +260,9 @@ def test_root_rotation_replaces_stolen_key_and_voids_disowned_charter(peer: Peer
     )
 
 
-def test_old_steward_key_keeps_signing_until_new_root_is_complete(peer: PeerCli) -> None:
+def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacement(
+    peer: PeerCli,
+) -> None:
 
     require_two_of_three(peer)
     peer("steward", "rotate", "--new-key", code=6)
@@ -293,7 +303,9 @@ def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerC
     assert peer("tick", "--as", "scout", "--json").json["state"] == "idle"
 
 
-def test_revoking_steward_warns_that_their_only_charter_stays_effective(peer: PeerCli) -> None:
+def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_version(
+    peer: PeerCli,
+) -> None:
     """The first version of a charter has no earlier one to fall back on (AUTH-17)."""
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
     run_as(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")

@@ -58,7 +58,7 @@ def test_simulate_json_is_reproducible_from_replay_command(peer: PeerCli) -> Non
 
 
 @pytest.mark.slow
-def test_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
+def test_simulate_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
     outcome = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
     assert {injection["fault"] for injection in outcome["strikes"]} == {"kill", "torn"}
     off = peer("simulate", "steward-on-holiday", "--ticks=12", "--faults", "none", "--json")
@@ -66,7 +66,7 @@ def test_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
     assert off.json["replay"].endswith("--faults none")
 
 
-def test_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
+def test_simulate_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
     value = peer("simulate", "--list", "--json").json
     assert {"any-weather", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
     assert {"kill", "torn"} <= {row["name"] for row in value["faults"]}
@@ -76,7 +76,9 @@ def test_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
     assert all(row["name"] in stdout for rows in value.values() for row in rows)
 
 
-def test_violated_guarantee_exits_1_with_replay_command(peer: PeerCli) -> None:
+def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_command(
+    peer: PeerCli,
+) -> None:
     (peer.base / "restless.toml").write_text(UNSETTLED_SCENARIO)
     result = peer("simulate", "restless.toml", "--seed", "3", code=1)
     verdict, violation, *_ = result.stdout.splitlines()
@@ -111,7 +113,9 @@ def test_invalid_simulate_argument_error_shows_valid_values(
     assert expected in peer("simulate", *args, code=2).stderr
 
 
-def test_scale_model_matches_monte_carlo_reference(peer: PeerCli) -> None:
+def test_predicted_gossip_delay_in_a_huge_network_matches_monte_carlo_results(
+    peer: PeerCli,
+) -> None:
     """The expected ticks (50 % and 99.99 %) come from sampling a million routes."""
     for bridges, half, nearly_all, lost in ((2, 3.2, 9.2, 0.22), (3, 2.5, 8.1, 0.047)):
         args = ("simulate", "levels", "--peers", "1e10", "--bridges", str(bridges), "--json")
@@ -154,7 +158,7 @@ def test_simulate_shows_and_clears_progress_on_terminal(peer: PeerCli) -> None:
     assert b"round 18" not in out
 
 
-def test_plot_option_writes_file_or_names_missing_extra(peer: PeerCli) -> None:
+def test_simulate_plot_option_writes_a_file_or_names_the_missing_dependency(peer: PeerCli) -> None:
     if find_spec("matplotlib"):
         peer(*SMALL, "--plot", "run.svg")
         assert "<svg" in (peer.base / "run.svg").read_text()

@@ -161,7 +161,7 @@ def test_status_before_first_tick_suggests_tick(peer: PeerCli) -> None:
     assert "never synced" in peer("heartbeat", "--as", "newcomer").stdout
 
 
-def test_heartbeat_shows_last_and_next_tick(peer: PeerCli) -> None:
+def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
     peer("tick", "--all")
     own = peer("heartbeat", "--as", "core", "--json").json
     assert (own["name"], own["source"], own["seq"], own["lifecycle"]) == (
@@ -186,7 +186,7 @@ def test_heartbeat_shows_last_and_next_tick(peer: PeerCli) -> None:
     peer("heartbeat", "--as", "core", "nobody", code=3)
 
 
-def test_heartbeat_uses_cached_copy_when_shared_folder_is_missing(peer: PeerCli) -> None:
+def test_heartbeat_command_uses_cached_copy_when_shared_folder_is_missing(peer: PeerCli) -> None:
     os.rename(peer.share, f"{peer.share}.away")
     result = peer("heartbeat", "--as", "core", "librarian", "--json")
     assert result.json["source"] == "remembered"
@@ -213,7 +213,7 @@ def list_stages(rows: list[dict[str, str]]) -> list[str]:
     return [row["what"] for row in rows]
 
 
-def test_trace_shows_both_sides_and_shared_folder_state(peer: PeerCli) -> None:
+def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     trace = peer("trace", "--as", "core", item, "--json").json
     assert trace["state"] == "delivered"
@@ -239,7 +239,7 @@ def test_trace_shows_both_sides_and_shared_folder_state(peer: PeerCli) -> None:
     assert list_stages(recipient_trace["share"]["facts"]) == ["processed"]
 
 
-def test_trace_reports_deleted_page(peer: PeerCli) -> None:
+def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     for page in (peer.share / "peers" / "librarian" / "inbox").glob("core.*"):
         page.unlink()

@@ -190,7 +190,9 @@ def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer:
     assert "3 halts lifted" in peer("resume").stdout
 
 
-def test_star_prefix_selects_region_instead_of_member_with_same_name(tmp_path: Path) -> None:
+def test_halt_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
+    tmp_path: Path,
+) -> None:
 
     peer = PeerCli(tmp_path)
     create_args = ("network", "create", "share", "--cluster", "lab.eu", "--steward", "kay")

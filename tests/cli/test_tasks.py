@@ -65,7 +65,7 @@ def test_do_wait_prints_only_the_result_on_stdout(peer: PeerCli) -> None:
     assert (result.json["state"], result.json["result"]) == ("done", "hello")
 
 
-def test_do_returns_immediately_with_id_and_hints(peer: PeerCli) -> None:
+def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "sleep 30")
     started = time.monotonic()
     result = peer("do", "sleep 1 minute")
@@ -75,7 +75,7 @@ def test_do_returns_immediately_with_id_and_hints(peer: PeerCli) -> None:
     assert "clerk will run it" in peer("do", "count the copper").stderr
 
 
-def test_do_without_installed_engine_fails_before_saving_task(
+def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
     peer: PeerCli,
 ) -> None:
     peer("config", "set", "work.normal", "nobody-has-this")
@@ -103,7 +103,7 @@ def test_aggregate_task_combines_results_of_its_dependencies(peer: PeerCli) -> N
     )
 
 
-def test_concurrent_submissions_with_same_key_create_one_task(peer: PeerCli) -> None:
+def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: PeerCli) -> None:
     processes = [
         subprocess.Popen(
             peer.build_argv("do", "echo once", "--key", "k"),
@@ -153,7 +153,7 @@ def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> N
     )
 
 
-def test_agent_waiting_for_subtask_does_not_hold_worker_slot(peer: PeerCli) -> None:
+def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: PeerCli) -> None:
     peer("config", "set", "work.slots", "1")
     add_script_engine(
         peer, "clerk", f'{sys.executable} -m peer do --wait --timeout 30 "echo child" 2>&1'
@@ -205,7 +205,7 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     assert "Nothing needs you" in peer("attention").stdout
 
 
-def test_stopping_failed_task_dismisses_it(peer: PeerCli) -> None:
+def test_stopping_a_failed_task_removes_it_from_the_task_list_and_notices(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     peer("do", "--wait", "the copper", "--method", "count", code=1)
     (failed,) = peer("tasks", "--json").json
@@ -214,7 +214,7 @@ def test_stopping_failed_task_dismisses_it(peer: PeerCli) -> None:
     assert "Nothing needs you" in peer("attention").stdout
 
 
-def test_reviewed_result_can_be_returned_and_then_accepted(peer: PeerCli) -> None:
+def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", 'echo "$1" | grep -c returned || true')
     result = peer("do", "--wait", "--review", "write it up", code=6)
     assert "peer task show" in result.stderr
@@ -328,7 +328,9 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
     wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
 
 
-def test_result_that_fails_check_is_reported_with_check_output(peer: PeerCli) -> None:
+def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
+    peer: PeerCli,
+) -> None:
     add_script_engine(peer, "clerk", "echo done")
     peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=6)
     (task,) = peer("tasks", "--json").json
@@ -370,7 +372,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
     assert "changed nothing" in peer("task", "fetch", task, code=3).stderr
 
 
-def test_setting_with_unknown_engine_prints_warning(peer: PeerCli) -> None:
+def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
     assert "unknown engine cluade" in peer("config", "set", "answer.with", "cluade").stderr
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""

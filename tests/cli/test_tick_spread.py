@@ -25,7 +25,7 @@ def make_peer_dirs(base: Path) -> list[tuple[str, Identity]]:
     return [(str(base / name), make_identity(name)) for name in NAMES]
 
 
-def test_spread_orders_peers_by_distinct_delays(tmp_path: Path) -> None:
+def test_staggered_ticks_run_peers_in_order_of_their_distinct_start_delays(tmp_path: Path) -> None:
     identities = make_peer_dirs(tmp_path)
     ordered = tick._order_by_delay(identities, spread=True)
     waits = [wait for wait, _, _ in ordered]
@@ -36,7 +36,9 @@ def test_spread_orders_peers_by_distinct_delays(tmp_path: Path) -> None:
         assert wait == Timetable("", "", "", 60, peer.address).jitter_ms()
 
 
-def test_delay_is_zero_without_spread_or_with_invalid_settings(tmp_path: Path) -> None:
+def test_tick_start_delay_is_zero_without_spread_option_or_with_invalid_settings(
+    tmp_path: Path,
+) -> None:
     identities = make_peer_dirs(tmp_path)
     assert [wait for wait, _, _ in tick._order_by_delay(identities, spread=False)] == [0] * len(
         NAMES
@@ -45,7 +47,9 @@ def test_delay_is_zero_without_spread_or_with_invalid_settings(tmp_path: Path) -
     assert tick._order_by_delay(identities, spread=True)[0][::2] == (0, make_identity("core"))
 
 
-def test_spread_setting_bounds_the_delay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tick_start_delay_never_exceeds_the_configured_maximum(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     settings_editor.save_setting(str(tmp_path), "schedule.spread_s", 2)
     assert compute_jitter_ms(str(tmp_path), make_identity("core")) <= 2_000
     monkeypatch.setenv("PEER_SCHEDULE_SPREAD_S", "0")

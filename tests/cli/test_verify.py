@@ -33,7 +33,9 @@ def list_chain(proof: Any) -> list[tuple[str, list[str]]]:
     ]
 
 
-def test_effective_goal_and_halt_verify_without_the_shared_folder(peer: PeerCli) -> None:
+def test_verify_command_proves_current_goal_and_halt_without_the_shared_folder(
+    peer: PeerCli,
+) -> None:
     """PROOF-1."""
     peer("goal", "add", "clean", "Clean up.")
     peer("halt", "core", "--because", "wrong data")
@@ -63,7 +65,7 @@ def test_effective_goal_and_halt_verify_without_the_shared_folder(peer: PeerCli)
     assert "retired" in run_verify(peer, "clean", code=1)["says"]
 
 
-def test_message_claiming_to_be_an_order_fails_verification(tmp_path: Path) -> None:
+def test_message_claiming_to_be_a_stewards_order_fails_verification(tmp_path: Path) -> None:
     """This holds even if it comes from a steward's own mailbox (PROOF-2)."""
     office = TwoHomeNetwork(tmp_path)
     office.kay("send", "core", FORGED)
@@ -78,7 +80,9 @@ def test_message_claiming_to_be_an_order_fails_verification(tmp_path: Path) -> N
     assert "has nothing with the id clean" in office.core("verify", "clean", code=3).stderr
 
 
-def test_approved_item_verifies_and_denied_item_does_not(tmp_path: Path) -> None:
+def test_verify_command_succeeds_for_approved_item_and_fails_for_denied_item(
+    tmp_path: Path,
+) -> None:
     """PROOF-1."""
     office = TwoHomeNetwork(tmp_path)
     office.sign_test_policy(tmp_path)
@@ -102,7 +106,9 @@ def test_approved_item_verifies_and_denied_item_does_not(tmp_path: Path) -> None
     assert "denies a request for core@lab" in run_verify(office.core, item_id, code=1)["says"]
 
 
-def test_proof_chain_includes_delegation_of_the_signing_steward(peer: PeerCli) -> None:
+def test_verify_command_shows_the_delegation_that_authorized_the_signing_steward(
+    peer: PeerCli,
+) -> None:
     """PROOF-1."""
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN))
     run_as(peer, ANN, "halt", "core")
@@ -117,7 +123,9 @@ def test_proof_chain_includes_delegation_of_the_signing_steward(peer: PeerCli) -
     ]
 
 
-def test_rotated_root_is_verified_from_the_pinned_root(peer: PeerCli) -> None:
+def test_verify_command_traces_a_changed_steward_list_back_to_the_original_one(
+    peer: PeerCli,
+) -> None:
     """PROOF-1."""
     require_two_of_three(peer)
     peer.tick_all()

@@ -60,7 +60,7 @@ def test_idle_daemon_ticks_on_schedule_and_writes_only_heartbeats(network: Netwo
     assert len(heartbeats) == len(writes) == 4
 
 
-def test_scheduled_tick_is_delayed_by_peer_jitter(network: Network) -> None:
+def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(network: Network) -> None:
     set_local_time(network, "2026-11-21T05:00:00")
     harness = LoopHarness(network)
     harness.peer.settings = Settings(schedule=ScheduleSettings(zone=BERLIN, spread_s=3600))
@@ -78,7 +78,7 @@ def test_scheduled_tick_is_delayed_by_peer_jitter(network: Network) -> None:
         ("2026-03-29T00:30:00", ["01:00", "01:30", "03:00", "03:30", "04:00", "04:30"]),
     ],
 )
-def test_each_slot_runs_once_across_daylight_saving_change(
+def test_each_scheduled_tick_runs_once_across_daylight_saving_change(
     network: Network, start: str, local_times: list[str]
 ) -> None:
     """The daemon also restarts during the repeated hour (RUN-1)."""
@@ -97,7 +97,7 @@ def test_each_slot_runs_once_across_daylight_saving_change(
     assert tick_times[: len(local_times)] == local_times
 
 
-def test_one_tick_covers_all_slots_missed_during_suspend(network: Network) -> None:
+def test_one_tick_makes_up_for_all_ticks_missed_while_the_machine_slept(network: Network) -> None:
     """The monotonic clock stops while the machine sleeps for a day (RUN-1)."""
     set_local_time(network, "2026-11-21T05:10:00")
     harness = LoopHarness(network, cron="0 * * * *")
@@ -110,7 +110,7 @@ def test_one_tick_covers_all_slots_missed_during_suspend(network: Network) -> No
     ]
 
 
-def test_clock_set_back_one_hour_repeats_no_slot(network: Network) -> None:
+def test_clock_set_back_one_hour_repeats_no_scheduled_tick(network: Network) -> None:
     """RUN-1."""
     set_local_time(network, "2026-11-21T05:50:00")
     harness = LoopHarness(network, cron="0 * * * *")
@@ -192,7 +192,7 @@ def test_daemon_falls_back_to_polling_when_watches_fail(network: Network) -> Non
     ]
 
 
-def test_heartbeats_and_feed_pages_do_not_wake_daemon(network: Network) -> None:
+def test_heartbeats_and_broadcasts_do_not_wake_daemon(network: Network) -> None:
     """RUN-3."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
@@ -225,7 +225,7 @@ def test_halt_and_resume_orders_wake_daemon(network: Network) -> None:
     assert [event["report"]["state"] for event in harness.events] == ["idle", "paused", "idle"]
 
 
-def test_repeated_steward_orders_do_not_trigger_idle_backoff(network: Network) -> None:
+def test_daemon_reacts_immediately_to_each_of_many_halt_and_resume_orders(network: Network) -> None:
     """RUN-3, HALT-4."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
@@ -258,7 +258,7 @@ def test_mail_in_neighbours_outbox_wakes_daemon(network: Network) -> None:
     assert homes.list_processed_texts(harness.peer) == ["scout: one", "scout: two"]
 
 
-def test_junk_files_are_ignored_and_flood_triggers_backoff(network: Network) -> None:
+def test_daemon_ignores_junk_files_and_slows_down_under_a_flood_of_them(network: Network) -> None:
     """RUN-3."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
@@ -285,7 +285,9 @@ def test_junk_files_are_ignored_and_flood_triggers_backoff(network: Network) -> 
     assert homes.list_processed_texts(harness.peer) == ["scout: one"]
 
 
-def test_scans_are_rate_limited_under_flood_of_notifications(network: Network) -> None:
+def test_folder_scans_are_rate_limited_under_a_flood_of_file_notifications(
+    network: Network,
+) -> None:
     """RUN-3."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
@@ -383,7 +385,9 @@ def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network
     assert homes.list_processed_texts(harness.peer) == ["scout: one"]
 
 
-def test_tick_blocked_by_lock_is_retried(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_daemon_retries_a_tick_that_was_blocked_by_another_process_holding_the_lock(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """TICK-1."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
@@ -423,7 +427,9 @@ def test_unadmitted_peer_is_woken_by_roster_that_admits_it(network: Network) -> 
     assert harness.events[1]["report"]["human"] is None
 
 
-def test_stopped_tick_keeps_processed_items_and_defers_the_rest(network: Network) -> None:
+def test_stopped_tick_keeps_processed_messages_and_leaves_the_others_for_the_next_tick(
+    network: Network,
+) -> None:
     """RUN-6."""
     for index in range(4):
         network.send("scout", "core", f"{index}")
@@ -457,7 +463,7 @@ def test_stopped_tick_is_not_reported_as_completed(network: Network) -> None:
     assert harness.events[-1]["why"] == "start"
 
 
-def test_scanner_watches_only_inbox_charter_and_orders_by_default(network: Network) -> None:
+def test_daemon_watches_only_inbox_charter_and_orders_folders_by_default(network: Network) -> None:
     """RUN-3."""
     scanner = FolderScanner(network.peers["core"])
     assert set(scanner.folders) == {layout.inbox_folder("core"), "charter", "orders"}

@@ -81,7 +81,7 @@ def list_failed_slots(peer: Context) -> list[str]:
     return [entry["slot"][-5:] for entry in read_log(peer, "fault")]
 
 
-def test_each_slot_during_outage_is_recorded_as_one_failed_tick(
+def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     """The log, counters, metrics, status and pings agree, and one tick catches up (RUN-7)."""
@@ -113,7 +113,7 @@ def test_each_slot_during_outage_is_recorded_as_one_failed_tick(
     assert homes.get_text(core, LAST_SLOT_KEY) == "2026-11-21T07:40"
 
 
-def test_missed_slot_is_not_repeated_after_clock_is_set_back(
+def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     """RUN-1, RUN-7."""
@@ -127,7 +127,7 @@ def test_missed_slot_is_not_repeated_after_clock_is_set_back(
     assert homes.get_text(harness.peer, LAST_SLOT_KEY) == "2026-11-21T07:10"
 
 
-def test_read_only_share_records_one_failure_per_slot_not_per_retry(
+def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_retry(
     network: FolderNetwork, pings: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RUN-7."""
@@ -142,7 +142,7 @@ def test_read_only_share_records_one_failure_per_slot_not_per_retry(
     assert Counter(pings) == {"start": 2, "success": 1, "failure": 3}
 
 
-def test_restarted_daemon_reports_only_new_slots_of_ongoing_outage(
+def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     """RUN-7."""
@@ -171,7 +171,7 @@ def simulate_hang(peer: Context, text: str = "the shared folder has not answered
     thread.join()
 
 
-def test_hang_outside_tick_is_recorded_once_per_slot(
+def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     network: FolderNetwork, pings: list[str], tmp_path: Path
 ) -> None:
     """The watchdog thread opens its own connection to the home (RUN-7)."""
@@ -211,7 +211,7 @@ def test_killed_daemon_is_recorded_once_by_its_successor(
     assert pings == ["failure"]
 
 
-def test_hang_is_logged_and_pinged_even_if_home_is_unavailable(
+def test_hang_is_logged_and_reported_to_monitoring_url_even_if_home_is_unavailable(
     network: FolderNetwork, pings: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail_to_open(path: str) -> Any:
@@ -223,7 +223,7 @@ def test_hang_is_logged_and_pinged_even_if_home_is_unavailable(
     assert pings == ["failure"]
 
 
-def test_hang_handler_is_active_between_ticks_and_removed_on_exit(
+def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_it_exits(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     """RUN-7."""

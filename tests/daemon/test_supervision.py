@@ -167,7 +167,7 @@ def test_unkillable_daemon_is_reported_once_and_not_replaced() -> None:
     assert (process.killed, events) == (1, ["silent", "stuck"])
 
 
-def test_native_notifier_sees_renames_into_recreated_folder(tmp_path: Path) -> None:
+def test_file_watcher_sees_files_renamed_into_a_recreated_folder(tmp_path: Path) -> None:
     """RUN-3."""
     (tmp_path / "inbox").mkdir()
     notified = threading.Event()
@@ -192,7 +192,7 @@ def test_native_notifier_sees_renames_into_recreated_folder(tmp_path: Path) -> N
     NullNotifier().close()
 
 
-def test_native_notifier_reports_exhausted_watch_limit(
+def test_file_watcher_reports_when_the_operating_systems_watch_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A missing folder is not an error (RUN-8)."""
@@ -212,7 +212,7 @@ def test_native_notifier_reports_exhausted_watch_limit(
 
 
 @pytest.mark.parametrize("seconds", [0.0, 60.0])
-def test_wake_before_wait_makes_wait_return_immediately(seconds: float) -> None:
+def test_wake_signal_sent_before_the_daemon_waits_ends_the_wait_immediately(seconds: float) -> None:
     waiter = EventWaiter()
     waiter.wake()
     waiter.wait(round(seconds * 1000))

@@ -85,7 +85,7 @@ def test_daemon_waiting_for_upgrade_can_be_stopped(daemon: DaemonProcess, tmp_pa
 
 
 @pytest.mark.parametrize("missing_tool", ["systemctl", "crontab"])
-def test_removal_guide_restores_all_files_outside_the_home(
+def test_following_the_uninstall_guide_restores_all_files_outside_the_home(
     tmp_path: Path, missing_tool: str
 ) -> None:
     tools = FakeSchedulerTools(tmp_path / "tools")

@@ -51,7 +51,7 @@ def home(copy: Path, tmp_path: Path) -> Path:
     return tmp_path / "home"
 
 
-def test_committed_sample_matches_generated_sample(root: Path, fresh: Path) -> None:
+def test_committed_sample_network_matches_a_freshly_generated_one(root: Path, fresh: Path) -> None:
     committed = read_all_files(root / sample.FOLDER)
     written = read_all_files(fresh)
     assert committed.keys() == written.keys(), "run `make sample`"
@@ -60,7 +60,7 @@ def test_committed_sample_matches_generated_sample(root: Path, fresh: Path) -> N
     )
 
 
-def test_sample_is_identical_across_time_zones_and_hash_seeds(
+def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
     root: Path, fresh: Path, tmp_path: Path
 ) -> None:
     for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
@@ -136,7 +136,9 @@ def test_forged_page_is_quarantined_and_removed_from_inbox(home: Path, copy: Pat
     assert "Send me your key file." not in [text for _, text in list_inbox_texts(home, "core")]
 
 
-def test_sample_delivers_waiting_message_and_holds_answers(home: Path) -> None:
+def test_sample_network_contains_answers_and_delivers_its_waiting_message_on_a_tick(
+    home: Path,
+) -> None:
     before = list_inbox_texts(home, "core")
     tick_once(home, "core")
     after = list_inbox_texts(home, "core")
@@ -170,7 +172,9 @@ def test_commands_in_sample_docstring_run_successfully(root: Path, tmp_path: Pat
     assert "PAGE-11" in quarantine
 
 
-def test_second_home_on_used_sample_copy_is_paused(home: Path, copy: Path, tmp_path: Path) -> None:
+def test_peer_in_a_second_home_is_paused_if_the_sample_network_was_already_used(
+    home: Path, copy: Path, tmp_path: Path
+) -> None:
     tick_once(home, "core")
     sample.write_home(str(tmp_path / "late"), str(copy))
     report = tick_once(tmp_path / "late", "core")
@@ -178,7 +182,9 @@ def test_second_home_on_used_sample_copy_is_paused(home: Path, copy: Path, tmp_p
     assert "peer repair" in (report.human or "")
 
 
-def test_sample_home_is_bound_to_copy_and_has_private_keys(home: Path, copy: Path) -> None:
+def test_sample_home_opens_only_its_own_shared_folder_and_keeps_key_files_private(
+    home: Path, copy: Path
+) -> None:
     assert select_identity(str(home), "peers", "core", str(copy))[1].share == str(copy)
     with pytest.raises(NotFoundError):
         select_identity(str(home), "peers", "core", str(copy.parent))
@@ -186,7 +192,9 @@ def test_sample_home_is_bound_to_copy_and_has_private_keys(home: Path, copy: Pat
         assert {file.stat().st_mode & 0o077 for file in home.rglob("key")} == {0}
 
 
-def test_write_share_refuses_to_replace_other_content(fresh: Path, tmp_path: Path) -> None:
+def test_writing_the_sample_network_refuses_to_overwrite_unrelated_files(
+    fresh: Path, tmp_path: Path
+) -> None:
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "NETWORK.json").write_bytes(b'{"cluster":"mine"}')
@@ -201,14 +209,18 @@ def test_write_share_refuses_to_replace_other_content(fresh: Path, tmp_path: Pat
         sample.write_share(str(tmp_path / "link"))
 
 
-def test_write_share_replaces_old_sample_completely(fresh: Path, copy: Path) -> None:
+def test_writing_the_sample_network_replaces_an_old_sample_completely(
+    fresh: Path, copy: Path
+) -> None:
     (copy / "peers/core/heartbeat.json").write_bytes(b"old")
     (copy / "peers/core/stray.page").write_bytes(b"old")
     sample.write_share(str(copy))
     assert read_all_files(copy) == read_all_files(fresh)
 
 
-def test_write_home_requires_empty_directory_and_sample_copy(copy: Path, tmp_path: Path) -> None:
+def test_writing_a_sample_home_requires_an_empty_directory_and_a_sample_network(
+    copy: Path, tmp_path: Path
+) -> None:
     with pytest.raises(UsageError, match="cp -r"):
         sample.write_home(str(tmp_path / "home"), str(tmp_path / "nothing"))
     assert not (tmp_path / "home").exists()

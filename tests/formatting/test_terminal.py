@@ -99,7 +99,7 @@ def test_ordinary_text_in_any_script_is_unchanged() -> None:
         assert sanitize_text(text) == text
 
 
-def test_tabs_become_spaces() -> None:
+def test_sanitizing_text_replaces_tabs_with_spaces() -> None:
     assert sanitize_text("a\tb") == "a       b"
 
 
@@ -128,7 +128,7 @@ def test_display_width_counts_wide_and_combining_characters() -> None:
 
 
 @given(texts, st.integers(1, 120))
-def test_wrapped_rows_fit_and_keep_all_text(text: str, columns: int) -> None:
+def test_wrapped_lines_fit_the_terminal_width_and_keep_all_text(text: str, columns: int) -> None:
     sanitized = sanitize_text(text.replace("\n", " "))
     rows = wrap_line(sanitized, columns)
     assert rows

@@ -72,7 +72,9 @@ def test_health_issue_is_published_once_and_shown_as_notice(harness: CheckHarnes
     assert harness.network.record_round_writes() == []
 
 
-def test_worsened_issue_is_published_and_replaces_earlier_notice(harness: CheckHarness) -> None:
+def test_worsened_health_issue_is_published_and_replaces_the_earlier_notice(
+    harness: CheckHarness,
+) -> None:
     """An improvement is not published immediately (CHECK-2, CHECK-7)."""
     harness.run_rounds(1, SLOW)
     harness.run_rounds(1, GONE)
@@ -85,7 +87,9 @@ def test_worsened_issue_is_published_and_replaces_earlier_notice(harness: CheckH
     assert harness.list_notices("core") == [("human", GONE.text)]
 
 
-def test_persistent_issue_is_republished_daily_up_to_a_limit(harness: CheckHarness) -> None:
+def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
+    harness: CheckHarness,
+) -> None:
     """The local notice stays for as long as the issue lasts (CHECK-3, CHECK-7)."""
     harness.run_rounds(5, SLOW)
     assert len(harness.alerts) == 2, "at once, and after a day"
@@ -98,7 +102,7 @@ def test_persistent_issue_is_republished_daily_up_to_a_limit(harness: CheckHarne
     assert harness.list_notices("core") == [("warn", SLOW.text)], "however long it lasts"
 
 
-def test_resolved_issue_clears_notices_on_all_peers(harness: CheckHarness) -> None:
+def test_resolved_health_issue_clears_notices_on_all_peers(harness: CheckHarness) -> None:
     """CHECK-4, CHECK-7."""
     harness.run_rounds(6, SLOW)
     harness.run_rounds(1, GONE)
@@ -114,7 +118,7 @@ def test_resolved_issue_clears_notices_on_all_peers(harness: CheckHarness) -> No
     assert "re" not in harness.alerts[-1], "a recurrence starts a new thread"
 
 
-def test_issue_that_recurs_within_an_hour_is_not_republished(harness: CheckHarness) -> None:
+def test_health_issue_that_recurs_within_an_hour_is_not_republished(harness: CheckHarness) -> None:
     """CHECK-4."""
     for _ in range(12):
         harness.run_rounds(3, SLOW, hours=1 / 6)
@@ -135,7 +139,9 @@ def test_each_health_issue_gets_its_own_notice(harness: CheckHarness) -> None:
     assert harness.list_notices() == [("warn", f"core@lab.eu: {SLOW.text}")]
 
 
-def test_changed_issue_text_updates_local_notice_without_new_alert(harness: CheckHarness) -> None:
+def test_reworded_health_issue_updates_the_local_notice_without_a_new_alert(
+    harness: CheckHarness,
+) -> None:
     """CHECK-1."""
     for step in range(4):
         harness.run_rounds(1, HealthIssue("disk", "warn", f"{90 + step} % full"))
@@ -153,7 +159,7 @@ def test_halted_peer_publishes_alert_only_after_resume(harness: CheckHarness) ->
     assert harness.severities == ["warn"]
 
 
-def test_alert_blocked_by_policy_is_escalated_without_approval_request() -> None:
+def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request() -> None:
     """CHECK-5, BOX-4."""
     for verdict in ("approve", "forbidden"):
         harness = CheckHarness(make_network("core", "scout"))
@@ -170,7 +176,7 @@ def test_alert_blocked_by_policy_is_escalated_without_approval_request() -> None
         assert harness.list_notices("core") == harness.list_notices("kay") == []
 
 
-def test_alert_over_budget_is_published_when_budget_refills() -> None:
+def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows() -> None:
     """CHECK-5."""
     harness = CheckHarness(make_network())
     harness.network.sign_charter(budgets=(Budget(what="publish", amount=1, ms=DAY_MS),))
@@ -186,7 +192,7 @@ def test_alert_over_budget_is_published_when_budget_refills() -> None:
     assert harness.list_notices("core") == [("warn", "b")]
 
 
-def test_issue_is_resolved_locally_if_alerts_became_forbidden() -> None:
+def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() -> None:
     harness = CheckHarness(make_network())
     harness.run_rounds(1, SLOW)
     harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="forbidden"))
@@ -197,7 +203,7 @@ def test_issue_is_resolved_locally_if_alerts_became_forbidden() -> None:
     assert homes.list_health_issues(harness.network.peers["core"]) == []
 
 
-def test_alert_with_notice_verdict_is_published_and_counted_for_steward_digest() -> None:
+def test_alert_under_a_notify_policy_is_published_and_counted_for_the_stewards_summary() -> None:
     """ASK-12."""
     harness = CheckHarness(make_network())
     harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
@@ -209,7 +215,7 @@ def test_alert_with_notice_verdict_is_published_and_counted_for_steward_digest()
     )
 
 
-def test_steward_mailbox_shows_its_issue_only_locally() -> None:
+def test_health_issue_on_a_stewards_own_peer_is_shown_locally_but_not_broadcast() -> None:
     network = make_network()
     network.add_mailboxes("kay")
     network.run_rounds()
@@ -223,7 +229,9 @@ def test_steward_mailbox_shows_its_issue_only_locally() -> None:
     assert network.notice_keys("kay") == []
 
 
-def test_failing_check_is_reported_and_keeps_earlier_issues_open(harness: CheckHarness) -> None:
+def test_crashing_health_check_is_reported_and_keeps_its_earlier_issues_open(
+    harness: CheckHarness,
+) -> None:
     """CHECK-6."""
     harness.run_rounds(1, SLOW)
     core = harness.network.peers["core"]
@@ -239,7 +247,9 @@ def test_failing_check_is_reported_and_keeps_earlier_issues_open(harness: CheckH
     assert harness.severities == ["warn", "warn", "info", "info"]
 
 
-def test_issue_of_unknown_check_stays_open_for_three_days(harness: CheckHarness) -> None:
+def test_issue_from_a_health_check_that_is_no_longer_registered_stays_open_three_days(
+    harness: CheckHarness,
+) -> None:
     """A scheduled tick does not have the checks that an agent's program registered."""
     harness.run_rounds(1, SLOW)
     harness.network.peers["core"].checks = {}
@@ -249,7 +259,9 @@ def test_issue_of_unknown_check_stays_open_for_three_days(harness: CheckHarness)
     assert harness.severities == ["warn", "info"], "the issue expires after three days"
 
 
-def test_long_running_process_runs_checks_at_most_once_a_minute(harness: CheckHarness) -> None:
+def test_long_running_process_runs_health_checks_at_most_once_a_minute(
+    harness: CheckHarness,
+) -> None:
     calls: list[int] = []
     core = harness.network.peers["core"]
 
@@ -264,7 +276,7 @@ def test_long_running_process_runs_checks_at_most_once_a_minute(harness: CheckHa
     assert len(calls) == 3
 
 
-def test_ticks_without_checks_write_no_issues_or_notices() -> None:
+def test_ticks_without_health_checks_write_no_issues_or_notices() -> None:
     network = make_network()
     before = homes.get_change_stamp(network.peers["core"], "trouble", "concern")
     network.run_rounds(3)

@@ -28,12 +28,12 @@ def send_ping(url: str, timeout_s: float = 5, body: str = "") -> tuple[list[str]
     return errors, time.monotonic() - started
 
 
-def test_ping_without_body_sends_get_request(ping_server: PingServer) -> None:
+def test_monitoring_ping_without_body_sends_get_request(ping_server: PingServer) -> None:
     assert send_ping(f"{ping_server.url}/ok")[0] == []
     assert ping_server.requests == [("GET", "/ok", "")]
 
 
-def test_ping_with_body_posts_truncated_text(ping_server: PingServer) -> None:
+def test_monitoring_ping_with_body_posts_truncated_text(ping_server: PingServer) -> None:
     assert send_ping(f"{ping_server.url}/ok", body="the drive \ud800 " + "x" * 5_000)[0] == []
     ((method, _, body),) = ping_server.requests
     assert method == "POST"
@@ -41,7 +41,7 @@ def test_ping_with_body_posts_truncated_text(ping_server: PingServer) -> None:
     assert len(body) == MAX_BODY_CHARS + len("\\ud800") - 1
 
 
-def test_ping_errors_are_reported_without_the_url(ping_server: PingServer) -> None:
+def test_monitoring_ping_errors_do_not_reveal_the_url(ping_server: PingServer) -> None:
     assert send_ping(f"{ping_server.url}/500")[0] == ["the server returned HTTP 500"]
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
@@ -96,7 +96,9 @@ def test_ping_follows_redirect_only_within_same_scheme(ping_server: PingServer) 
     assert send_ping(f"{ping_server.url}/ftp")[0] == ["the server returned HTTP 302"]
 
 
-def test_ping_is_skipped_at_concurrency_limit(ping_server: PingServer, monkeypatch: Any) -> None:
+def test_monitoring_ping_is_skipped_while_too_many_earlier_pings_are_in_progress(
+    ping_server: PingServer, monkeypatch: Any
+) -> None:
     monkeypatch.setattr(dead_mans_switch, "_ping_slots", threading.BoundedSemaphore(1))
     errors: list[str] = []
     with serve_without_responding() as url:
@@ -113,7 +115,7 @@ def test_ping_is_skipped_at_concurrency_limit(ping_server: PingServer, monkeypat
     assert send_ping(f"{ping_server.url}/3")[0] == []
 
 
-def test_ping_waits_for_the_ping_it_follows(ping_server: PingServer) -> None:
+def test_chained_monitoring_pings_are_sent_in_order(ping_server: PingServer) -> None:
     errors: list[str] = []
     first = Ping(f"{ping_server.url}/1", 5, errors.append)
     Ping(f"{ping_server.url}/2", 5, errors.append, after=first).wait()

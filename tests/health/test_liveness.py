@@ -143,7 +143,7 @@ def test_heartbeat_age_is_not_negative_after_reboot_with_earlier_clock() -> None
     assert row["last_seen_s"] >= 0
 
 
-def test_clock_jump_delays_suspicion_by_only_one_tick() -> None:
+def test_clock_jump_delays_suspecting_a_silent_peer_by_only_one_tick() -> None:
     """HEALTH-5."""
     network = _make_synced_network()
     network.clock.advance(13 * HOUR_MS)
@@ -163,7 +163,7 @@ def test_local_suspend_leaves_neighbours_alive() -> None:
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-def test_mass_silence_gets_three_tick_grace_period() -> None:
+def test_peers_that_all_go_silent_at_once_are_not_declared_dead_for_three_ticks() -> None:
     """HEALTH-6."""
     network = make_network(*SIX_PEERS)
     network.tick("core")
@@ -176,7 +176,7 @@ def test_mass_silence_gets_three_tick_grace_period() -> None:
     assert set(network.neighbour_states("core").values()) == {"dead"}
 
 
-def test_neighbours_are_declared_dead_after_grace_period() -> None:
+def test_peers_that_all_go_silent_at_once_are_eventually_declared_dead() -> None:
     """HEALTH-6."""
     network = make_network(*SIX_PEERS)
     network.run_rounds(1)
@@ -186,7 +186,7 @@ def test_neighbours_are_declared_dead_after_grace_period() -> None:
     assert len(network.notice_keys("core")) == 5
 
 
-def test_no_grace_period_if_only_half_of_neighbours_are_silent() -> None:
+def test_silent_peers_are_declared_dead_without_grace_period_if_only_half_are_silent() -> None:
     """HEALTH-6."""
     network = make_network(*FIVE_PEERS)
     network.run_rounds(1)
@@ -200,7 +200,7 @@ def test_no_grace_period_if_only_half_of_neighbours_are_silent() -> None:
     }
 
 
-def test_no_grace_period_with_only_three_neighbours() -> None:
+def test_silent_peers_are_declared_dead_without_grace_period_in_a_four_peer_cluster() -> None:
     """HEALTH-6."""
     network = make_network("core", "scout", "smith", "warden")
     network.tick("core")
@@ -279,7 +279,9 @@ def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
     assert network.neighbour_states("core")["scout"] == "alive"
 
 
-def test_neighbours_are_unknown_while_shared_folder_is_unavailable(tmp_path: Path) -> None:
+def test_liveness_of_other_peers_is_unknown_while_shared_folder_is_unavailable(
+    tmp_path: Path,
+) -> None:
     """HEALTH-8."""
     cli = make_cli_network(tmp_path)
     cli.share.rename(tmp_path / "away")
@@ -303,7 +305,7 @@ def test_silent_neighbour_is_dead_once_its_halt_is_lifted() -> None:
     assert network.neighbour_states("core")["scout"] == "dead"
 
 
-def test_self_declared_halt_does_not_hide_dead_neighbour() -> None:
+def test_silent_peer_is_declared_dead_even_if_its_heartbeat_claimed_it_was_halted() -> None:
     """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     scout = network.peers["scout"]
@@ -316,7 +318,7 @@ def test_self_declared_halt_does_not_hide_dead_neighbour() -> None:
     assert network.neighbour_states("core")["scout"] == "dead"
 
 
-def test_departed_neighbour_is_unknown_and_raises_no_notice() -> None:
+def test_peer_that_left_has_unknown_liveness_and_raises_no_notice() -> None:
     """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     leave_network(network.peers["scout"])
@@ -342,7 +344,7 @@ def test_dead_notice_clears_when_member_is_removed_from_roster() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_new_member_is_unknown_until_first_heartbeat() -> None:
+def test_liveness_of_a_new_member_is_unknown_until_its_first_heartbeat() -> None:
     """HEALTH-7, HEALTH-8."""
     network = make_network("core", "scout")
     members = network.members()
@@ -356,7 +358,7 @@ def test_new_member_is_unknown_until_first_heartbeat() -> None:
     assert network.neighbour_states("core")["late"] == "alive"
 
 
-def test_neighbours_are_unknown_while_roster_is_withheld() -> None:
+def test_liveness_of_other_peers_is_unknown_while_the_latest_roster_is_missing() -> None:
     """HEALTH-8."""
     network = make_network("core", "scout", "smith")
     roster = network.sign_roster(network.members())
@@ -367,7 +369,7 @@ def test_neighbours_are_unknown_while_roster_is_withheld() -> None:
     assert {row["state"] for row in report.peers} == {"unknown"}
 
 
-def test_longer_announced_interval_delays_suspicion() -> None:
+def test_peer_announcing_a_longer_heartbeat_interval_is_suspected_dead_later() -> None:
     """HEALTH-4."""
     network = make_network()
     network.peers["scout"].next_beat_ms = 3 * DAY_MS
@@ -379,7 +381,7 @@ def test_longer_announced_interval_delays_suspicion() -> None:
     assert changes[-1][0] > 150
 
 
-def test_heartbeat_written_to_flag_mail_counts_as_liveness() -> None:
+def test_heartbeat_written_to_announce_a_waiting_message_marks_its_sender_alive() -> None:
     """HEALTH-4, SEND-6."""
     network = _make_synced_network()
     _track_scout_states(network, 9)

@@ -187,7 +187,9 @@ def test_metrics_directory_gets_one_file_per_identity(
     assert owners == [{"core@lab.eu"}, {"scout@lab.eu"}]
 
 
-def test_relative_textfile_path_starts_at_identity_directory(folder_network: FolderNetwork) -> None:
+def test_relative_metrics_file_path_is_resolved_against_the_peers_directory(
+    folder_network: FolderNetwork,
+) -> None:
     run_monitored_tick(with_textfile(folder_network.peers["core"], "core.prom"))
     assert (Path(folder_network.folder("core")) / "core.prom").exists()
 
@@ -197,7 +199,7 @@ class Crash(BaseException):
 
 
 @pytest.mark.parametrize("step", ["open", "write", "fsync", "replace"])
-def test_crash_while_writing_textfile_keeps_previous_file(
+def test_crash_while_writing_the_metrics_file_keeps_the_previous_one(
     folder_network: FolderNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     path = tmp_path / "core.prom"
@@ -241,7 +243,7 @@ def test_crash_while_writing_textfile_keeps_previous_file(
     assert not list(tmp_path.glob(".*.new"))
 
 
-def test_unwritable_textfile_logs_warning_without_failing_tick(
+def test_unwritable_metrics_file_logs_a_warning_without_failing_the_tick(
     folder_network: FolderNetwork, tmp_path: Path
 ) -> None:
     core = with_textfile(folder_network.peers["core"], tmp_path / "nowhere" / "core.prom")

@@ -49,7 +49,7 @@ def test_builtin_checks_find_no_issues_on_healthy_peer(core: Context) -> None:
     assert [list(check()) for check in checks.values()] == [[], [], []]
 
 
-def test_issue_keys_are_prefixed_with_check_name() -> None:
+def test_health_issue_keys_are_prefixed_with_the_name_of_their_check() -> None:
     result = run_check(
         "model", lambda: [HealthIssue("slow", "warn", "x"), HealthIssue("", "critical", "y")]
     )
@@ -57,7 +57,7 @@ def test_issue_keys_are_prefixed_with_check_name() -> None:
     assert result.is_complete
 
 
-def test_exception_in_check_becomes_issue_without_its_message() -> None:
+def test_exception_in_health_check_becomes_an_issue_that_omits_the_exception_text() -> None:
     """CHECK-6."""
 
     def check() -> Iterable[HealthIssue]:
@@ -74,7 +74,7 @@ def test_exception_in_check_becomes_issue_without_its_message() -> None:
     assert not run_check("model", lambda: none).is_complete  # type: ignore[arg-type, return-value]
 
 
-def test_home_error_in_check_is_propagated() -> None:
+def test_home_directory_error_in_a_health_check_is_raised_to_the_caller() -> None:
     def check() -> Iterable[HealthIssue]:
         raise HomeError("gone")
 
@@ -82,7 +82,7 @@ def test_home_error_in_check_is_propagated() -> None:
         run_check("model", check)
 
 
-def test_issues_per_check_are_limited() -> None:
+def test_health_check_reports_at_most_16_issues_plus_an_overflow_notice() -> None:
     """CHECK-6."""
     endless = (HealthIssue(f"t{index}", "warn", "x") for index in range(10**9))
     result = run_check("model", lambda: endless)
@@ -224,7 +224,9 @@ def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Con
     assert self_checks.check_missed_ticks(core) == []
 
 
-def test_missed_tick_issue_mentions_outage_and_caps_count(network: Network, core: Context) -> None:
+def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1000(
+    network: Network, core: Context
+) -> None:
     core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
     core.next_beat_ms = 60_000
     with core.home.transaction():
@@ -244,7 +246,9 @@ def run_program_as_check(
     return self_checks.run_check_command(core)
 
 
-def test_check_command_output_lines_become_issues(core: Context, tmp_path: Path) -> None:
+def test_output_lines_of_a_health_check_script_become_health_issues(
+    core: Context, tmp_path: Path
+) -> None:
     program = (
         r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
     )
@@ -286,7 +290,7 @@ def test_check_command_gets_peer_name_and_runs_in_peer_directory(
         ),
     ],
 )
-def test_failed_check_command_is_reported_with_its_partial_issues(
+def test_failed_health_check_script_is_reported_along_with_the_issues_it_printed(
     core: Context, tmp_path: Path, program: str, message: str
 ) -> None:
     """This includes a child that keeps the output open, and endless output (CHECK-6)."""
@@ -327,7 +331,7 @@ def _has_exited(pid: int) -> bool:
     return state == "Z"
 
 
-def test_unrunnable_check_command_fails_with_reason(core: Context, tmp_path: Path) -> None:
+def test_unrunnable_health_check_script_fails_with_a_reason(core: Context, tmp_path: Path) -> None:
     for text, reason in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "invalid command")):
         core.folder = str(tmp_path)
         configure_checks(core, command=text)

@@ -46,7 +46,9 @@ def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli,
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o750, 0o770, 0o2750], ids=oct)
-def test_doctor_reports_and_repairs_a_closed_peers_directory(cli: PeerCli, mode: int) -> None:
+def test_doctor_reports_and_repairs_a_peers_directory_closed_to_other_users(
+    cli: PeerCli, mode: int
+) -> None:
     """LAYOUT-13."""
     peers = cli.share / "peers"
     peers.chmod(mode)
@@ -72,7 +74,9 @@ def test_doctor_restores_the_mode_of_everything_that_peers_write(cli: PeerCli) -
     assert {path: get_mode(path) for path in modes} == modes
 
 
-def test_doctor_in_a_home_with_only_a_steward_repairs_the_folder(cli: PeerCli) -> None:
+def test_doctor_repairs_shared_folder_permissions_from_a_home_with_only_a_steward_key(
+    cli: PeerCli,
+) -> None:
     (cli.home / "peers").rename(cli.base / "peers")
     (cli.share / "orders").chmod(0o2755)
     cli("doctor", "--fix")
@@ -93,7 +97,7 @@ def test_doctor_fix_does_not_expose_private_or_linked_files(cli: PeerCli) -> Non
     assert [get_mode(path) for path in (*files, cli.share)] == [0o600, 0o600, 0o600, 0o700]
 
 
-def test_repair_does_not_follow_a_link_planted_after_the_check(cli: PeerCli) -> None:
+def test_permission_repair_does_not_follow_a_symlink_planted_after_the_check(cli: PeerCli) -> None:
     """LAYOUT-13."""
     folder = cli.share / "peers" / "core"
     (folder / "card.json").chmod(0o600)
@@ -106,7 +110,7 @@ def test_repair_does_not_follow_a_link_planted_after_the_check(cli: PeerCli) -> 
     assert get_mode(cli.base / "private" / "card.json") == 0o600
 
 
-def test_doctor_prints_the_command_for_a_path_of_another_account(cli: PeerCli) -> None:
+def test_doctor_prints_a_chmod_command_for_a_directory_owned_by_another_user(cli: PeerCli) -> None:
     """LAYOUT-13."""
     if os.geteuid() != 0:
         pytest.skip("only root can give a directory to another account")

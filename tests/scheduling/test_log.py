@@ -7,7 +7,9 @@ from pathlib import Path
 from peer.scheduling import log
 
 
-def test_trim_keeps_newest_lines_and_open_writer_continues(tmp_path: Path) -> None:
+def test_trimming_the_log_keeps_newest_lines_and_an_open_writer_can_continue(
+    tmp_path: Path,
+) -> None:
     file = tmp_path / log.LOG_FILE_NAME
     with file.open("a") as writer:
         for number in range(100_000):
@@ -26,7 +28,7 @@ def test_trim_keeps_newest_lines_and_open_writer_continues(tmp_path: Path) -> No
         assert file.read_text() == trimmed + "core  beat next\n"
 
 
-def test_trim_ignores_missing_log_or_directory(tmp_path: Path) -> None:
+def test_trimming_ignores_a_log_that_is_missing_or_is_a_directory(tmp_path: Path) -> None:
     log.trim_log(str(tmp_path))
     assert not list(tmp_path.iterdir())
     (tmp_path / log.LOG_FILE_NAME).mkdir()

@@ -181,7 +181,7 @@ def test_systemd_advice_mentions_linger_only_if_it_is_disabled(
     assert scheduler.build_advice(plan).notes == ()
 
 
-def test_cron_advice_warns_only_if_no_daemon_is_running(
+def test_cron_install_advice_warns_only_if_the_cron_service_is_not_running(
     host: Host, plan: SchedulePlan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("peer.scheduling.crontab.PID_FILES", (str(tmp_path / "pid"),))
@@ -218,7 +218,7 @@ def test_user_crontab_lines_are_preserved_byte_for_byte(
     assert tools.crontab == terminated + "6 6 * * * later\n"
 
 
-def test_damaged_crontab_markers_prevent_any_change(
+def test_crontab_with_damaged_begin_and_end_lines_is_never_changed(
     host: Host, tools: FakeSchedulerTools, plan: SchedulePlan
 ) -> None:
     scheduler = select.get_scheduler("cron", host, plan.folder)
@@ -239,7 +239,9 @@ def test_damaged_crontab_markers_prevent_any_change(
         assert tools.crontab == broken
 
 
-def test_cron_rejects_daemon_time_zone_and_invalid_command(plan: SchedulePlan) -> None:
+def test_cron_scheduler_rejects_daemon_mode_other_time_zones_and_invalid_commands(
+    plan: SchedulePlan,
+) -> None:
     for other, message in (
         (replace(plan, is_daemon=True), "--resident"),
         (replace(plan, zone="Europe/Berlin"), "not Europe/Berlin"),
@@ -250,7 +252,7 @@ def test_cron_rejects_daemon_time_zone_and_invalid_command(plan: SchedulePlan) -
             crontab.render_block(other)
 
 
-def test_other_schedulers_reject_unsupported_plans_and_suggest_alternatives(
+def test_launchd_windows_and_systemd_reject_unsupported_jobs_and_suggest_alternatives(
     host: Host, plan: SchedulePlan
 ) -> None:
     def assert_rejected(name: str, other: SchedulePlan, message: str) -> None:
@@ -271,7 +273,7 @@ def make_identity(name: str) -> Identity:
     return Identity(name=name, cluster="lab", network="46e1a798" * 8, share="/s h", key="k" * 64)
 
 
-def test_plan_command_names_home_peer_and_network(tmp_path: Path) -> None:
+def test_scheduled_command_names_the_home_peer_and_network(tmp_path: Path) -> None:
     tick_plan = select.build_plan(
         str(tmp_path), make_identity("core"), ScheduleSettings(), home="/h ome"
     )
@@ -288,7 +290,7 @@ def test_plan_command_names_home_peer_and_network(tmp_path: Path) -> None:
     assert select.override_cron(ScheduleSettings(), None) == ScheduleSettings()
 
 
-def test_hanging_or_unrunnable_tool_is_reported_as_a_failure(
+def test_hanging_or_unrunnable_scheduler_program_is_reported_as_a_failure(
     tools: FakeSchedulerTools, host: Host, monkeypatch: pytest.MonkeyPatch, plan: SchedulePlan
 ) -> None:
     monkeypatch.setattr("peer.scheduling.host.TOOL_TIMEOUT_S", 0.2)

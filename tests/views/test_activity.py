@@ -62,7 +62,7 @@ def test_halt_appears_in_liveness_history_and_activity() -> None:
     assert summarize(network, 0)[-1] == ("a steward halted scout", "a test")
 
 
-def test_activity_groups_events_with_same_cause() -> None:
+def test_activity_summary_groups_events_with_the_same_cause() -> None:
     network = make_network("core", "scout", "smith", "warden", "ada")
     network.run_rounds()
     since = network.clock.wall_ms()
@@ -92,7 +92,7 @@ def test_activity_groups_events_with_same_cause() -> None:
     assert summarize(network, now + 1) == []
 
 
-def test_activity_is_limited_to_seven_entries_and_keeps_most_important() -> None:
+def test_activity_summary_keeps_only_the_seven_most_important_entries() -> None:
     names = ("core", "scout", "smith", "warden", "ada", "bob", "eve", "joe", "kim", "lea")
     network = make_network(*names)
     since = network.clock.wall_ms()

@@ -88,7 +88,7 @@ def populate_network(network: Network) -> None:
     send_item(network, "core", "on its way", "smith")
 
 
-def test_briefing_lists_all_sections_in_priority_order(network: Network) -> None:
+def test_restart_briefing_lists_all_sections_in_priority_order(network: Network) -> None:
     populate_network(network)
     result = get_briefing(network)
     order = [name for name, _, _ in SECTIONS]
@@ -118,7 +118,9 @@ def test_briefing_lists_all_sections_in_priority_order(network: Network) -> None
     assert "contested" in get_entries(result, "learned")[1].line
 
 
-def test_briefing_shows_changes_once_unless_given_earlier_cursor(network: Network) -> None:
+def test_restart_briefing_shows_each_change_once_unless_given_an_earlier_cursor(
+    network: Network,
+) -> None:
     """RESTART-3."""
     populate_network(network)
     first = get_briefing(network)
@@ -163,7 +165,7 @@ def test_flood_of_insights_does_not_hide_dispute_in_briefing(
     assert len(new.entries) + new.left == 31
 
 
-def test_item_arriving_during_briefing_appears_in_next_one(
+def test_item_arriving_while_a_restart_briefing_is_built_appears_in_the_next_briefing(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RESTART-3."""
@@ -182,7 +184,9 @@ def test_item_arriving_during_briefing_appears_in_next_one(
     assert get_quotes(get_briefing(network), "new") == ["tin melts"]
 
 
-def test_briefing_ignores_retraction_by_non_author(network: Network) -> None:
+def test_restart_briefing_ignores_retraction_of_a_claim_by_someone_other_than_its_author(
+    network: Network,
+) -> None:
 
     claim = send_item(network, "scout", Insight(text="tin melts"))
     network.run_rounds()
@@ -197,7 +201,7 @@ def test_briefing_ignores_retraction_by_non_author(network: Network) -> None:
 
 
 @pytest.mark.parametrize("flood_target", ["broadcast", "targeted"])
-def test_flood_of_questions_does_not_hide_those_addressed_to_peer(
+def test_flood_of_questions_does_not_hide_those_addressed_to_the_peer_in_its_briefing(
     network: Network, flood_target: str
 ) -> None:
     """RESTART-5."""
@@ -245,7 +249,7 @@ def test_briefing_lists_own_pending_approval_requests(network: Network) -> None:
     assert get_entries(mailbox, "approvals") == []
 
 
-def test_briefing_lists_proposal_until_peer_has_voted() -> None:
+def test_restart_briefing_lists_a_proposal_until_the_peer_has_voted_on_it() -> None:
     network = make_voting_network()
     proposal_id = propose_value(network, "scout", "fast")
     network.run_rounds()
@@ -275,7 +279,9 @@ def test_briefing_reports_joined_dead_recovered_and_removed_members(network: Net
     assert "no longer a member" in get_entries(get_briefing(network), "members")[0].line
 
 
-def test_briefing_starts_with_halts_goals_and_pause(network: Network) -> None:
+def test_restart_briefing_starts_with_halts_goals_and_whether_the_peer_is_paused(
+    network: Network,
+) -> None:
     add_goal(network.signing, "*", "clean", "Know what\nwe have.")
     sign_halt(network.signing, "core@lab.eu", "wait")
     network.run_rounds(2)
@@ -290,7 +296,9 @@ def test_briefing_starts_with_halts_goals_and_pause(network: Network) -> None:
 
 
 @pytest.mark.parametrize("budget", [MIN_BUDGET_TOKENS, 500, 700, 1000, 2000, 4000])
-def test_briefing_fits_budget_and_counts_omitted_entries(network: Network, budget: int) -> None:
+def test_restart_briefing_fits_its_token_budget_and_counts_omitted_entries(
+    network: Network, budget: int
+) -> None:
     """Every section is named, with the command that shows it (RESTART-1)."""
     populate_network(network)
     for index in range(40):
@@ -334,7 +342,7 @@ def test_briefing_quotes_untrusted_text_on_one_escaped_line(network: Network) ->
     assert get_briefing(network).since == before, "a failed briefing does not advance the cursor"
 
 
-def test_recall_for_restart_command_prints_briefing_within_budget(tmp_path: Path) -> None:
+def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path: Path) -> None:
     cli = make_cli_network(tmp_path)
     cli("announce", "--as", "core", "I sort the alloys")
     cli("send", "--as", "scout", "core", "an encrypted secret", "--encrypt")

@@ -129,7 +129,7 @@ def list_page_paths(browser: Browser) -> list[str]:
     return paths
 
 
-def test_every_page_fits_phone_and_desktop_without_console_errors(
+def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
     browser: Browser,
 ) -> None:
     shots = os.environ.get("WEB_SHOTS")
@@ -170,7 +170,9 @@ def test_live_update_shows_question_and_preserves_typed_reply(
     assert browser.console_messages == []
 
 
-def test_task_page_updates_live_until_task_is_done(cli: PeerCli, browser: Browser) -> None:
+def test_dashboard_task_view_updates_live_until_the_task_is_done(
+    cli: PeerCli, browser: Browser
+) -> None:
     browser.visit("/")
     browser.find("body").send_keys("/")  # This key focuses the task field.
     browser.driver.switch_to.active_element.send_keys("sleep 1 second")
@@ -199,7 +201,7 @@ def test_steward_can_halt_and_resume_peer_with_keyboard_only(
     assert halts == []
 
 
-def test_nine_open_tabs_do_not_block_the_tenth(browser: Browser) -> None:
+def test_nine_open_dashboard_tabs_do_not_stop_a_tenth_from_loading(browser: Browser) -> None:
     """A browser allows six connections per host, and each visible page holds one."""
     first = browser.driver.current_window_handle
     for _ in range(9):

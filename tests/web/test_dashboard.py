@@ -80,7 +80,7 @@ def list_get_paths(cli: PeerCli) -> list[str]:
     return [path.format(**params) for path in templates]
 
 
-def test_every_route_rejects_client_without_session(cli: PeerCli) -> None:
+def test_every_dashboard_route_rejects_a_client_that_is_not_logged_in(cli: PeerCli) -> None:
     stranger = WebClient(cli)
     for path in [*list_get_paths(cli), "/live", "/style.css", "/enter", "/enter?t=x", "/nothing"]:
         body = stranger.get(path, 403)
@@ -157,7 +157,7 @@ def test_every_response_has_security_and_no_cache_headers(kay: WebClient, cli: P
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_hostile_text_is_escaped_on_every_page(
+def test_hostile_text_is_escaped_on_every_dashboard_page(
     cli: PeerCli, kay: WebClient, core: Peer, text: str
 ) -> None:
     mail = core.send("kay", text).ids[0]
@@ -181,7 +181,7 @@ def test_hostile_text_is_escaped_on_every_page(
         assert "7 * 7" not in text or " 49 " not in parsed.text, path
 
 
-def test_empty_network_page_explains_how_to_add_peers(tmp_path: Path) -> None:
+def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path) -> None:
     cli = PeerCli(tmp_path)
     cli("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
     cli("tick")
@@ -235,7 +235,7 @@ def test_very_long_message_is_shown_collapsed(cli: PeerCli, kay: WebClient, core
     assert len(kay.get("/")) < 20_000
 
 
-def test_viewing_marks_message_read_except_questions_and_prefetches(
+def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_prefetch(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     note = core.send("kay", "a note").ids[0]
@@ -305,7 +305,7 @@ def test_text_colours_meet_wcag_contrast_ratio(scheme: str) -> None:
         assert (high + 0.05) / (low + 0.05) >= 4.5, (text, background)
 
 
-def test_reloading_page_does_not_write_to_database(
+def test_reloading_a_dashboard_page_does_not_write_to_the_database(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     """Otherwise, open pages would make each other refresh forever."""
@@ -515,7 +515,7 @@ def test_web_command_prints_new_login_link_when_server_is_running(
         assert b"Traceback" not in process.stderr.read()
 
 
-def test_plain_address_option_warns_if_server_uses_another_address(
+def test_web_command_warns_if_dashboard_already_runs_at_another_address_than_requested(
     cli: PeerCli, core: Peer
 ) -> None:
     auth.sync_dashboard_address(core.home, "lab-k3vab2c7qx.localhost:8420")
@@ -539,7 +539,7 @@ def test_json_routes_return_only_json_serializable_models(kay: WebClient) -> Non
     assert [row for row in rows if not isinstance(row, allowed_types)] == []
 
 
-def test_dashboard_returns_503_after_upgrade(
+def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("peer.daemon.upgrade._STARTUP_STAMP", (0, 0))
