@@ -42,8 +42,8 @@ EXEMPT = (
     "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
     "property/test_knowledge.py::test_topics_are_ranked_by_author_count_not_item_count",
     "tick/test_message_ttl.py::test_salvaging_database_with_older_schema_keeps_rows_and_fills_new",
-    "tick/test_retention.py::test_records_of_bogus_epochs_and_damaged_pages_are_pruned",
-    "tick/test_retention.py::test_huge_feed_floor_affects_only_its_authors_stream",
+    "tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
+    "tick/test_retention.py::test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages",
     "tick/test_retention.py::test_cancelled_message_keeps_only_its_id_and_is_deleted_after_a_year",
 )
 

@@ -74,7 +74,9 @@ def test_repeated_a2a_message_id_sends_no_duplicate(cli: PeerCli, scout: WebClie
         assert len(core.inbox()) == 2
 
 
-def test_agent_card_lists_topics_that_peer_published_on(cli: PeerCli, scout: WebClient) -> None:
+def test_a2a_agent_description_lists_the_topics_that_the_peer_published_on(
+    cli: PeerCli, scout: WebClient
+) -> None:
     with Peer.open(home=str(cli.home), name="core") as core:
         core.share("copper conducts", topics=["metal"])
         core.tick()
@@ -171,7 +173,7 @@ def test_a2a_client_cannot_join_other_conversations_of_its_peer(
     assert call_rpc(scout, "SendMessage", message=message)["error"]["code"] == -32001
 
 
-def test_calls_without_a_message_id_are_separate_tasks(scout: WebClient) -> None:
+def test_a2a_calls_without_a_message_id_create_separate_tasks(scout: WebClient) -> None:
     message = {"parts": [{"text": "again"}]}
     task_ids = {
         call_rpc(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"
@@ -190,7 +192,9 @@ def test_a2a_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     assert cli("inbox", "--as", "core", "--json").json == []
 
 
-def test_web_command_with_a2a_prints_a_token_and_no_link(cli: PeerCli) -> None:
+def test_web_command_in_a2a_mode_prints_an_api_token_and_no_dashboard_login_link(
+    cli: PeerCli,
+) -> None:
     with lock.try_acquire(str(cli.get_peer_dir("scout")), lock.WEB_LOCK):
         printed = cli("web", "--a2a", "--as", "scout", "--json").json
     assert set(printed) == {"url", "token", "name"}

@@ -134,7 +134,9 @@ def test_connect_then_remove_leaves_no_files_in_an_empty_account(
     assert not (account / ".claude").exists()
 
 
-def test_dry_run_shows_the_diff_and_changes_nothing(cli: PeerCli, account: Path) -> None:
+def test_connect_dry_run_shows_the_config_diff_and_changes_nothing(
+    cli: PeerCli, account: Path
+) -> None:
     before = read_files(cli.base)
     output = cli("connect", "claude", "--dry-run").stdout
     assert '+        "PEER_AGENT": "claude@lab"' in output
@@ -163,7 +165,9 @@ def test_invalid_or_conflicting_config_file_aborts_connect_without_changes(
     assert agent not in {peer["name"] for peer in cli("peers", "--as", "core", "--json").json}
 
 
-def test_remove_keeps_user_hook_in_the_same_group(cli: PeerCli, account: Path) -> None:
+def test_disconnecting_an_agent_keeps_a_user_hook_listed_next_to_the_installed_one(
+    cli: PeerCli, account: Path
+) -> None:
     cli("connect", "claude")
     path = account / ".claude/settings.json"
     user_hook = {"type": "command", "command": "true"}
@@ -243,7 +247,7 @@ def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None
     assert cli("schedule", "show", "--as", "core", "--json").json["installed"] is False
 
 
-def test_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
+def test_connect_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
     server = cli("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
     assert server["env"]["PEER_AGENT"] == "scout@lab"
 

@@ -113,7 +113,9 @@ def run_hook(cli: PeerCli, command: str, **variables: str) -> subprocess.Complet
     )
 
 
-def test_connect_pre_approves_only_text_tools(cli: PeerCli, account: Path) -> None:
+def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_prompt(
+    cli: PeerCli, account: Path
+) -> None:
     """AGENT-6."""
     for agent in ("claude", "codex", "opencode"):
         cli("connect", agent)
@@ -143,7 +145,7 @@ def test_connect_keeps_stricter_opencode_rules(
 
 @RECONNECT_OR_REMOVE
 @pytest.mark.parametrize("server_rules", [["mcp__peer"], []])
-def test_legacy_claude_grants_are_reported_and_withdrawn(
+def test_claude_permissions_granted_by_an_older_release_are_reported_and_withdrawn(
     cli: PeerCli, account: Path, options: tuple[str, ...], server_rules: list[str]
 ) -> None:
     """AGENT-6."""
@@ -168,7 +170,7 @@ def test_legacy_claude_grants_are_reported_and_withdrawn(
 
 @RECONNECT_OR_REMOVE
 @pytest.mark.parametrize("dropped_comment", ["", "# peer connect: begin\n"])
-def test_legacy_codex_block_loses_its_grants_and_keeps_user_content(
+def test_codex_config_from_an_older_release_loses_its_grants_but_keeps_user_content(
     cli: PeerCli, account: Path, options: tuple[str, ...], dropped_comment: str
 ) -> None:
     """AGENT-4, AGENT-6."""
@@ -285,7 +287,9 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: 
         assert path.read_text() == "How to do a peer review.\n"
 
 
-def test_remove_keeps_the_target_of_a_symlink(cli: PeerCli, account: Path) -> None:
+def test_disconnecting_an_agent_keeps_the_target_of_a_symlinked_config_file(
+    cli: PeerCli, account: Path
+) -> None:
     target = account / "dotfiles/claude.json"
     write_file(target, "{}\n")
     (account / ".claude.json").symlink_to(target)
@@ -295,7 +299,9 @@ def test_remove_keeps_the_target_of_a_symlink(cli: PeerCli, account: Path) -> No
 
 
 @pytest.mark.parametrize("agent", HOOK_FILES)
-def test_halt_is_enforced_despite_project_modules(cli: PeerCli, account: Path, agent: str) -> None:
+def test_halt_blocks_agent_tools_even_if_project_has_shadowing_python_modules(
+    cli: PeerCli, account: Path, agent: str
+) -> None:
     """AGENT-2."""
     cli("connect", agent)
     commands = read_hook_commands(account / HOOK_FILES[agent])
@@ -337,7 +343,9 @@ def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
 
 
 @pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
-def test_halt_check_ignores_inherited_settings(cli: PeerCli, account: Path, variable: str) -> None:
+def test_agents_halt_check_is_unaffected_by_inherited_environment_variables(
+    cli: PeerCli, account: Path, variable: str
+) -> None:
     """AGENT-2."""
     command = connect_with_stale_tick(cli, account)
     # With the lock held, no background sync starts that could outlive the test.
@@ -349,7 +357,9 @@ def test_halt_check_ignores_inherited_settings(cli: PeerCli, account: Path, vari
     assert '"deny"' in run_hook(cli, command, **{variable: "/nonexistent"}).stdout
 
 
-def test_halt_check_uses_peer_network_to_select_among_equal_addresses(cli: PeerCli) -> None:
+def test_halt_check_uses_network_env_variable_if_two_peers_have_the_same_address(
+    cli: PeerCli,
+) -> None:
     other_share = str(cli.base / "other")
     cli("network", "create", other_share, "--cluster", "lab", "--steward", "pia", "--no-passphrase")
     cli("join", other_share, "--name", "core")
@@ -392,7 +402,7 @@ def test_hanging_halt_check_times_out_and_blocks_the_tool_call(cli: PeerCli) -> 
     assert result.returncode == 1
 
 
-def test_halt_check_works_under_another_agents_name(cli: PeerCli) -> None:
+def test_halt_blocks_tools_of_an_agent_started_by_another_agent(cli: PeerCli) -> None:
     """AGENT-2: a program that another agent starts inherits that agent's PEER_AGENT."""
     other_agent = {"PEER_AGENT": "scout@lab"}
     cli("halt", "core")

@@ -57,7 +57,9 @@ def test_session_start_returns_briefing_without_marking_mail_read(cli: PeerCli) 
 
 
 @pytest.mark.parametrize("event", ["Stop", "AfterAgent"])
-def test_unread_question_extends_the_turn_once(cli: PeerCli, event: str) -> None:
+def test_unread_question_stops_the_agent_from_ending_its_turn_once(
+    cli: PeerCli, event: str
+) -> None:
     assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
     message_id = send_message(cli, "first\nsecond")
     send_message(cli, "by the way", "note")
@@ -71,7 +73,7 @@ def test_unread_question_extends_the_turn_once(cli: PeerCli, event: str) -> None
     assert list_unread(cli) == []
 
 
-def test_turn_is_not_extended_by_notes_or_twice_in_a_row(cli: PeerCli) -> None:
+def test_agent_is_not_kept_running_for_mere_notes_or_twice_in_a_row(cli: PeerCli) -> None:
     """AGENT-3."""
     send_message(cli, "by the way", "note")
     assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
@@ -83,7 +85,9 @@ def test_turn_is_not_extended_by_notes_or_twice_in_a_row(cli: PeerCli) -> None:
     assert len(cli("inbox", "--as", "core", "--json").json) == 2
 
 
-def test_turn_extensions_are_limited_per_hour(cli: PeerCli) -> None:
+def test_unread_mail_keeps_an_agent_running_only_a_limited_number_of_times_per_hour(
+    cli: PeerCli,
+) -> None:
     answers = []
     for number in range(8):
         send_message(cli, f"question {number}")
@@ -175,7 +179,7 @@ def test_hooks_accept_empty_or_malformed_input(cli: PeerCli, stdin: str) -> None
         cli("hook", event, "--as", "core", stdin=stdin)
 
 
-def test_before_tool_hook_imports_only_the_fast_path(cli: PeerCli) -> None:
+def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: PeerCli) -> None:
     """The hook runs before every tool call of every agent."""
     cli("tick", "--as", "core")
     argv = ["hook", "PreToolUse", "--home", str(cli.home), "--as", "core"]
@@ -203,7 +207,7 @@ def test_before_tool_hook_imports_only_the_fast_path(cli: PeerCli) -> None:
     assert not loaded & {"click", "typing", "json", "subprocess"}
 
 
-def test_heartbeat_reports_lifecycle_of_interactive_session(cli: PeerCli) -> None:
+def test_heartbeat_reports_whether_an_interactive_agent_is_busy_or_idle(cli: PeerCli) -> None:
     for event, lifecycle in (("SessionStart", "warm"), ("PreToolUse", "busy"), ("Stop", "idle")):
         run_hook(cli, event)
         cli("tick", "--as", "core")

@@ -47,7 +47,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
     assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
 
 
-def test_session_tools_resources_and_prompt_work_end_to_end(peer: PeerCli) -> None:
+def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
     """MCP-1: every order is shown with its signer. Tool arguments are all scalars."""
     peer("goal", "add", "clean", "Clean up.")
     peer.tick_all()
@@ -105,7 +105,7 @@ def test_session_tools_resources_and_prompt_work_end_to_end(peer: PeerCli) -> No
     run_async(scenario)
 
 
-def test_halt_ends_read_inbox_wait_and_names_its_signer(peer: PeerCli) -> None:
+def test_halt_interrupts_an_agent_waiting_for_mail_and_names_the_steward(peer: PeerCli) -> None:
     """MCP-1."""
 
     async def scenario() -> None:
@@ -128,7 +128,7 @@ def test_halt_ends_read_inbox_wait_and_names_its_signer(peer: PeerCli) -> None:
     run_async(scenario)
 
 
-def test_message_is_marked_read_only_when_its_cursor_is_returned(peer: PeerCli) -> None:
+def test_message_is_marked_read_only_after_the_mcp_client_acknowledges_it(peer: PeerCli) -> None:
     """MCP-2: a lost result is shown again, and a truncated message stays unread."""
     for text in ("one", "two", "long " * 1_000):
         peer("send", "--as", "scout", "core", text)
@@ -166,7 +166,9 @@ def count_unread(peer: PeerCli) -> int:
     return len(peer("inbox", "--as", "core", "--json").json)
 
 
-def test_untrusted_text_in_tool_results_stays_behind_quote_margin(peer: PeerCli) -> None:
+def test_untrusted_text_in_tool_results_cannot_escape_its_line_prefix_quoting(
+    peer: PeerCli,
+) -> None:
     """MCP-3."""
     peer("send", "--as", "scout", "core", FORGED)
     peer("share", "--as", "scout", FORGED, "--topic", "metal")

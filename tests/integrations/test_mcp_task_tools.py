@@ -121,7 +121,9 @@ def test_finish_stores_result_and_files_and_publishes_lesson_once(
         ]
 
 
-def test_tools_of_ended_attempt_fail_and_change_nothing(peer: PeerCli, use_attempt: Any) -> None:
+def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
+    peer: PeerCli, use_attempt: Any
+) -> None:
     task = start_task(peer, "core")
     use_attempt("core", task, "core")
 
@@ -187,7 +189,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
 
 @pytest.mark.parametrize("origin", ["question", "referral", "keeper", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
-def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
+def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
 ) -> None:
     """KNOW-13."""
@@ -221,7 +223,7 @@ def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
     assert ("4711" in results) == sees_local
 
 
-def test_recall_in_a_subtask_of_a_trusted_peer_hides_direct_messages(
+def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_trusted(
     peer: PeerCli, use_attempt: Any
 ) -> None:
     """KNOW-13: `work.full` grants tools, not access to other peers' messages."""
@@ -303,7 +305,7 @@ def test_agent_can_add_subtask_send_it_notes_and_read_its_state(
     run_async(scenario)
 
 
-def test_subtask_note_is_quoted_as_untrusted_but_parent_note_is_not(
+def test_note_from_a_subtask_is_marked_untrusted_but_note_from_its_parent_is_not(
     peer: PeerCli, use_attempt: Any
 ) -> None:
 

@@ -71,7 +71,7 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
 
-def test_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
+def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
     chat("echo thief", forward_origin={})
     url = chat.kay.settings.telegram.url
     chat.kay.settings = settings.build_settings({"telegram.chat": "-42", "telegram.url": url})
@@ -79,7 +79,7 @@ def test_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
     assert homes.count_tasks(chat.kay) == {}
 
 
-def test_inbox_messages_are_relayed_except_encrypted_content(chat: Chat) -> None:
+def test_inbox_messages_are_forwarded_to_telegram_without_encrypted_content(chat: Chat) -> None:
     for number in range(25):
         chat.network.send("core", "kay", f"number {number}")
     chat.network.send("core", "kay", "copper", encrypt=True)

@@ -149,7 +149,9 @@ def test_retraction_cannot_itself_be_retracted() -> None:
 
 
 @pytest.mark.parametrize("audiences", [("all", LOCAL_ADDRESS), (LOCAL_ADDRESS, "all")])
-def test_item_received_both_directly_and_by_broadcast_is_public(audiences: tuple[str, str]) -> None:
+def test_insight_received_both_directly_and_by_broadcast_counts_as_public(
+    audiences: tuple[str, str],
+) -> None:
     """KNOW-2, KNOW-9."""
     head = ItemHead(author="scout@lab.eu", kind="insight", salt="a" * 26, at=1)
     item = build_item(head, make_insight("copper conducts"))
@@ -306,7 +308,7 @@ def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None
     assert list_answer_texts(network, "scout") == []
 
 
-def test_announcement_that_overlaps_active_work_gets_one_reply() -> None:
+def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_it() -> None:
     """Work overlaps if it shares a topic or most keywords, unless it was retracted (KNOW-11)."""
     network = make_network("core", "scout", "smith", "warden")
     (own_id,) = network.send(

@@ -111,7 +111,9 @@ def test_digest_moves_question_from_open_to_answered_when_answer_arrives(network
     assert topic_digest.contributors == (Contributor("smith", 1),)
 
 
-def test_digest_shows_the_owner_a_direct_question(network: Network) -> None:
+def test_knowledge_digest_lists_a_direct_question_for_the_peer_that_received_it(
+    network: Network,
+) -> None:
     send_item(network, "scout", Question(text="a secret?", topics=("metal",)), "core")
     publish_insight(network, "copper conducts")
     network.run_rounds()

@@ -227,7 +227,7 @@ def test_item_erased_concurrently_is_not_added_to_the_index(
     ]
 
 
-def test_min_relative_score_excludes_weak_matches() -> None:
+def test_search_excludes_matches_scoring_far_below_the_best_one() -> None:
     home = make_home()
     add_item(home, 1, Insight(text="copper wire conducts"))
     add_item(home, 2, Insight(text="a roof conducts"))
@@ -238,7 +238,7 @@ def test_min_relative_score_excludes_weak_matches() -> None:
     assert home.knowledge_index.search(query_words, NodeFilter(), 10, min_relative_score=0.7) == [1]
 
 
-def test_endorsements_and_disputes_are_not_indexed() -> None:
+def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     """RECALL-2."""
     home = make_home()
     claim = add_item(home, 1, Insight(text="copper conducts"))
@@ -287,7 +287,7 @@ def test_erasing_an_item_removes_its_words_from_the_index() -> None:
         max_size=12,
     )
 )
-def test_trust_equals_expected_value_of_reputation(
+def test_trust_in_an_author_equals_the_expected_value_of_its_reputation(
     opinions: list[tuple[str, int, bool, str]],
 ) -> None:
 

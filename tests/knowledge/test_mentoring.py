@@ -299,7 +299,7 @@ def test_either_side_can_end_mentoring_and_no_new_mentor_is_requested() -> None:
             end_mentoring(network.peers["late"], "librarian")
 
 
-def test_request_mentor_rejects_second_mentor_mailbox_and_unknown_peer() -> None:
+def test_asking_for_a_second_mentor_or_a_stewards_or_unknown_peer_as_mentor_fails() -> None:
     """MENTOR-5."""
     network = make_established_network()
     network.add_mailboxes("kay-mail")
@@ -407,7 +407,7 @@ def test_handler_may_reply_automatically_only_to_mentoring_requests(step: str) -
     assert list_sent_steps(network, "librarian") == [("scout", "offer", True)]
 
 
-def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_mailbox() -> None:
+def test_mentoring_request_is_ignored_if_encrypted_broadcast_or_sent_to_a_steward() -> None:
     """An encrypted request is not recorded, so it could be answered without limit (MENTOR-2)."""
     network = make_established_network()
     network.send("scout", "librarian", Mentoring(step="ask"), encrypt=True)

@@ -14,7 +14,7 @@ LOCAL_ADDRESS = "core@lab.eu"
 MANY = MAX_LISTED_ITEMS + 7
 
 
-def test_explanation_truncates_long_lists_and_counts_omitted_rows() -> None:
+def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows() -> None:
     """KNOW-8."""
     home = create_home(":memory:", SeededEntropy("explaining").random_bytes)
     bodies: list[Body] = [

@@ -234,7 +234,7 @@ class TestBudget:
             else:
                 assert row == full
 
-    def test_token_budget_below_minimum_is_rejected(self) -> None:
+    def test_search_with_token_budget_below_minimum_is_rejected(self) -> None:
         with pytest.raises(UsageError, match="at least 400"):
             Query(budget_tokens=399)
 
@@ -275,7 +275,7 @@ class TestCursor:
             cursor = result["cursor"]
         assert returned == added
 
-    def test_cursor_stays_valid_after_newest_item_is_erased(self) -> None:
+    def test_search_cursor_stays_valid_after_newest_item_is_erased(self) -> None:
         network = make_network("core", "scout")
         network.send("scout", "all", Insight(text="copper conducts"))
         last = network.send("scout", "all", Insight(text="tin melts")).ids[0]
@@ -299,7 +299,9 @@ class TestCursor:
             "copper two"
         ]
 
-    def test_cursor_from_another_epoch_or_beyond_the_end_restarts_from_beginning(self) -> None:
+    def test_search_cursor_made_stale_by_repair_or_restore_restarts_from_the_beginning(
+        self,
+    ) -> None:
         """Row ids may have been reused after a repair or a restore (RECALL-5)."""
         home = make_home()
         add_item(home, 1, Insight(text="copper"))

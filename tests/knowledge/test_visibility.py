@@ -150,7 +150,7 @@ def test_onboarding_digest_for_a_linked_cluster_omits_local_insights_and_goals()
 
 
 @pytest.mark.parametrize(("topics", "is_shared"), [(("doors",), True), (("doors", "local"), False)])
-def test_overlap_reply_to_a_linked_cluster_quotes_only_visible_announcements(
+def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_private_announcement(
     topics: tuple[str, ...], is_shared: bool
 ) -> None:
     lab, region = make_linked_clusters("lab", "eu")
@@ -240,7 +240,7 @@ def test_answer_is_hidden_once_the_insight_that_it_cites_is_withdrawn(
     assert not is_visible(lab.peers["ada"], answer_id, "core@lab")
 
 
-def test_direct_message_is_hidden_from_every_reader() -> None:
+def test_insight_sent_as_direct_message_is_not_shareable_with_other_peers() -> None:
     lab = Network(("ada", "core"), cluster="lab")
     lab.run_rounds()
     [insight_id] = lab.send("ada", "core", Insight(text=SECRET_TEXT)).ids

@@ -189,7 +189,7 @@ class TestKeys:
         assert roster.version == 3
         network.close()
 
-    def test_card_is_rewritten_once_if_roster_lacks_the_encryption_key(self) -> None:
+    def test_peer_republishes_its_encryption_key_once_if_the_roster_lacks_it(self) -> None:
         """SEAL-9."""
         network = make_network()
         network.encryption.clear()
@@ -205,7 +205,7 @@ class TestKeys:
         network.tick("scout")
         assert "card.json" not in network.memory.list_names("peers/scout", 99)
 
-    def test_admitting_member_again_adds_encryption_key_from_its_newer_card(
+    def test_readmitting_a_member_adds_its_newly_published_encryption_key_to_the_roster(
         self, tmp_path: Path
     ) -> None:
         """SEAL-9."""
@@ -465,7 +465,7 @@ def test_messages_encrypted_before_during_and_after_key_rotation_stay_readable(
     network.close()
 
 
-def test_small_order_encryption_key_blocks_only_messages_to_its_owner() -> None:
+def test_cryptographically_weak_encryption_key_blocks_only_messages_to_its_owner() -> None:
     """SEAL-1."""
     network = make_network("core", "scout", "smith")
     network.encryption[network.peers["smith"].signer.key] = canonical.encode_base64(bytes(32))

@@ -179,7 +179,7 @@ def test_page_with_erased_item_keeps_its_signature_and_digest() -> None:
     )
 
 
-def test_late_reader_receives_remaining_items_of_feed_with_erased_item() -> None:
+def test_peer_syncing_after_an_erasure_still_receives_the_authors_other_broadcasts() -> None:
     """One tick is enough, although the null precedes the erasure that explains it (ERASE-4)."""
     network = make_network()
     secret = publish_secret(network)
@@ -191,7 +191,7 @@ def test_late_reader_receives_remaining_items_of_feed_with_erased_item() -> None
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
-def test_page_with_unexplained_null_waits_for_erasure_without_quarantine() -> None:
+def test_page_with_blanked_message_is_held_not_quarantined_until_erasure_notice_arrives() -> None:
     """PAGE-7, ERASE-4."""
     network = make_network()
     secret = publish_secret(network)
@@ -210,7 +210,7 @@ def test_page_with_unexplained_null_waits_for_erasure_without_quarantine() -> No
     assert network.quarantine_rules("scout") == set()
 
 
-def test_item_nulled_by_third_party_is_restored_by_its_author() -> None:
+def test_broadcast_blanked_by_a_third_party_is_restored_by_its_author() -> None:
     """SEND-8."""
     network = make_network()
     publish_secret(network)
@@ -319,7 +319,7 @@ def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
         pytest.fail("the erasure never ran to completion")
 
 
-def test_erasing_claim_and_dispute_removes_text_but_keeps_opinion_links() -> None:
+def test_erasing_claim_and_dispute_removes_text_but_keeps_who_endorsed_or_disputed() -> None:
     """ERASE-3."""
     network = make_network("core", "scout", "smith")
     secret = publish_secret(network)
@@ -388,7 +388,7 @@ def test_home_restored_from_backup_does_not_republish_erased_item() -> None:
     assert read_feed(network, "scout").count(("", True)) == 1
 
 
-def test_erasing_also_cleans_pages_published_in_a_lost_epoch() -> None:
+def test_erasing_also_removes_copies_published_before_a_restore_from_backup() -> None:
     """ERASE-5."""
     network = make_network()
     core = network.peers["core"]
@@ -445,7 +445,7 @@ def test_halted_peer_cannot_erase_but_still_applies_received_erasures() -> None:
         erase_item(network.peers["core"], other_id)
 
 
-def test_erasure_record_is_deleted_when_pruned() -> None:
+def test_record_of_an_erased_message_is_deleted_once_it_is_old_enough() -> None:
     """ERASE-3, AGE-7."""
     network = make_network()
     secret = publish_secret(network)

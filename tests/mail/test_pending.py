@@ -65,7 +65,9 @@ def test_message_queued_during_outage_reports_last_tick_error(network: Network) 
     assert list_reasons(network) == ["under-way"]
 
 
-def test_messages_beyond_send_window_report_window_as_cause(network: Network) -> None:
+def test_pending_message_reports_that_too_many_earlier_ones_are_unacknowledged(
+    network: Network,
+) -> None:
     window_size = limits.stream_pages_unreceipted_max
     for number in range(window_size + 3):
         network.send("core", "librarian", f"message {number}")
@@ -145,7 +147,9 @@ def test_message_to_unwritable_inbox_reports_that_recipient_must_pull(network: N
     assert (row.more["reason"], row.state) == ("pull", "delivered")
 
 
-def test_message_on_stopped_stream_reports_why_stream_stopped(network: Network) -> None:
+def test_pending_message_reports_why_delivery_to_its_recipient_was_stopped(
+    network: Network,
+) -> None:
     network.send("core", "librarian", "one")
     core = network.peers["core"]
     with core.home.transaction():

@@ -67,7 +67,7 @@ def test_describe_content_truncates_long_field_values() -> None:
     assert len(describe_content(Entry(data=data).stored)) < 400
 
 
-def test_claimed_author_falls_back_to_steward_or_unknown_by_file_path() -> None:
+def test_authorless_quarantined_file_is_attributed_to_steward_or_unknown_by_its_path() -> None:
     assert get_claimed_author(Entry().stored) == "core@lab"
     assert (
         get_claimed_author(Entry(author=None, file="orders/0123456789abcdef.json").stored)

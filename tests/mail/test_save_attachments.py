@@ -94,7 +94,7 @@ def test_saving_attachment_numbers_its_name_instead_of_overwriting(tmp_path: Pat
     assert Path(saved[0].path).stat().st_mode & 0o777 == 0o600
 
 
-def test_save_by_name_writes_only_that_attachment(tmp_path: Path) -> None:
+def test_saving_an_attachment_by_name_writes_only_that_attachment(tmp_path: Path) -> None:
     network = make_network()
     scout = network.peers["scout"]
     message = homes.get_message(scout, send_files(network, "a", "b"))

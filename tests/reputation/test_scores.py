@@ -81,7 +81,7 @@ def make_expert(network: Network, name: str, topic: str = "metal") -> str:
 # Reputation
 
 
-def test_reputation_counts_own_opinions_and_only_lists_third_party_ones() -> None:
+def test_reputation_score_uses_own_ratings_while_other_peers_ratings_are_only_listed() -> None:
     """REP-1, REP-6."""
     network = make_network("core", "scout", "smith")
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
@@ -109,7 +109,7 @@ def test_reputation_counts_own_opinions_and_only_lists_third_party_ones() -> Non
         describe_reputation(core, "nobody")
 
 
-def test_bad_reputation_decays_with_home_age_not_with_wall_clock_jumps() -> None:
+def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
     """REP-3."""
     network = make_network()
     claim = network.send("scout", "all", make_insight("copper conducts")).ids[0]
@@ -131,7 +131,7 @@ def test_bad_reputation_decays_with_home_age_not_with_wall_clock_jumps() -> None
     )
 
 
-def test_equivocation_lowers_reputation_until_key_is_declared_compromised() -> None:
+def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compromised() -> None:
     """REP-1, REP-5."""
     network = make_network()
     scout = network.peers["scout"]
@@ -450,7 +450,7 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
     assert network.record_round_writes() == []
 
 
-def test_peer_with_answering_agent_delegates_question_instead_of_referring_it() -> None:
+def test_peer_with_answering_agent_gives_it_the_question_instead_of_asking_an_expert() -> None:
     """ASKED-3."""
     network = make_network(*FIVE_PEERS)
     make_expert_without_answer(network)
@@ -464,7 +464,9 @@ def test_peer_with_answering_agent_delegates_question_instead_of_referring_it() 
 
 
 @pytest.mark.parametrize("public", [False, True])
-def test_answer_to_altered_referral_quotes_the_question_or_skips_the_asker(public: bool) -> None:
+def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_the_asker(
+    public: bool,
+) -> None:
     """ASKED-4."""
     network = make_network(*FIVE_PEERS)
     to = "all" if public else "scout"

@@ -76,7 +76,7 @@ def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repositor
     assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
 
 
-def test_engine_and_check_of_a_remote_task_cannot_escape(
+def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandbox(
     account: PeerCli, repository: Path
 ) -> None:
     """SANDBOX-1, SANDBOX-3, TEAM-22, TEAM-39."""
@@ -111,7 +111,7 @@ def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:
     assert run_shell(account, command) == "42"
 
 
-def test_only_allowed_hosts_are_reachable(account: PeerCli) -> None:
+def test_only_allowed_hosts_are_reachable_from_the_sandbox(account: PeerCli) -> None:
     with serve_http() as port:
         command = fetch_through_proxy("127.0.0.1", port)
         assert run_shell(account, command) == "REACHED 403"
@@ -119,7 +119,9 @@ def test_only_allowed_hosts_are_reachable(account: PeerCli) -> None:
         assert run_shell(account, f"curl -s http://127.0.0.1:{port}/") == "local service"
 
 
-def test_settings_add_readable_paths_and_variables(account: PeerCli, diary: Path) -> None:
+def test_settings_can_expose_extra_paths_and_variables_to_the_sandbox(
+    account: PeerCli, diary: Path
+) -> None:
     account.env["BUILD_FLAVOUR"] = "debug"
     command = f"cat {diary}; echo $BUILD_FLAVOUR; echo changed > {diary}"
     output = run_shell(account, command)
@@ -131,7 +133,7 @@ def test_settings_add_readable_paths_and_variables(account: PeerCli, diary: Path
     assert diary.read_text() == SECRET
 
 
-def test_private_directories_stay_hidden_inside_a_readable_one(
+def test_sandbox_hides_private_directories_even_inside_a_readable_directory(
     account: PeerCli, diary: Path
 ) -> None:
     """SANDBOX-1."""
@@ -143,7 +145,9 @@ def test_private_directories_stay_hidden_inside_a_readable_one(
     assert run_shell(account, command) == "public"
 
 
-def test_private_directories_on_path_stay_hidden(account: PeerCli, diary: Path) -> None:
+def test_sandbox_hides_private_directories_even_if_listed_in_path_variable(
+    account: PeerCli, diary: Path
+) -> None:
     """SANDBOX-1."""
     key = user_home(account) / ".ssh/id_test"
     key.parent.mkdir()
@@ -158,7 +162,7 @@ def test_private_directories_on_path_stay_hidden(account: PeerCli, diary: Path) 
     assert "cluster" not in output
 
 
-def test_configured_index_is_passed_on_without_its_password(account: PeerCli) -> None:
+def test_pip_index_url_is_passed_into_the_sandbox_without_its_password(account: PeerCli) -> None:
     configuration = user_home(account) / ".config/pip/pip.conf"
     configuration.parent.mkdir(parents=True)
     configuration.write_text(
@@ -203,7 +207,9 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     assert SECRET not in task["result"]
 
 
-def test_check_that_is_killed_does_not_pass(account: PeerCli) -> None:
+def test_task_verification_command_that_is_killed_does_not_count_as_passed(
+    account: PeerCli,
+) -> None:
     install_claude(account)
     task = run_task(account, "--check", "kill -TERM $$", "Try.")
     assert task["state"] == "review"
@@ -229,7 +235,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
 
 
 @pytest.mark.parametrize("has_bubblewrap", [True, False], ids=["bubblewrap", "srt, as on macOS"])
-def test_snapshot_cannot_read_outside_the_clone(
+def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
     account: PeerCli, repository: Path, monkeypatch: pytest.MonkeyPatch, has_bubblewrap: bool
 ) -> None:
     """SANDBOX-2."""
@@ -299,7 +305,7 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary:
     assert SECRET not in task["result"]
 
 
-def test_proxy_is_used_and_its_password_is_hidden(account: PeerCli) -> None:
+def test_sandbox_uses_the_configured_proxy_but_hides_its_password(account: PeerCli) -> None:
     """TEAM-39."""
     account("config", "set", "work.hosts", "packages.example.org")
     with serve_http() as port:
@@ -310,7 +316,9 @@ def test_proxy_is_used_and_its_password_is_hidden(account: PeerCli) -> None:
     assert SECRET not in output
 
 
-def test_path_of_a_connected_agent_does_not_widen_the_sandbox(account: PeerCli) -> None:
+def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
+    account: PeerCli,
+) -> None:
     """SANDBOX-5."""
     private = account.base / "private"
     private.mkdir()

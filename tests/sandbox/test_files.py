@@ -38,7 +38,7 @@ def any_platform(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.usefixtures("any_platform")
-def test_regular_file_is_read_by_relative_and_absolute_path(root: Path) -> None:
+def test_task_file_can_be_read_by_relative_and_absolute_path(root: Path) -> None:
     for path in ("out/report", "./out/report", str(root / "out/report")):
         with open_untrusted_file(str(root), path) as file:
             assert file.read() == b"report"
@@ -70,22 +70,24 @@ def test_untrusted_path_must_be_a_regular_file_inside_the_task_directory(
         open_untrusted_file(str(root), path.format(root=root))
 
 
-def test_fifo_is_refused_without_blocking(root: Path) -> None:
+def test_named_pipe_in_place_of_a_task_file_is_refused_without_blocking(root: Path) -> None:
     with pytest.raises(UsageError):
         open_untrusted_file(str(root), "fifo")
 
 
-def test_directory_that_was_replaced_by_a_link_is_refused(root: Path) -> None:
+def test_reading_task_file_is_refused_if_its_directory_was_replaced_by_a_symlink(
+    root: Path,
+) -> None:
     with pytest.raises(UsageError):
         open_untrusted_file(str(root / "parent"), "report")
 
 
-def test_oversized_file_is_refused(root: Path) -> None:
+def test_oversized_file_from_a_task_is_refused(root: Path) -> None:
     with pytest.raises(UsageError):
         copy_untrusted_file(str(root), "out/report", io.BytesIO(), max_bytes=5)
 
 
-def test_swapping_a_directory_for_a_link_never_leaks(root: Path) -> None:
+def test_racing_to_swap_a_directory_for_a_symlink_never_leaks_an_outside_file(root: Path) -> None:
     finished = Event()
 
     def swap() -> None:

@@ -60,7 +60,7 @@ def make_checker(network: Network) -> tuple[AuthorizationChecker, Any]:
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.type.split("/")[1])
-def test_checker_reports_stored_document_that_no_steward_signed(body: StewardBody) -> None:
+def test_simulation_flags_peer_that_stores_a_document_no_steward_signed(body: StewardBody) -> None:
     network = make_network()
     checker, core = make_checker(network)
     checker.after_operation(core, "tick", 1)
@@ -72,7 +72,7 @@ def test_checker_reports_stored_document_that_no_steward_signed(body: StewardBod
     assert f"accepted a {body.type}" in str(caught.value.args)
 
 
-def test_checker_reports_waiting_for_document_that_no_steward_signed() -> None:
+def test_simulation_flags_peer_that_waits_for_a_document_no_steward_signed() -> None:
     network = make_network()
     checker, core = make_checker(network)
     false_head = DocumentHead(

@@ -19,12 +19,12 @@ from tests.simulation.bugs.detection import (
 SAVED_RUNS = load_saved_runs()
 
 
-def test_every_planted_bug_has_a_saved_run() -> None:
+def test_every_deliberately_planted_bug_has_a_saved_simulation_run() -> None:
     assert sorted(SAVED_RUNS) == sorted(load_bugs()), "run `python -m tests.simulation.bugs --keep`"
 
 
 @pytest.mark.parametrize("name", load_bugs())
-def test_planted_bug_applies_to_current_source(name: str) -> None:
+def test_patch_for_each_planted_bug_still_applies_to_the_current_source(name: str) -> None:
     with plant_bug(load_bugs()[name]):
         pass
 

@@ -40,7 +40,7 @@ def test_plan_summary_is_empty_on_success_and_names_first_violation_on_failure()
 
 
 @pytest.mark.parametrize("workers", [1, 3])
-def test_campaign_reports_every_plan_once_even_if_workers_die(workers: int) -> None:
+def test_simulation_batch_reports_every_run_once_even_if_workers_die(workers: int) -> None:
     results: dict[int, PlanResult] = {}
 
     def on_done(result: PlanResult) -> None:
@@ -56,7 +56,7 @@ def test_campaign_reports_every_plan_once_even_if_workers_die(workers: int) -> N
     assert not multiprocessing.active_children()
 
 
-def test_campaign_reports_hung_run_as_timed_out() -> None:
+def test_simulation_batch_reports_hung_run_as_timed_out() -> None:
     results: dict[int, PlanResult] = {}
     run_campaign(
         make_plans(1, 2, 3),
@@ -78,7 +78,7 @@ def test_keyboard_interrupt_stops_all_campaign_workers() -> None:
     assert not multiprocessing.active_children()
 
 
-def test_campaign_runs_every_plan_from_a_generator() -> None:
+def test_simulation_batch_runs_every_plan_from_a_generator() -> None:
     taken: list[int] = []
 
     def generate_plans() -> Iterator[Plan]:
@@ -95,7 +95,7 @@ def test_campaign_runs_every_plan_from_a_generator() -> None:
     assert time.monotonic() - started < 30
 
 
-def test_campaign_without_plans_reports_nothing() -> None:
+def test_empty_simulation_batch_reports_nothing() -> None:
     results: list[PlanResult] = []
     run_campaign(make_plans(), 4, results.append, run_with_seeded_failures)
     assert results == []

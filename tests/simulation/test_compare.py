@@ -15,7 +15,7 @@ from tests.simulation.fakes import make_result, make_scenario, make_violation
 pytestmark = pytest.mark.slow
 
 
-def test_run_summary_reports_counts_from_the_result() -> None:
+def test_simulation_summary_reports_the_counts_of_the_run() -> None:
     result = make_result(Plan(make_scenario(), 3), ["core:2:kill"], [make_violation(4)])
     summary = compare.summarize_result(result)
     assert (summary["violations"], summary["faults injected"]) == ("1", "1")
@@ -33,7 +33,7 @@ def test_run_summary_reports_counts_from_the_result() -> None:
         ((5, 4, 1), None),
     ],
 )
-def test_delivery_counts_as_complete_only_after_last_round_with_pending_messages(
+def test_simulated_delivery_time_lasts_until_no_later_round_has_pending_messages(
     pending: tuple[int, ...], expected: int | None
 ) -> None:
     result = make_result(Plan(make_scenario(quiet=3), 3))

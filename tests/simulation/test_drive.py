@@ -41,7 +41,7 @@ def make_lag(**flags: bool) -> Lag:
     return Lag(max_ms=60_000, **options)
 
 
-def test_view_without_lag_sees_changes_immediately(drive: Drive) -> None:
+def test_simulated_drive_without_lag_shows_changes_immediately(drive: Drive) -> None:
     core = mount_view(drive, "core")
     scout = mount_view(drive, "scout")
     core.write("a", OLD)
@@ -52,7 +52,7 @@ def test_view_without_lag_sees_changes_immediately(drive: Drive) -> None:
     assert scout.list_names("", 9) == []
 
 
-def test_lagging_view_reads_old_content_of_replaced_file_until_lag_ends(
+def test_lagging_drive_returns_old_content_of_replaced_file_until_lag_ends(
     drive: Drive, time: FakeTime
 ) -> None:
     core = mount_view(drive, "core")
@@ -86,7 +86,9 @@ def test_new_file_is_readable_but_unlisted_under_listing_lag(drive: Drive, time:
     assert scout.list_names("", 9) == ["a"]
 
 
-def test_lagging_view_still_sees_removed_file_but_sees_own_write_immediately(drive: Drive) -> None:
+def test_lagging_drive_still_shows_removed_file_but_shows_own_write_immediately(
+    drive: Drive,
+) -> None:
     lag = make_lag(new=True, replaced=True, in_listings=True, in_reads=True)
     core = mount_view(drive, "core")
     scout = mount_view(drive, "scout", lag)
@@ -99,7 +101,7 @@ def test_lagging_view_still_sees_removed_file_but_sees_own_write_immediately(dri
     assert core.read("a", 9) == NEW
 
 
-def test_lagging_view_keeps_oldest_content_across_repeated_changes(
+def test_lagging_drive_keeps_showing_oldest_content_across_repeated_changes(
     drive: Drive, time: FakeTime
 ) -> None:
     core = mount_view(drive, "core")
@@ -112,7 +114,9 @@ def test_lagging_view_keeps_oldest_content_across_repeated_changes(
     assert scout.read("a", 9) == b"3"
 
 
-def test_partitioned_views_diverge_and_merge_when_partition_heals(drive: Drive) -> None:
+def test_partitioned_copies_of_the_drive_diverge_and_merge_when_partition_heals(
+    drive: Drive,
+) -> None:
     core = mount_view(drive, "core")
     scout = mount_view(drive, "scout")
     core.write("both", OLD)
@@ -154,7 +158,7 @@ def test_drive_history_records_replaced_and_removed_contents(drive: Drive) -> No
     assert drive.history == [("a", OLD), ("a", NEW)]
 
 
-def test_path_is_marked_hidden_when_interceptor_fails_a_read_but_not_a_write(
+def test_simulated_drive_records_file_as_hidden_after_failed_listing_not_failed_write(
     drive: Drive, time: FakeTime
 ) -> None:
     def broken(op: str, path: str) -> None:
@@ -175,7 +179,7 @@ def test_path_is_marked_hidden_when_interceptor_fails_a_read_but_not_a_write(
     assert not core.interceptors.was_hidden("good/a")
 
 
-def test_slow_call_marks_only_paths_refreshed_during_it_as_hidden(
+def test_simulated_drive_records_files_that_appear_during_a_slow_call_as_hidden(
     drive: Drive, time: FakeTime
 ) -> None:
     core = mount_view(drive, "core")

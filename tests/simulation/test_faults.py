@@ -105,7 +105,7 @@ def list_changed_paths(before: dict[str, bytes], after: dict[str, bytes]) -> lis
 
 
 @pytest.mark.parametrize("fault", faults.load_faults())
-def test_each_fault_is_injected_and_network_recovers_in_quiet_phase(
+def test_each_fault_can_be_injected_and_network_recovers_once_faults_stop(
     fault: str, worlds: list[World]
 ) -> None:
     rates = dict.fromkeys((fault, PREREQUISITES.get(fault, fault)), 200)
@@ -221,7 +221,7 @@ def test_replay_faults_restore_only_earlier_contents(fault: str, worlds: list[Wo
     assert all((path, after[path]) in history for path in changed)
 
 
-def test_deleted_steward_documents_and_marker_are_restored_in_quiet_phase(
+def test_deleted_steward_documents_and_network_id_file_are_restored_once_faults_stop(
     worlds: list[World],
 ) -> None:
     world = make_running_world(worlds)
@@ -246,7 +246,7 @@ def test_deleted_steward_documents_and_marker_are_restored_in_quiet_phase(
         ("frozen", "^every call hangs, for", Killed),
     ],
 )
-def test_drive_fault_fails_writes_until_quiet_phase(
+def test_simulated_drive_fault_fails_writes_until_faults_are_switched_off(
     fault: str, pattern: str, error: type[BaseException], worlds: list[World]
 ) -> None:
     world = make_running_world(worlds)
@@ -281,7 +281,9 @@ def test_slow_drive_fault_makes_a_tick_take_much_longer(worlds: list[World]) -> 
 
 
 @pytest.mark.parametrize("fault", ["late-names", "late-files", "stale-reads", "missing-names"])
-def test_lag_fault_delays_only_its_kind_of_change(fault: str, worlds: list[World]) -> None:
+def test_each_simulated_drive_lag_delays_only_listings_new_files_or_updates(
+    fault: str, worlds: list[World]
+) -> None:
     world = make_running_world(worlds)
     inject(world, fault, ", core")
     store = world.drive.store
@@ -330,7 +332,9 @@ def test_power_cut_loses_only_non_durable_commits(worlds: list[World]) -> None:
     assert core.clock.boots == boots + 1
 
 
-def test_rebooting_machine_is_offline_and_returns_with_new_boot(worlds: list[World]) -> None:
+def test_simulated_reboot_takes_machine_offline_then_raises_its_boot_count(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
     boots = core.clock.boots
@@ -341,7 +345,9 @@ def test_rebooting_machine_is_offline_and_returns_with_new_boot(worlds: list[Wor
     assert core.clock.boots > boots
 
 
-def test_clock_skew_is_corrected_and_clock_jump_stays_within_a_day(worlds: list[World]) -> None:
+def test_simulated_clock_skew_is_later_corrected_and_clock_jump_stays_within_a_day(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     clock = world.instances["core"].clock
     inject(world, "clock-skew")
@@ -365,7 +371,9 @@ def test_write_in_partition_reaches_main_drive_only_after_healing(worlds: list[W
     assert "peers/core/note" in read_drive(world)
 
 
-def test_interleaved_send_runs_during_a_tick(worlds: list[World]) -> None:
+def test_simulator_can_make_a_peer_send_a_message_in_the_middle_of_its_tick(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
     inject(world, "interleave", r"it also sends at step \d+(,|$)")
@@ -408,7 +416,7 @@ def crash_command(
 
 
 @pytest.mark.parametrize("cause", ["killed", "power cut"])
-def test_crashed_repair_starts_new_epoch_only_if_it_committed(
+def test_crashed_home_repair_takes_effect_only_if_its_transaction_committed(
     cause: str, worlds: list[World]
 ) -> None:
     world = make_running_world(worlds)
@@ -463,7 +471,7 @@ def test_crashed_join_is_retried_and_peer_is_admitted(
     assert newcomer.report.state == "idle"
 
 
-def test_halt_missing_from_steward_archive_is_still_lifted(
+def test_halt_can_be_lifted_even_if_steward_crashed_before_archiving_it(
     worlds: list[World],
 ) -> None:
     world = make_running_world(worlds)
@@ -512,7 +520,9 @@ def test_halt_or_resume_signed_during_a_tick_takes_effect_by_next_tick(
     assert core.report.state == state
 
 
-def test_cloned_machine_inherits_only_drive_faults_common_to_all(worlds: list[World]) -> None:
+def test_simulated_machine_clone_inherits_only_drive_faults_that_affect_all_peers(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     inject(world, "full", "for core$")
     inject(world, "late-files", ", core$")
@@ -531,7 +541,9 @@ def test_cloned_machine_inherits_only_drive_faults_common_to_all(worlds: list[Wo
     assert (view.interceptors, view.lags) == ({}, [])
 
 
-def test_reused_name_gets_new_key_and_old_messages_are_waived(worlds: list[World]) -> None:
+def test_simulated_name_reuse_creates_new_key_and_voids_old_delivery_guarantees(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
     inject(world, "new-holder")
@@ -551,7 +563,7 @@ def test_reused_name_gets_new_key_and_old_messages_are_waived(worlds: list[World
     assert successor.report.state == "idle"
 
 
-def test_backup_restore_rolls_back_heartbeat_number_and_marks_epoch_cloned(
+def test_simulated_backup_restore_rolls_back_heartbeat_counter_and_counts_as_a_clone(
     worlds: list[World],
 ) -> None:
     world = make_running_world(worlds)
@@ -569,7 +581,7 @@ def test_backup_restore_rolls_back_heartbeat_number_and_marks_epoch_cloned(
 @pytest.mark.parametrize(
     "fault", ["double-use", "false-receipt", "false-heads", "false-epochs", "flood-messages"]
 )
-def test_byzantine_fault_turns_one_member_hostile_and_waives_its_messages(
+def test_byzantine_fault_turns_one_member_hostile_and_voids_its_delivery_guarantees(
     fault: str, worlds: list[World]
 ) -> None:
     world = make_running_world(worlds)
@@ -583,7 +595,9 @@ def test_byzantine_fault_turns_one_member_hostile_and_waives_its_messages(
     assert not any(message.guaranteed for message in messages)
 
 
-def test_hidden_halt_order_reappears_in_quiet_phase(worlds: list[World]) -> None:
+def test_halt_order_hidden_by_simulated_attacker_reappears_once_faults_stop(
+    worlds: list[World],
+) -> None:
     world = make_running_world(worlds)
     inject(world, "hide-orders", "all orders are deleted")
     assert world.steward.halt("*")
@@ -608,7 +622,7 @@ def test_receipt_deletion_fault_removes_receipts_now_or_on_read(worlds: list[Wor
 
 
 @pytest.mark.parametrize("fault", ["forge", "foreign-card", "junk", "unreadable"])
-def test_forgery_junk_and_io_faults_change_the_drive_or_a_view(
+def test_simulated_forgery_and_io_faults_change_files_or_intercept_drive_access(
     fault: str, worlds: list[World]
 ) -> None:
     world = make_running_world(worlds)

@@ -60,7 +60,7 @@ def read_tree(share: Share, folder: str = "") -> dict[str, bytes | None]:
     return entries
 
 
-def test_faulty_share_without_faults_only_records_calls(memory: MemoryShare) -> None:
+def test_fault_injecting_folder_without_faults_only_records_calls(memory: MemoryShare) -> None:
     share = FaultyShare(memory)
     for operate in CALLS_BY_OPERATION.values():
         operate(share)
@@ -115,7 +115,7 @@ class TestFaultSelection:
             (1, 0, "......"),
         ],
     )
-    def test_fault_starts_at_given_call_and_repeats_given_times(
+    def test_injected_fault_starts_at_given_call_and_repeats_given_number_of_times(
         self, memory: MemoryShare, at: int, times: int, expected: str
     ) -> None:
         share = FaultyShare(memory, [Fault(name="unavailable", at=at, times=times)])
@@ -142,7 +142,7 @@ class TestFaultSelection:
             "unavailable",
         ]
 
-    def test_same_faults_give_identical_results(self, memory: MemoryShare) -> None:
+    def test_same_injected_faults_give_identical_results(self, memory: MemoryShare) -> None:
         faults = [Fault(name="damaged", at=2), Fault(name="stale", at=3), Fault(name="hidden")]
         results = [
             [str(FaultyShare(memory, faults).read_many(["p/a/one"] * 5, 99)) for _ in range(2)]
@@ -234,7 +234,7 @@ class TestReading:
         share.remove("p/a/one")
         assert memory.list_names("p/a", 9) == ["two"]
 
-    def test_hidden_fault_counts_only_listings_that_contain_the_file(
+    def test_file_hiding_fault_is_used_up_only_by_listings_that_contain_the_file(
         self, memory: MemoryShare
     ) -> None:
         share = FaultyShare(memory, [Fault(name="hidden", op="names", path="p/a/one", at=2)])
@@ -245,7 +245,7 @@ class TestReading:
 
 class TestKills:
     @pytest.mark.parametrize("op", OPERATIONS)
-    def test_kill_before_prevents_the_call_and_kill_after_completes_it(
+    def test_kill_fault_before_a_folder_call_prevents_it_and_after_it_lets_it_complete(
         self, memory: MemoryShare, op: str
     ) -> None:
         before = read_tree(memory)
@@ -258,7 +258,9 @@ class TestKills:
             op in ("place", "place_file", "remove", "make_folder")
         )
 
-    def test_torn_kill_leaves_half_written_file(self, memory: MemoryShare) -> None:
+    def test_simulated_kill_during_a_write_leaves_half_written_file(
+        self, memory: MemoryShare
+    ) -> None:
         with pytest.raises(Killed):
             FaultyShare(memory, [Fault(name="kill_torn")]).write("p/a/two", b"abcd")
         assert memory.read("p/a/two", 99) == b"ab"
@@ -266,7 +268,7 @@ class TestKills:
             FaultyShare(memory, [Fault(name="kill_torn")]).write_chunks("p/a/two", [b"ef", b"gh"])
         assert memory.read("p/a/two", 99) == b"ef"
 
-    def test_kill_callback_is_configurable_and_killed_bypasses_except_exception(
+    def test_simulated_kill_is_configurable_and_not_caught_by_except_exception(
         self, memory: MemoryShare
     ) -> None:
         def exit_now() -> None:
@@ -277,7 +279,7 @@ class TestKills:
             share.read_many(["p/a/one"], 99)
         assert not issubclass(Killed, Exception)
 
-    def test_sequence_can_be_killed_at_each_recorded_call(self) -> None:
+    def test_simulated_kill_can_interrupt_a_program_at_each_of_its_folder_calls(self) -> None:
         """This is the intended use: record the calls once, then kill at each one."""
 
         def run(share: Share) -> None:
@@ -321,6 +323,6 @@ def test_invalid_fault_definition_raises_value_error(fault: dict[str, str], mess
         Fault(**fault)  # type: ignore[arg-type]
 
 
-def test_faults_and_calls_are_comparable_values() -> None:
+def test_fault_definitions_and_recorded_folder_calls_compare_by_value() -> None:
     assert {Fault(name=name) for name in FAULT_NAMES} == {Fault(name=name) for name in FAULT_NAMES}
     assert Call("read", "a") == ("read", "a")

@@ -22,7 +22,7 @@ note = 400
 """
 
 
-def test_soak_saves_failing_seed_and_replay_minimises_it(
+def test_soak_command_saves_failing_simulation_and_replay_command_shrinks_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -44,7 +44,7 @@ def test_soak_saves_failing_seed_and_replay_minimises_it(
     assert main(["replay", "failing-seeds/restless-1-small.json"]) == 1
 
 
-def test_compare_prints_statistics_and_fails_on_violation(
+def test_comparing_simulations_prints_statistics_and_fails_on_invariant_violation(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     file = tmp_path / "restless.toml"

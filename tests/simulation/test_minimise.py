@@ -58,7 +58,7 @@ class FakeBug:
         return make_result(plan, injected, [violation] if fails else [])
 
 
-def test_minimiser_finds_the_known_minimal_plan() -> None:
+def test_minimiser_shrinks_failing_simulation_to_the_known_smallest_case() -> None:
     bug = FakeBug()
     plan = Plan(make_scenario(), 3)
     small = minimise_plan(plan, bug)
@@ -69,7 +69,7 @@ def test_minimiser_finds_the_known_minimal_plan() -> None:
     assert bug(small).violations == (make_violation(9),)
 
 
-def test_minimiser_is_deterministic() -> None:
+def test_shrinking_a_failing_simulation_is_deterministic() -> None:
     first = FakeBug()
     second = FakeBug()
     assert minimise_plan(Plan(make_scenario(), 3), first) == minimise_plan(
@@ -78,21 +78,21 @@ def test_minimiser_is_deterministic() -> None:
     assert first.runs == second.runs
 
 
-def test_minimiser_returns_passing_plan_unchanged() -> None:
+def test_minimiser_leaves_a_passing_simulation_unchanged() -> None:
     bug = FakeBug(ticks=99)
     plan = Plan(make_scenario(), 3)
     assert minimise_plan(plan, bug) is plan
     assert len(bug.runs) == 1
 
 
-def test_minimiser_keeps_quiet_phase_for_violation_in_last_round() -> None:
+def test_minimiser_does_not_shorten_recovery_period_if_simulation_fails_in_last_round() -> None:
     """A shorter quiet phase would cause such a violation by itself."""
     small = minimise_plan(Plan(make_scenario(), 3), FakeBug(round=-1))
     assert small.quiet is None
     assert (small.ticks, small.only) == (10, FakeBug.faults)
 
 
-def test_minimiser_ignores_candidates_that_fail_only_in_last_round() -> None:
+def test_minimiser_rejects_smaller_simulations_that_fail_only_in_their_last_round() -> None:
     bug = FakeBug()
 
     def fails(plan: Plan) -> RunResult:
@@ -105,7 +105,7 @@ def test_minimiser_ignores_candidates_that_fail_only_in_last_round() -> None:
     assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.faults
 
 
-def test_minimiser_finds_fault_that_has_an_effect_but_is_not_reported() -> None:
+def test_minimiser_finds_the_fault_behind_a_failure_even_if_the_run_did_not_log_it() -> None:
     """A fault that returns None should change nothing, but a buggy one might."""
     scenario = replace(make_scenario(), faults={"kill": 10, "torn": 10})
     unreported = "smith:7:torn"
@@ -122,7 +122,7 @@ def test_minimiser_finds_fault_that_has_an_effect_but_is_not_reported() -> None:
     assert minimise_plan(Plan(scenario, 3), fails).only == frozenset({unreported})
 
 
-def test_minimiser_ignores_violations_from_another_checker() -> None:
+def test_minimiser_rejects_smaller_simulations_that_break_a_different_invariant() -> None:
     bug = FakeBug()
 
     def fails(plan: Plan) -> RunResult:
@@ -135,7 +135,7 @@ def test_minimiser_ignores_violations_from_another_checker() -> None:
 
 
 @pytest.mark.parametrize("max_runs", [1, 2, 10, 50])
-def test_minimiser_respects_run_limit_and_returns_failing_plan(max_runs: int) -> None:
+def test_minimiser_stops_at_its_run_limit_with_a_simulation_that_still_fails(max_runs: int) -> None:
     bug = FakeBug()
     progress: list[int] = []
     small = minimise_plan(
@@ -146,13 +146,15 @@ def test_minimiser_respects_run_limit_and_returns_failing_plan(max_runs: int) ->
     assert not bug(small).ok
 
 
-def test_minimising_a_minimal_plan_changes_nothing() -> None:
+def test_shrinking_an_already_minimal_simulation_changes_nothing() -> None:
     small = minimise_plan(Plan(make_scenario(), 3), FakeBug())
     assert minimise_plan(small, FakeBug()) == small
 
 
 @given(st.integers(0, 60).flatmap(lambda n: st.tuples(st.just(n), st.sets(st.integers(0, 60)))))
-def test_ddmin_returns_exactly_the_required_items(case: tuple[int, set[int]]) -> None:
+def test_delta_debugging_returns_exactly_the_items_needed_to_fail(
+    case: tuple[int, set[int]],
+) -> None:
     size, candidates = case
     needed = {item for item in candidates if item < size}
     calls: list[tuple[int, ...]] = []
@@ -166,7 +168,7 @@ def test_ddmin_returns_exactly_the_required_items(case: tuple[int, set[int]]) ->
 
 
 @given(st.sets(st.integers(0, 40), min_size=1), st.integers(1, 5))
-def test_ddmin_result_has_no_removable_item_for_non_monotonic_predicate(
+def test_delta_debugging_leaves_no_removable_item_for_non_monotonic_predicate(
     items: set[int], modulus: int
 ) -> None:
     def fails(subset: list[int]) -> bool:  # A superset of a failing subset may pass.

@@ -21,7 +21,7 @@ def make_scenario(name: str = "any-weather", faults: str = '"drawn"') -> scenari
     return scenario.parse_scenario(text, name)
 
 
-def test_each_fault_is_drawn_for_half_of_seeds_with_uniform_rate_choice() -> None:
+def test_each_fault_is_enabled_in_about_half_of_simulations_at_a_uniformly_chosen_rate() -> None:
     drawn = [Plan(make_scenario(), seed).get_fault_rates() for seed in range(400)]
     enabled = Counter(name for rates in drawn for name in rates)
     assert enabled.keys() == DRAWN
@@ -57,7 +57,7 @@ def test_peer_count_is_drawn_from_seed_unless_overridden() -> None:
     assert restricted.list_peer_names() == ("core", "warden")
 
 
-def test_plan_allows_only_listed_faults_and_message_slots() -> None:
+def test_restricted_simulation_plan_allows_only_the_listed_faults_and_messages() -> None:
     unrestricted = Plan(make_scenario(), 1)
     restricted = Plan(make_scenario(), 1, only=frozenset({"a"}), messages=frozenset("b"))
     assert unrestricted.allows_fault("a")
@@ -75,7 +75,7 @@ def test_plan_allows_only_listed_faults_and_message_slots() -> None:
     ]
 
 
-def test_replay_command_includes_every_override() -> None:
+def test_command_to_replay_a_simulation_includes_every_overridden_option() -> None:
     assert Plan(make_scenario(), 42).format_command() == "peer simulate any-weather --seed 42"
     custom = Plan(make_scenario("my office.toml"), 7, 3, 20, faults={"full": 9, "torn": 10})
     assert custom.format_command() == (
@@ -85,7 +85,9 @@ def test_replay_command_includes_every_override() -> None:
     assert faultless.format_command() == "peer simulate office --seed 7 --faults none"
 
 
-def test_saved_plan_loads_back_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_saved_simulation_plan_loads_back_unchanged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     at = ({"round": 1, "fault": "kill"},)
     office = replace(make_scenario("/home/kim/My Office.toml"), names=("ann",), at=at)

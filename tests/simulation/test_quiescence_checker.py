@@ -77,7 +77,9 @@ class FinalRound:
 
 
 @pytest.mark.parametrize("days", [84, 91])
-def test_checker_allows_removing_expired_feed_page_and_its_unshared_attachments(days: int) -> None:
+def test_idle_network_check_allows_deleting_expired_broadcast_and_its_own_attachments(
+    days: int,
+) -> None:
     FinalRound(days).tick_and_remove(PAGE, f"peers/core/blobs/{OWN}", calls=IDLE_CALLS + 2)
 
 
@@ -91,7 +93,7 @@ def test_checker_allows_removing_expired_feed_page_and_its_unshared_attachments(
         (82, (PAGE,), IDLE_CALLS + 1, "an idle tick makes"),
     ],
 )
-def test_checker_reports_extra_calls_and_removal_of_unexpired_files(
+def test_idle_network_check_flags_extra_folder_calls_and_deletion_of_unexpired_files(
     days: int, paths: tuple[str, ...], calls: int, message: str
 ) -> None:
     final_round = FinalRound(days)

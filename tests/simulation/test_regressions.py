@@ -23,7 +23,7 @@ from tests.support.network import Network, fail_always, make_insight, make_netwo
 CLONE_MESSAGE = "core: two of its twin"
 
 
-def test_items_published_at_same_position_before_and_after_restore_both_arrive() -> None:
+def test_broadcasts_with_same_sequence_number_before_and_after_restore_both_arrive() -> None:
     """Recipients hold the page from before the restore; the other is resent after the repair.
 
     See EPOCH-4.
@@ -46,7 +46,7 @@ def test_items_published_at_same_position_before_and_after_restore_both_arrive()
         assert network.processed(name) == ["core: of a backup", "core: of a life that was lost"]
 
 
-def test_repair_republishes_only_items_younger_than_30_days() -> None:
+def test_home_repair_republishes_only_broadcasts_younger_than_30_days() -> None:
     """EPOCH-4."""
     network = make_network()
     network.send("core", "all", make_insight("old"))
@@ -115,7 +115,7 @@ def test_temporarily_unreadable_outbox_page_is_not_removed() -> None:
     assert path not in network.list_files()
 
 
-def test_messages_are_resent_to_new_epoch_even_if_its_receipt_was_deleted() -> None:
+def test_messages_are_resent_to_restored_peer_even_if_its_new_receipt_was_deleted() -> None:
     """Neither side had a reason to send anything, so the loss used to go unnoticed (EPOCH-8)."""
     network = make_network()
     backup = network.backup("scout")
@@ -134,7 +134,7 @@ def test_messages_are_resent_to_new_epoch_even_if_its_receipt_was_deleted() -> N
     assert network.record_round_writes() == []
 
 
-def test_new_epoch_receipt_seen_before_its_heartbeat_causes_no_resend() -> None:
+def test_repaired_peers_receipt_arriving_before_its_heartbeat_causes_no_resend() -> None:
     """EPOCH-8."""
     network = make_network()
     for number in range(5):
@@ -157,7 +157,7 @@ def test_new_epoch_receipt_seen_before_its_heartbeat_causes_no_resend() -> None:
     assert len(network.processed("scout")) == 6
 
 
-def test_home_without_an_epoch_can_be_repaired() -> None:
+def test_repair_lets_a_home_that_lost_its_epoch_id_send_messages_again() -> None:
     """EPOCH-4."""
     network = make_network()
     home = network.peers["core"].home
@@ -195,7 +195,7 @@ def test_recipient_restored_without_noticing_gets_lost_messages_again() -> None:
     assert network.record_round_writes() == []
 
 
-def test_repair_resends_page_acknowledged_only_through_a_clones_page() -> None:
+def test_home_repair_resends_message_if_the_receipt_was_for_a_clones_message() -> None:
     """Acknowledged ranges above a gap carry no hash, so they may refer to the clone's pages.
 
     See EPOCH-4.
@@ -227,7 +227,7 @@ def _empty_inbox(network: Network) -> None:
         network.memory.remove(path)
 
 
-def test_second_mass_heartbeat_loss_gets_a_new_grace_period() -> None:
+def test_peers_are_not_declared_dead_at_once_when_many_go_silent_a_second_time() -> None:
     """After days without the shared folder, the peer again suspects its own connection first.
 
     See HEALTH-6.
@@ -262,7 +262,7 @@ def test_failed_ticks_do_not_use_up_grace_period_before_declaring_peers_dead() -
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-def test_feed_page_wrongly_marked_unwritten_is_not_reread_every_tick() -> None:
+def test_broadcast_file_wrongly_marked_unwritten_is_not_reread_every_tick() -> None:
     """This arises when a backup was taken while the drive was full and the page was written later.
 
     See SEND-8.
@@ -284,7 +284,7 @@ def test_feed_page_wrongly_marked_unwritten_is_not_reread_every_tick() -> None:
     assert [count_feed_reads() for _ in range(6)] == [AUDITED_PAGES_PER_TICK] * 6
 
 
-def test_announcements_and_low_confidence_claims_do_not_displace_an_answer() -> None:
+def test_automatic_answer_finds_insight_among_announcements_and_low_confidence_claims() -> None:
 
     network = make_network()
     network.send("core", "all", make_insight("copper melts at 1085", "copper"))
@@ -297,7 +297,7 @@ def test_announcements_and_low_confidence_claims_do_not_displace_an_answer() -> 
     assert len(answers) == 2, "expected the published insight and the answer"
 
 
-def test_peer_using_ended_epoch_triggers_notice_and_recovers_after_repair() -> None:
+def test_peer_restored_from_outdated_backup_triggers_notice_and_recovers_after_repair() -> None:
     """The shared folder shows it no evidence of the lost epoch, so it cannot detect this itself.
 
     See EPOCH-9.
@@ -355,7 +355,9 @@ def test_repair_after_reboot_with_wrong_clock_declares_no_peer_dead() -> None:
 
 
 @pytest.mark.parametrize("trace", ["receipt", "feed", "heartbeat"])
-def test_repair_ends_lost_epoch_found_in_a_single_remaining_file(trace: str) -> None:
+def test_repair_after_restore_unblocks_recipients_even_if_only_one_newer_file_remains(
+    trace: str,
+) -> None:
     """Otherwise its items that recipients hold above a gap would wait forever (EPOCH-4)."""
     network = make_network()
     network.run_rounds(2)

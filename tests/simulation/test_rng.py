@@ -67,7 +67,7 @@ def test_forked_rng_is_independent_of_earlier_draws(
 
 
 @given(LABELS, LABELS)
-def test_generators_are_equal_only_if_their_labels_are_equal(
+def test_random_generators_are_equal_only_if_their_seed_labels_are_equal(
     first: list[str | int], second: list[str | int]
 ) -> None:
     assert (SeededRng(*first).random_bytes(16) == SeededRng(*second).random_bytes(16)) == (
@@ -75,7 +75,7 @@ def test_generators_are_equal_only_if_their_labels_are_equal(
     )
 
 
-def test_integer_and_string_labels_give_different_streams() -> None:
+def test_integer_and_string_seed_labels_give_different_random_streams() -> None:
     variants: list[tuple[str | int, ...]] = [
         (1, 2),
         ("1", 2),

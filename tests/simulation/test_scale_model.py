@@ -125,13 +125,15 @@ def make_cluster_scenario(peers: int) -> Scenario:
 
 
 @pytest.mark.slow
-def test_claim_latency_among_20_simulated_peers_matches_scale_model() -> None:
+def test_time_for_insight_to_reach_20_simulated_peers_matches_analytical_model() -> None:
     assert_matches_model(make_cluster_scenario(20), 1, authors=20, rounds=3)
 
 
 @pytest.mark.slow  # A round is quadratic in the peers; 1,000 took over 40 minutes.
 @pytest.mark.parametrize(("peers", "rounds"), [(50, 4), (200, 1)])
-def test_claim_latency_in_larger_clusters_matches_scale_model(peers: int, rounds: int) -> None:
+def test_time_for_insight_to_spread_in_larger_clusters_matches_analytical_model(
+    peers: int, rounds: int
+) -> None:
     assert_matches_model(make_cluster_scenario(peers), 2, authors=50, rounds=rounds)
 
 

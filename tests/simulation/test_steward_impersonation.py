@@ -22,7 +22,7 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
 
 
 @pytest.mark.slow
-def test_approvals_denials_and_votes_occur_without_violation() -> None:
+def test_simulation_with_approvals_denials_and_votes_violates_no_invariant() -> None:
     """ASK-2, VOTE-18."""
     result = run_simulation(Plan(load_scenario("ask-first"), 3, ticks=20, quiet=8))
     assert result.violations == ()

@@ -13,7 +13,7 @@ from peer.simulation.scenario import load_scenario
 SCENARIO = load_scenario("three-clusters")
 
 
-def test_claims_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> None:
+def test_insights_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> None:
     result = run_simulation(Plan(SCENARIO, 1, peers=2, ticks=7, quiet=11))
     assert result.violations == ()
     assert {("lost-machine", "eu-1@lab"), ("false-relay", "plant-1@eu")} <= {
@@ -29,7 +29,7 @@ def test_claims_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 7))
-def test_three_cluster_scenario_has_no_violation(seed: int) -> None:
+def test_three_cluster_simulation_violates_no_invariant(seed: int) -> None:
     assert run_simulation(Plan(SCENARIO, seed)).violations == ()
 
 

@@ -93,7 +93,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     assert run_ready_tasks(core) == []
 
 
-def test_steward_can_approve_a_task_of_their_own_mailbox() -> None:
+def test_steward_can_approve_a_task_created_on_their_own_peer() -> None:
     """No notice about a missing mailbox is raised."""
     network = make_governed_network()
     kay = network.peers["kay"]
@@ -146,7 +146,7 @@ def test_recurring_task_requests_approval_for_each_occurrence() -> None:
         assert len(homes.list_approvals(core)) == request_count
 
 
-def test_check_command_is_subject_to_the_shell_policy() -> None:
+def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -> None:
     network = make_governed_network(make_run_rule("shell", "approve"))
     core = network.peers["core"]
     task = submit.add_task(core, "fix it", options=TaskOptions(check="make test"))
@@ -202,7 +202,7 @@ def test_charter_budget_blocks_agents_until_it_refills(
     assert budgets.find_exhausted_budget(core, task) is None
 
 
-def test_approval_request_is_addressed_to_its_author_only_and_always_for_tasks() -> None:
+def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_action() -> None:
     """ASK-8: a steward must not approve something that does more than it appears to."""
     network = make_governed_network()
     for body, audience in (

@@ -117,7 +117,9 @@ def test_unread_question_is_answered_once_after_the_delay() -> None:
 
 
 @pytest.mark.parametrize("depth", [1, 3, 4])
-def test_automatic_question_is_answered_only_below_the_depth_limit(depth: int) -> None:
+def test_agent_answers_automatic_question_only_if_the_reply_chain_is_short_enough(
+    depth: int,
+) -> None:
     """AUTO-1, AUTO-2, AUTO-4."""
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
@@ -131,7 +133,7 @@ def test_automatic_question_is_answered_only_below_the_depth_limit(depth: int) -
     )
 
 
-def test_reading_the_question_cancels_the_answer_task() -> None:
+def test_reading_a_question_cancels_the_task_that_would_answer_it_automatically() -> None:
     """ASKED-6."""
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
@@ -167,7 +169,7 @@ def test_two_answering_agents_do_not_loop() -> None:
     assert [len(list_answers(network, name)) for name in ("core", "scout")] == [1, 1]
 
 
-def test_erased_question_is_removed_from_its_task() -> None:
+def test_erased_question_is_removed_from_the_task_created_to_answer_it() -> None:
     """ERASE-3: both before and after an agent has answered it."""
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
@@ -216,7 +218,7 @@ def test_no_agent_answers_encrypted_forwarded_or_untargeted_broadcast_questions(
     assert len(list_answers(network, "core")) == 1
 
 
-def test_steward_mailbox_never_answers_automatically() -> None:
+def test_stewards_own_peer_never_starts_an_agent_to_answer_questions() -> None:
     network = make_answering_network("scout", others=("core",))
     agent = StubAgent()
     network.add_mailboxes("kay")
@@ -252,7 +254,9 @@ def ask_under_charter(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network
 
 
 @pytest.mark.parametrize(("effect", "kind"), [("send", "answer"), ("run", "agent")])
-def test_forbidden_answer_starts_no_agent(effect: str, kind: str) -> None:
+def test_no_agent_is_started_to_answer_a_question_if_the_charter_forbids_it(
+    effect: str, kind: str
+) -> None:
     network = ask_under_charter(Rule(effect=effect, kind=kind, verdict="forbidden"))
     agent = StubAgent()
     run_workers_later(network, agent, "scout")

@@ -93,7 +93,9 @@ class BrainHarness:
             queue.finish_attempt(self.peer, task, result)
 
 
-def test_cycle_is_triggered_by_messages_new_day_or_goals_but_not_own_tasks(tmp_path: Path) -> None:
+def test_planning_is_triggered_by_messages_new_day_or_goals_but_not_by_own_tasks(
+    tmp_path: Path,
+) -> None:
     harness = BrainHarness(tmp_path)
     assert "for docs" in harness.run_cycle()
     assert not harness.run_cycle(), "nothing happened"
@@ -131,7 +133,7 @@ def test_cycle_is_triggered_by_messages_new_day_or_goals_but_not_own_tasks(tmp_p
         ({"more": 1}, "exactly the fields"),
     ],
 )
-def test_invalid_proposal_is_refused_and_reason_shown_to_next_cycle(
+def test_planners_invalid_task_proposal_is_refused_and_reason_shown_in_its_next_prompt(
     tmp_path: Path, change: dict[str, Any], reason: str
 ) -> None:
     harness = BrainHarness(tmp_path, lambda prompt: VALID_PROPOSAL | change)
@@ -163,7 +165,9 @@ def test_task_caused_by_another_peer_is_not_in_the_planning_prompt(tmp_path: Pat
     assert "failed: echo tin → no luck" in harness.prompt
 
 
-def test_brain_cannot_cite_own_task_or_repeat_a_stopped_one(tmp_path: Path) -> None:
+def test_planner_cannot_repeat_a_cancelled_task_or_cite_its_own_task_as_the_reason(
+    tmp_path: Path,
+) -> None:
     harness = BrainHarness(tmp_path)
     stopped = queue.cancel_task(harness.peer, harness.run_cycle()[:8])
     assert "the proposal repeats" in harness.run_cycle(25)
@@ -173,7 +177,9 @@ def test_brain_cannot_cite_own_task_or_repeat_a_stopped_one(tmp_path: Path) -> N
     assert "cites no goal or trigger" in harness.run_cycle(25)
 
 
-def test_proposal_is_refused_if_its_trigger_was_answered_meanwhile(tmp_path: Path) -> None:
+def test_planned_task_is_refused_if_the_message_behind_it_was_answered_meanwhile(
+    tmp_path: Path,
+) -> None:
     def answer_during_planning(prompt: str) -> dict[str, Any]:
         send_reply(harness.peer, message_id, "I have fixed it")
         return VALID_PROPOSAL | {"because": [message_id[:8]]}
@@ -183,7 +189,7 @@ def test_proposal_is_refused_if_its_trigger_was_answered_meanwhile(tmp_path: Pat
     assert "in the meantime" in harness.run_cycle()
 
 
-def test_repeated_cycle_adds_no_second_task(tmp_path: Path) -> None:
+def test_rerunning_the_same_planning_cycle_adds_no_second_task(tmp_path: Path) -> None:
     harness = BrainHarness(tmp_path)
     harness.network.tick("core")
     [cycle] = harness.start_ready_tasks()
@@ -192,7 +198,9 @@ def test_repeated_cycle_adds_no_second_task(tmp_path: Path) -> None:
     assert harness.plan(cycle)[:8] == first[:8]
 
 
-def test_risky_proposal_waits_for_approval_and_appears_in_both_reports(tmp_path: Path) -> None:
+def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_reports(
+    tmp_path: Path,
+) -> None:
     harness = BrainHarness(tmp_path, lambda prompt: VALID_PROPOSAL | {"risk": "high"})
     assert "needs a steward's approval" in harness.run_cycle()
     assert "the proposal repeats" in harness.run_cycle(25)
@@ -215,7 +223,7 @@ def test_tick_reports_problem_if_charter_forbids_planning(tmp_path: Path) -> Non
     assert "cannot start a planning cycle" in str(harness.network.tick("core").problems)
 
 
-def test_brain_setup_keeps_user_skill_and_think_command_requires_a_goal(
+def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(
     tmp_path: Path,
 ) -> None:
     cli = make_network(tmp_path)
@@ -227,7 +235,7 @@ def test_brain_setup_keeps_user_skill_and_think_command_requires_a_goal(
     assert "GOALS.md" in cli("think", "--as", "core", code=2).stderr
 
 
-def test_enabling_the_brain_records_the_users_path(tmp_path: Path) -> None:
+def test_enabling_autonomous_planning_records_the_users_path_variable(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli("config", "set", "brain.every", "60", "--as", "core", env={"PATH": "/my/agents"})
     with open_peer_context(cli, "core") as core:
@@ -236,7 +244,9 @@ def test_enabling_the_brain_records_the_users_path(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
-def test_erratic_engine_stays_within_limits_over_200_cycles(tmp_path: Path, seed: int) -> None:
+def test_planner_with_erratic_model_keeps_to_task_limits_over_200_cycles(
+    tmp_path: Path, seed: int
+) -> None:
     """The engine repeats itself, proposes nonsense and exceeds its limits, and so do its agents."""
     rng = random.Random(seed)
 
@@ -301,7 +311,7 @@ def test_erratic_engine_stays_within_limits_over_200_cycles(tmp_path: Path, seed
 
 
 @pytest.mark.slow
-def test_brain_builds_on_each_previous_result_over_200_cycles(tmp_path: Path) -> None:
+def test_planner_builds_on_each_previous_task_result_over_200_cycles(tmp_path: Path) -> None:
     """The engine knows nothing but its prompt."""
 
     def propose_next_chapter(prompt: str) -> dict[str, Any]:

@@ -137,7 +137,7 @@ def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
     assert notes == [], "no note was added"
 
 
-def test_notes_travel_both_ways_for_a_claimed_task(squad: Squad) -> None:
+def test_task_notes_travel_both_ways_between_submitter_and_claiming_peer(squad: Squad) -> None:
     """TEAM-33."""
     task = squad.submit_task()
     squad.tick_everyone()
@@ -157,7 +157,9 @@ def test_notes_travel_both_ways_for_a_claimed_task(squad: Squad) -> None:
     assert squad.get_status(task) == ("running", "scout"), "a note does not end the attempt"
 
 
-def test_expired_lease_is_reassigned_and_reported_for_a_day(squad: Squad) -> None:
+def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
+    squad: Squad,
+) -> None:
     """TEAM-34: exactly one other peer gets the task."""
     for name in ("librarian", "scout"):
         squad.clear_queue(name)
@@ -185,7 +187,9 @@ def test_expired_lease_is_reassigned_and_reported_for_a_day(squad: Squad) -> Non
     assert tasks.list_attention_items(core) == [], "the warning expires"
 
 
-def test_locally_claimed_task_is_ignored_by_workers_and_lease_expiry(squad: Squad) -> None:
+def test_manually_claimed_local_task_is_not_run_by_workers_and_never_times_out(
+    squad: Squad,
+) -> None:
     """TEAM-32: a task can also be claimed while it waits for a retry."""
     core = squad.peers["core"]
     task = submit.add_task(core, "sleep 1 second")
@@ -205,7 +209,7 @@ def test_locally_claimed_task_is_ignored_by_workers_and_lease_expiry(squad: Squa
         claims.submit_claimed_result(core, submit.add_task(core, "noop").id, "x")
 
 
-def test_lease_does_not_expire_while_the_coordinator_sleeps(squad: Squad) -> None:
+def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Squad) -> None:
     """TEAM-34: the coordinator reads heartbeats and results before it expires any lease."""
     squad.clear_queue("scout")
     squad.tick_everyone()
@@ -232,7 +236,7 @@ def test_lease_does_not_expire_while_the_coordinator_sleeps(squad: Squad) -> Non
     assert tasks.list_attention_items(core) == []
 
 
-def test_task_with_a_check_is_not_advertised(squad: Squad) -> None:
+def test_task_with_a_verification_command_is_not_offered_for_peers_to_claim(squad: Squad) -> None:
     """TEAM-30: a claimant can submit only text."""
     core = squad.peers["core"]
     core.settings = settings.build_settings({"work.sandbox": "off"})

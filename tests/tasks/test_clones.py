@@ -43,7 +43,9 @@ def commit_on_task_branch(shop: RepositoryPeer, task: Task, files: dict[str, str
     run_git(shop.repo, "switch", "-q", "main")
 
 
-def test_clone_has_only_its_branch_and_no_link_to_other_repositories(shop: RepositoryPeer) -> None:
+def test_tasks_git_clone_has_only_its_branch_and_no_link_to_other_repositories(
+    shop: RepositoryPeer,
+) -> None:
     """TEAM-60."""
     run_git(shop.repo, "switch", "-qc", "private")
     shop.commit_files({"plan": "private plan"})
@@ -70,7 +72,7 @@ def test_clone_has_only_its_branch_and_no_link_to_other_repositories(shop: Repos
     assert not (shop.repo / ".git" / "worktrees").exists()
 
 
-def test_each_submitter_and_repository_has_its_own_mirror(
+def test_each_task_submitter_and_repository_gets_a_separate_git_mirror(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
     """TEAM-60."""
@@ -92,7 +94,7 @@ def test_each_submitter_and_repository_has_its_own_mirror(
         receive_task(shop.peer, task, bundle_head(shop.repo, "^HEAD~1"), GitRules())
 
 
-def test_concurrent_tasks_share_a_mirror_despite_stale_locks(shop: RepositoryPeer) -> None:
+def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: RepositoryPeer) -> None:
     tasks = [shop.add_task() for _ in range(4)]
     with ThreadPoolExecutor(len(tasks)) as pool:
         list(pool.map(lambda task: run_attempt(shop, task, f"echo {task.id} > id"), tasks))
@@ -103,7 +105,9 @@ def test_concurrent_tasks_share_a_mirror_despite_stale_locks(shop: RepositoryPee
     assert run_attempt(shop, tasks[0], "touch more").changed_files == ("id", "more")
 
 
-def test_unchanged_commit_keeps_ignored_files_for_the_next_attempt(shop: RepositoryPeer) -> None:
+def test_git_ignored_files_survive_between_task_attempts_if_the_commit_is_unchanged(
+    shop: RepositoryPeer,
+) -> None:
     task = shop.add_task()
     first = run_attempt(shop, task, "echo right > price.txt; touch build.log")
     assert run_attempt(shop, task, "test -e build.log") == first
@@ -124,7 +128,9 @@ def test_users_git_excludes_and_line_ending_settings_apply_to_the_task(
     assert run_git(shop.repo, "cat-file", "-s", f"{result.commit}:new") == "2"
 
 
-def test_sandbox_placeholders_are_committed_only_if_tracked(shop: RepositoryPeer) -> None:
+def test_dotfiles_that_the_sandbox_stubs_out_are_committed_only_if_already_tracked(
+    shop: RepositoryPeer,
+) -> None:
     shop.commit_files({".claude/notes": "1", ".zshrc": "1", ".gitignore": "!.profile\n"})
     script = (
         "touch .bashrc .gitmodules .mcp.json .claude/agents; mkdir .vscode; touch .vscode/x;"
@@ -135,7 +141,7 @@ def test_sandbox_placeholders_are_committed_only_if_tracked(shop: RepositoryPeer
     assert changed_files == (".claude/new", ".claude/notes", ".zshrc")
 
 
-def test_links_are_committed_as_links_and_never_followed(
+def test_symlinks_are_committed_as_links_and_never_followed(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
     """TEAM-61, TEAM-63: also when the clone is repaired, replaced and deleted."""
@@ -165,7 +171,7 @@ def test_links_are_committed_as_links_and_never_followed(
     assert outside.stat().st_mode & 0o777 == 0o500
 
 
-def test_deletion_handles_locked_directories_and_any_depth(tmp_path: Path) -> None:
+def test_directory_tree_is_deleted_even_if_unreadable_or_very_deeply_nested(tmp_path: Path) -> None:
     """TEAM-63."""
     (tmp_path / "tree" / "locked").mkdir(parents=True)
     os.mkfifo(tmp_path / "tree" / "locked" / "pipe")
@@ -188,7 +194,7 @@ def test_named_pipe_is_refused_instead_of_blocking_the_worker(
         run_attempt(shop, shop.add_task(), script)
 
 
-def test_snapshot_is_limited_in_time_and_size(
+def test_committing_a_tasks_work_fails_if_it_is_too_slow_or_too_large(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-61."""
@@ -213,7 +219,9 @@ def test_sandbox_start_failure_is_not_reported_as_a_refused_change(shop: Reposit
     assert not isinstance(failure.value, ChangeRefusedError)
 
 
-def test_snapshot_needs_only_the_paths_that_it_declares(shop: RepositoryPeer) -> None:
+def test_task_work_can_be_committed_in_a_sandbox_that_exposes_only_declared_paths(
+    shop: RepositoryPeer,
+) -> None:
     """TEAM-61."""
     sandbox = ["bwrap", "--unshare-all", "--cap-drop", "ALL", "--dev", "/dev"]
     for path in ("/usr", "/bin", "/lib", "/lib64"):
@@ -240,7 +248,7 @@ def test_snapshot_needs_only_the_paths_that_it_declares(shop: RepositoryPeer) ->
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_commits_of_the_user_are_merged_with_concurrent_work(
+def test_users_commits_to_a_task_branch_are_merged_with_the_agents_concurrent_work(
     shop: RepositoryPeer, is_interrupted: bool
 ) -> None:
     task = shop.add_task()
@@ -254,7 +262,7 @@ def test_commits_of_the_user_are_merged_with_concurrent_work(
     assert run_git(shop.repo, "rev-parse", result.branch) == result.commit
 
 
-def test_checked_out_branch_is_not_moved_and_a_conflict_loses_nothing(
+def test_task_branch_is_not_moved_while_checked_out_and_a_conflict_loses_no_work(
     shop: RepositoryPeer,
 ) -> None:
     """TEAM-60."""
@@ -283,7 +291,7 @@ def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: Repositor
 
 
 @pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none"])
-def test_shallow_or_partial_clone_works_locally_but_cannot_be_sent(
+def test_shallow_or_partial_git_clone_serves_local_tasks_but_cannot_be_sent_to_peers(
     shop: RepositoryPeer, tmp_path: Path, option: str
 ) -> None:
     shop.commit_files({"price.txt": "newer\n"})
@@ -301,7 +309,9 @@ def test_shallow_or_partial_clone_works_locally_but_cannot_be_sent(
             assert branch.write_bundle(str(tmp_path / "bundle"))
 
 
-def test_repository_with_sha256_objects_works(shop: RepositoryPeer, tmp_path: Path) -> None:
+def test_task_work_is_committed_in_a_git_repository_with_sha256_objects(
+    shop: RepositoryPeer, tmp_path: Path
+) -> None:
     run_git(tmp_path, "init", "-q", "--object-format=sha256", "modern")
     run_git(tmp_path / "modern", "commit", "-qm", "start", "--allow-empty")
     task = shop.add_task(repo=str(tmp_path / "modern"))
@@ -315,7 +325,9 @@ def test_doctor_fix_leaves_mirrors_and_clones_unchanged(shop: RepositoryPeer) ->
     assert (directory / "draft.1.new").exists()
 
 
-def test_worktree_of_an_older_version_is_reported_and_kept(shop: RepositoryPeer) -> None:
+def test_task_worktree_left_by_an_older_release_is_reported_and_not_deleted(
+    shop: RepositoryPeer,
+) -> None:
     task = shop.add_task()
     worktree = shop.get_task_dir(task) / "repo"
     run_git(shop.repo, "worktree", "add", "-qb", f"peer/{task.id[:8]}", str(worktree))

@@ -33,7 +33,7 @@ from tests.support.git_repositories import (
 __all__ = ["global_config", "shop"]
 
 
-def test_snapshot_starts_outside_the_workspace_without_the_workers_variables(
+def test_task_commit_process_starts_outside_the_workspace_without_workers_environment(
     shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-61."""
@@ -72,7 +72,7 @@ def build_pack(*entries: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("reference", ["commit", "tree", "delta base"])
-def test_remote_result_cannot_use_objects_of_another_task(
+def test_remote_task_result_cannot_reference_git_objects_of_another_task(
     shop: RepositoryPeer, reference: str
 ) -> None:
     """TEAM-60."""
@@ -134,7 +134,7 @@ def test_clean_up_keeps_a_remote_result_that_was_never_published(shop: Repositor
 @pytest.mark.parametrize(
     "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
 )
-def test_result_that_would_replace_an_ignored_file_is_refused(
+def test_task_result_that_would_overwrite_a_git_ignored_file_is_refused(
     shop: RepositoryPeer, script: str
 ) -> None:
     (shop.repo / "logs").mkdir()
@@ -150,7 +150,7 @@ def test_result_that_would_replace_an_ignored_file_is_refused(
 
 
 @pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
-def test_remote_commit_always_names_its_worker(
+def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
     shop: RepositoryPeer, honest_roles: tuple[str, ...]
 ) -> None:
     identity = []
@@ -165,7 +165,7 @@ def test_remote_commit_always_names_its_worker(
 
 
 @pytest.mark.parametrize("kind", ["branch", "tag"])
-def test_fetching_refuses_a_name_that_belongs_to_another_commit(
+def test_fetching_a_task_result_refuses_to_overwrite_an_existing_branch_or_tag(
     shop: RepositoryPeer, kind: str
 ) -> None:
     run_git(shop.repo, kind, "release")
@@ -179,7 +179,9 @@ def test_fetching_refuses_a_name_that_belongs_to_another_commit(
     assert run_git(shop.repo, "rev-parse", "unused") == result.commit
 
 
-def test_result_names_the_files_that_were_omitted_as_placeholders(shop: RepositoryPeer) -> None:
+def test_task_result_lists_the_tool_config_files_left_out_of_its_commit(
+    shop: RepositoryPeer,
+) -> None:
     task = shop.add_task()
     shop.run_worker(
         "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
@@ -188,7 +190,7 @@ def test_result_names_the_files_that_were_omitted_as_placeholders(shop: Reposito
     assert shop.get_metadata(task)["omitted"] == ".mcp.json, .vscode/launch.json"
 
 
-def test_workers_excludes_do_not_apply_to_another_peers_task(
+def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
     shop: RepositoryPeer, global_config: Path
 ) -> None:
     (global_config / "ignore").write_text("notes\n")

@@ -126,7 +126,7 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
 
 
 @pytest.mark.slow
-def test_rate_limited_assignee_passes_branch_and_notes_to_the_next(
+def test_rate_limited_peer_hands_its_tasks_branch_and_notes_to_the_next_assignee(
     tmp_path: Path, repo: Path
 ) -> None:
     """TEAM-12, TEAM-13."""

@@ -248,7 +248,7 @@ def test_agent_environment_names_its_task_home_and_sender(
     assert environment["PEER_HOME"] == str(user_home.kay.home)
 
 
-def test_worker_does_not_write_through_links_left_by_the_agent(user_home: UserHome) -> None:
+def test_worker_does_not_write_through_symlinks_left_by_the_agent(user_home: UserHome) -> None:
     """The sandbox confines only the agent; the worker can write anywhere."""
     target = user_home.kay.base / "goal"
     target.mkdir()
@@ -269,7 +269,9 @@ def test_worker_does_not_write_through_links_left_by_the_agent(user_home: UserHo
     assert list(target.iterdir()) == []
 
 
-def test_earlier_result_reaches_an_agent_as_a_file(user_home: UserHome) -> None:
+def test_result_of_a_prerequisite_task_reaches_the_agent_as_a_file_not_in_the_prompt(
+    user_home: UserHome,
+) -> None:
     script = "print(sys.argv[-1], '<files>', subprocess.getoutput('cat ../inputs/*.txt'))"
     user_home.kay(
         "config",

@@ -42,7 +42,7 @@ def assert_no_plaintext(*repositories: Path) -> None:
 
 
 @pytest.mark.parametrize("first_ending", ["echo done", "exit 1", "kill -9 $PPID"])
-def test_secret_is_never_committed_however_the_attempt_ends(
+def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_ends(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, first_ending: str
 ) -> None:
     """TEAM-62."""
@@ -63,7 +63,9 @@ def test_secret_is_never_committed_however_the_attempt_ends(
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
-def test_refused_change_goes_back_to_the_agent_with_the_path(shop: RepositoryPeer) -> None:
+def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
+    shop: RepositoryPeer,
+) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
@@ -88,7 +90,7 @@ def test_refused_change_goes_back_to_the_agent_with_the_path(shop: RepositoryPee
         "rm .gitattributes",
     ],
 )
-def test_no_change_to_the_attributes_makes_a_filtered_file_writable(
+def test_agent_cannot_unprotect_a_git_filtered_file_by_editing_gitattributes(
     shop: RepositoryPeer, script: str
 ) -> None:
     """TEAM-62."""
@@ -98,7 +100,9 @@ def test_no_change_to_the_attributes_makes_a_filtered_file_writable(
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
-def test_filter_that_an_earlier_attempt_removed_still_applies(shop: RepositoryPeer) -> None:
+def test_git_filtered_file_stays_read_only_after_earlier_attempt_deleted_gitattributes(
+    shop: RepositoryPeer,
+) -> None:
     """TEAM-62."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
@@ -108,7 +112,7 @@ def test_filter_that_an_earlier_attempt_removed_still_applies(shop: RepositoryPe
 
 
 @pytest.mark.parametrize("location", ["info", "global", "configured"])
-def test_git_attributes_outside_the_commits_make_files_read_only(
+def test_filter_in_local_or_global_git_attributes_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, global_config: Path, location: str
 ) -> None:
     """TEAM-62."""
@@ -126,7 +130,7 @@ def test_git_attributes_outside_the_commits_make_files_read_only(
 
 @pytest.mark.parametrize("state", ["untracked", "staged", "only staged"])
 @pytest.mark.parametrize("directory", ["", "subdirectory"])
-def test_uncommitted_gitattributes_make_files_read_only(
+def test_filter_in_uncommitted_gitattributes_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, state: str, directory: str
 ) -> None:
     """TEAM-62."""
@@ -147,7 +151,7 @@ def test_uncommitted_gitattributes_make_files_read_only(
 
 
 @pytest.mark.parametrize("scope", ["--local", "--worktree"])
-def test_relative_attributes_file_of_a_linked_worktree_applies(
+def test_filter_in_linked_worktrees_attributes_file_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, tmp_path: Path, scope: str
 ) -> None:
     """TEAM-62: the rule is also among those that a remote worker receives."""
@@ -163,7 +167,7 @@ def test_relative_attributes_file_of_a_linked_worktree_applies(
         assert branch.read_rules().global_attributes == _RULE
 
 
-def test_global_filter_decrypts_nothing_for_the_agent(
+def test_users_global_git_filter_does_not_decrypt_files_for_the_agent(
     shop: RepositoryPeer, global_config: Path
 ) -> None:
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
@@ -214,7 +218,7 @@ def test_submodules_are_read_only_and_nested_repositories_refused(
 
 
 @pytest.mark.parametrize("is_removed_again", [False, True])
-def test_submitter_keeps_filtered_files_of_a_remote_result_out_of_the_repository(
+def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_repository(
     shop: RepositoryPeer, tmp_path: Path, is_removed_again: bool
 ) -> None:
     """TEAM-62: this includes intermediate commits."""
@@ -240,7 +244,7 @@ def test_submitter_keeps_filtered_files_of_a_remote_result_out_of_the_repository
 @pytest.mark.slow
 @pytest.mark.parametrize("is_worker_honest", [True, False])
 @pytest.mark.parametrize("ending", ["echo done", "exit 1"])
-def test_remote_task_that_adds_a_filtered_file_fails(
+def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_worker_honest: bool, ending: str
 ) -> None:
     """TEAM-10, TEAM-62: an honest worker learns the submitter's attributes and sends nothing."""

@@ -64,7 +64,7 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
     assert run_git(shop.repo, "branch", "--format=%(refname:short)").split() == ["main", branch]
 
 
-def test_failed_check_returns_to_agent_then_to_user_after_last_attempt(
+def test_work_that_fails_verification_returns_to_agent_then_to_user_after_last_attempt(
     shop: RepositoryPeer,
 ) -> None:
     task = shop.add_task(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
@@ -95,7 +95,7 @@ def test_failed_check_returns_to_agent_then_to_user_after_last_attempt(
     assert shop.get_metadata(task)["check"] == check
 
 
-def test_check_runs_on_the_committed_files_only(shop: RepositoryPeer) -> None:
+def test_task_verification_command_sees_only_the_committed_files(shop: RepositoryPeer) -> None:
     """Ignored files are absent, and changes to tests are reported."""
     task = shop.add_task(check="sh test.sh && test ! -e helps.log")
     shop.run_worker(
@@ -106,13 +106,17 @@ def test_check_runs_on_the_committed_files_only(shop: RepositoryPeer) -> None:
     assert not list(shop.get_task_dir(task).glob("check*"))
 
 
-def test_check_that_closes_its_output_runs_to_completion(shop: RepositoryPeer) -> None:
+def test_task_verification_command_that_closes_its_output_runs_to_completion(
+    shop: RepositoryPeer,
+) -> None:
     task = shop.add_task(check="exec >/dev/null 2>&1; sleep 2; true", repo="")
     shop.run_worker("echo ok")
     assert (shop.reload(task).state, shop.reload(task).failed_attempts) == ("done", 0)
 
 
-def test_result_survives_worker_crash_during_the_check(shop: RepositoryPeer) -> None:
+def test_task_result_survives_worker_crash_during_its_verification_command(
+    shop: RepositoryPeer,
+) -> None:
     marker = shop.repo.parent / "killed"
     task = shop.add_task(
         check=f"test -e {marker} || {{ touch {marker}; kill -9 $PPID; }}; sh test.sh"
@@ -139,7 +143,7 @@ def test_uncommitted_work_survives_a_worker_crash(shop: RepositoryPeer) -> None:
     assert shop.read_branch_file(task, "price.txt") == "half"
 
 
-def test_retention_deletes_task_files_empty_branches_and_finally_the_mirror(
+def test_retention_deletes_task_files_empty_branches_and_finally_the_git_mirror(
     shop: RepositoryPeer,
 ) -> None:
     idle = shop.add_task()
@@ -243,7 +247,7 @@ def test_unusable_repository_is_rejected_when_the_task_is_added(
     assert homes.count_tasks(shop.peer) == {}
 
 
-def test_without_git_a_task_is_refused(
+def test_repository_task_is_refused_if_git_is_not_installed(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
@@ -251,7 +255,7 @@ def test_without_git_a_task_is_refused(
         shop.add_task()
 
 
-def test_fetch_copies_branch_and_files_without_overwriting(
+def test_task_fetch_copies_result_branch_and_files_without_overwriting(
     shop: RepositoryPeer, capfd: pytest.CaptureFixture[str]
 ) -> None:
     task = shop.add_task()

@@ -119,7 +119,7 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     assert "\nSweep first." in prompt_text
 
 
-def test_denied_remote_task_fails_on_its_coordinator_without_reassignment() -> None:
+def test_remote_task_denied_by_a_steward_fails_and_is_not_reassigned() -> None:
     """TEAM-21."""
     network = make_squad_network("scout")
     task = dispatch_task(network, "fix it", on="scout")
@@ -151,7 +151,7 @@ def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None
     assert homes.get_task(core, builtin_task.id).assignee is None, "core runs it locally"
 
 
-def test_assignee_usage_is_charged_to_the_coordinators_budgets() -> None:
+def test_remote_task_usage_is_charged_to_the_assigning_peers_budgets() -> None:
     """TEAM-24: both the task's budget and the charter's."""
     network = make_squad_network(
         "core", "scout", budgets=(Budget(what="money", amount=5_000, ms=DAY_MS),)
@@ -231,7 +231,7 @@ def test_each_remote_attempt_is_charged_once_even_if_cancelled() -> None:
     assert budgets.remaining_micro_usd(core, task) == 250
 
 
-def test_remote_task_with_exhausted_budget_falls_back_to_the_coordinator() -> None:
+def test_remote_task_with_exhausted_budget_returns_to_the_peer_that_assigned_it() -> None:
     """TEAM-24: a local worker then fails it like any other task."""
     network = make_squad_network("core", "scout")
     task = dispatch_task(network, "fix it", on="scout", budget=1_000, review=True)
@@ -308,7 +308,7 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
             submit.add_task(core, text, method=method, options=options)
 
 
-def test_remote_report_task_is_not_run() -> None:
+def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None:
     """TEAM-22."""
     network = make_squad_network()
     body = TaskOffer(task="a" * 26, method="report", text="", attempt=1)
@@ -317,7 +317,7 @@ def test_remote_report_task_is_not_run() -> None:
     assert run_ready_tasks(network.peers["scout"]) == []
 
 
-def test_offer_carries_results_public_insights_and_notes_of_any_length() -> None:
+def test_task_sent_to_a_peer_carries_earlier_results_public_insights_and_long_notes() -> None:
     """TEAM-13, TEAM-22: all of it is quoted as untrusted."""
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
@@ -343,7 +343,7 @@ def test_offer_carries_results_public_insights_and_notes_of_any_length() -> None
     }
 
 
-def test_coordinator_is_told_of_pending_approval_and_alone_alerted_to_denial() -> None:
+def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial() -> None:
     network = make_squad_network()
     task = dispatch_task(network, "fix it", on="scout")
     network.run_rounds()
@@ -377,7 +377,7 @@ def test_charter_of_the_assignees_cluster_can_refuse_a_task() -> None:
     assert (state, reason.partition(":")[0]) == ("failed", "core refused")
 
 
-def test_result_submitted_before_a_worker_crash_is_requeued_for_packing() -> None:
+def test_remote_task_is_requeued_if_worker_crashes_before_attaching_its_result_files() -> None:
     """TEAM-10: otherwise it would be sent without its files."""
     network = make_squad_network("core", "scout")
     dispatch_task(network, "draw it", on="scout")

@@ -186,7 +186,9 @@ def test_handler_cannot_send_automatic_message_in_response_to_a_note() -> None:
 
 
 @pytest.mark.parametrize("depth", range(MAX_AUTO_DEPTH + 3))
-def test_automatic_reply_is_suppressed_at_maximum_depth(depth: int) -> None:
+def test_automatic_reply_is_suppressed_once_the_reply_chain_reaches_maximum_length(
+    depth: int,
+) -> None:
     """AUTO-4, AUTO-1."""
     network = make_network()
     item = network.forge_item("core", Question(text="and then?"), depth=depth)

@@ -52,13 +52,13 @@ def list_order(items: Items) -> list[tuple[str, int, int]]:
     return [(item.author, item.row_id // 100_000, item.seq) for item in ordered]
 
 
-def test_stream_with_most_urgent_item_is_processed_first_in_stream_order() -> None:
+def test_sender_with_most_urgent_message_is_processed_first_in_sending_order() -> None:
     """ACT-4, STREAM-5."""
     order = list_order({("a", 1): [2, 2], ("b", 2): [4, 0], ("c", 3): [1]})
     assert order == [("b", 2, 1), ("b", 2, 2), ("c", 3, 1), ("a", 1, 1), ("a", 1, 2)]
 
 
-def test_authors_urgent_stream_goes_first_only_while_it_has_urgent_items() -> None:
+def test_senders_message_stream_has_priority_only_while_it_holds_urgent_messages() -> None:
     """ACT-4."""
     order = list_order({("a", 1): [2, 2], ("a", 2): [0, 3, 3]})
     assert order == [("a", 2, 1), ("a", 1, 1), ("a", 1, 2), ("a", 2, 2), ("a", 2, 3)]
@@ -75,7 +75,7 @@ def test_flood_of_urgent_items_delays_other_authors_by_at_most_one_turn() -> Non
     assert patient[-1] < 3 * (64 + 16 + 4)
 
 
-def test_author_with_many_streams_still_gets_one_turn_per_round() -> None:
+def test_sender_gets_no_extra_processing_turns_by_opening_many_message_streams() -> None:
     """ACT-4."""
     items: Items = {("many", stream): [0] * 100 for stream in range(1, 50)}
     order = list_order(items | {("one", 99): [4] * 4})

@@ -41,7 +41,7 @@ def list_outbox_states(network: Network) -> list[tuple[str, str]]:
     ]
 
 
-def test_retention_and_context_agree_on_default_ttl() -> None:
+def test_default_message_ttl_is_the_same_in_days_and_in_milliseconds() -> None:
     assert retention.DEFAULT_TTL_DAYS * DAY_MS == DEFAULT_TTL_MS
 
 
@@ -143,7 +143,7 @@ def test_page_expires_only_when_its_longest_lived_item_does() -> None:
     assert network.processed("scout") == ["core: after"]
 
 
-def test_message_queued_behind_send_window_also_expires() -> None:
+def test_message_still_queued_behind_unacknowledged_ones_expires_at_its_ttl() -> None:
     """AGE-8."""
     network = make_three_peers()
     for number in range(stream_pages_unreceipted_max + 1):

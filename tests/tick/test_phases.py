@@ -15,7 +15,7 @@ from tests.support.network import FolderNetwork, fail_always, make_network
 
 
 @pytest.mark.parametrize("marker", [b"", b"{}", b"\xff", b'{"cluster":"lab.eu","root":{}}', None])
-def test_tick_with_corrupt_network_marker_fails_before_any_other_access(
+def test_tick_with_corrupt_network_id_file_fails_before_any_other_folder_access(
     marker: bytes | None,
 ) -> None:
     """TICK-4."""
@@ -32,7 +32,7 @@ def test_tick_with_corrupt_network_marker_fails_before_any_other_access(
     assert network.messages("scout") == []
 
 
-def test_folder_without_marker_is_rejected_unless_other_files_identify_the_network() -> None:
+def test_folder_without_network_id_file_is_rejected_unless_other_files_identify_it() -> None:
     """TICK-4, LAYOUT-12."""
     network = make_network()
     identifying = [
@@ -52,7 +52,9 @@ def test_folder_without_marker_is_rejected_unless_other_files_identify_the_netwo
 
 
 @pytest.mark.parametrize("failure", ["damaged", "stale", "missing", "lost"])
-def test_failed_write_probe_aborts_tick_before_processing_or_liveness_checks(failure: str) -> None:
+def test_failed_folder_write_test_aborts_tick_without_processing_or_declaring_peers_dead(
+    failure: str,
+) -> None:
     """TICK-5."""
     network = make_network()
     network.send("core", "scout", "one")
@@ -72,7 +74,7 @@ def test_failed_write_probe_aborts_tick_before_processing_or_liveness_checks(fai
     assert network.processed("scout") == ["core: one"]
 
 
-def test_write_probe_file_is_written_read_and_removed() -> None:
+def test_tick_tests_the_shared_folder_by_writing_reading_and_removing_a_file() -> None:
     """TICK-5."""
     network = make_network()
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))

@@ -47,7 +47,7 @@ def list_feed_seqs(network: Network, name: str) -> list[int]:
     return sorted(int(path.split(".")[-2]) for path in files)
 
 
-def test_feed_pages_are_removed_after_ninety_days_except_the_newest() -> None:
+def test_broadcast_files_are_removed_after_ninety_days_except_the_newest() -> None:
     """AGE-2, AGE-3."""
     network = make_network()
     network.send("core", "all", make_insight("old"))
@@ -63,7 +63,9 @@ def test_feed_pages_are_removed_after_ninety_days_except_the_newest() -> None:
     assert network.processed("scout") == ["core: old", "core: younger"]
 
 
-def test_feed_over_page_limit_is_pruned_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_broadcast_files_are_removed_at_once_when_there_are_too_many(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """AGE-2."""
     monkeypatch.setattr(retention, "MAX_FEED_PAGES", 20)
     network = make_network()
@@ -75,7 +77,7 @@ def test_feed_over_page_limit_is_pruned_immediately(monkeypatch: pytest.MonkeyPa
     assert len(network.processed("scout")) in (20, 60)
 
 
-def test_feed_pages_of_lost_epoch_are_removed_after_ninety_days() -> None:
+def test_broadcast_files_orphaned_by_a_backup_restore_are_removed_after_ninety_days() -> None:
     """AGE-2, SEND-11."""
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
@@ -99,7 +101,9 @@ def test_feed_pages_of_lost_epoch_are_removed_after_ninety_days() -> None:
     assert network.record_round_writes() == []
 
 
-def test_feed_pages_of_lost_epoch_are_capped_at_page_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broadcast_files_orphaned_by_a_backup_restore_are_capped_in_number(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """AGE-2."""
     monkeypatch.setattr(retention, "MAX_FEED_PAGES", 20)
     network = make_network()
@@ -115,7 +119,7 @@ def test_feed_pages_of_lost_epoch_are_capped_at_page_limit(monkeypatch: pytest.M
     assert len(network.processed("scout")) >= 21
 
 
-def test_late_reader_skips_pruned_feed_pages() -> None:
+def test_long_absent_peer_skips_deleted_broadcasts_and_receives_newer_ones() -> None:
     """AGE-3, STREAM-4."""
     network = make_network()
     for _ in range(4):
@@ -147,7 +151,7 @@ def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arri
     assert network.record_round_writes() == []
 
 
-def test_messages_queued_beyond_send_window_expire_after_thirty_days() -> None:
+def test_messages_still_queued_behind_unacknowledged_ones_expire_after_thirty_days() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
     for number in range(40):
@@ -184,7 +188,7 @@ def test_message_blocked_behind_lost_page_is_processed_once_that_page_expires() 
     assert network.record_round_writes() == []
 
 
-def test_retained_acknowledged_pages_do_not_stop_recipient_from_skipping_expired_gap() -> None:
+def test_recipient_skips_expired_message_even_while_sender_keeps_older_delivered_ones() -> None:
     """AGE-5, AGE-6."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "received")
@@ -268,7 +272,7 @@ def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
     )
 
 
-def test_expired_page_is_retained_until_it_can_be_removed_from_shared_folder() -> None:
+def test_expired_page_stays_in_database_until_it_can_be_removed_from_shared_folder() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "stubborn")
@@ -344,7 +348,7 @@ def test_message_requeued_for_restored_recipient_stays_available_for_two_weeks(d
     assert homes.list_pages(network.peers["core"]) == []
 
 
-def test_acknowledged_message_is_resent_to_restored_recipient_despite_later_expiry() -> None:
+def test_delivered_message_is_resent_to_restored_recipient_even_if_a_later_one_expired() -> None:
     """AGE-6."""
     network = make_network()
     backup = network.backup("scout")
@@ -397,7 +401,7 @@ def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
     assert len(homes.list_written(core) + homes.list_received(core)) == (2 if days < 365 else 1)
 
 
-def test_records_of_bogus_epochs_and_damaged_pages_are_pruned() -> None:
+def test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted() -> None:
     """AGE-7."""
     network = make_network()
     network.send("core", "all", make_insight("genuine"))
@@ -422,7 +426,7 @@ def test_records_of_bogus_epochs_and_damaged_pages_are_pruned() -> None:
     assert network.processed("scout") == ["core: genuine", "core: goes on"]
 
 
-def test_huge_feed_floor_affects_only_its_authors_stream() -> None:
+def test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages() -> None:
     """AGE-3."""
     network = make_network("core", "scout", "smith")
     home = network.peers["scout"].home

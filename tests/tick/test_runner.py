@@ -79,7 +79,7 @@ def test_tick_logs_one_entry_with_its_counters(network: FolderNetwork) -> None:
     )
 
 
-def test_tick_problems_are_logged_as_warnings_up_to_a_limit(
+def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     core = network.peers["core"]
@@ -113,7 +113,7 @@ def test_error_that_aborts_tick_is_logged_stored_and_raised(network: FolderNetwo
     assert len(read_log(core, "error")) == 1
 
 
-def test_unexpected_exception_is_logged_pinged_and_reraised(
+def test_unexpected_tick_exception_is_logged_sent_to_monitoring_url_and_reraised(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch, ping_server: PingServer
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)
@@ -129,7 +129,7 @@ def test_unexpected_exception_is_logged_pinged_and_reraised(
     assert ping_server.requests[-1] == ("POST", "/failure", "a bug \\udc80")
 
 
-def test_concurrent_tick_reports_busy_without_pings_or_counters(
+def test_concurrent_tick_reports_busy_without_pinging_monitor_or_updating_counters(
     network: FolderNetwork, ping_server: PingServer
 ) -> None:
     core = configure_pings(network.peers["core"], ping_server.url)

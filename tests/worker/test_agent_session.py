@@ -109,7 +109,7 @@ def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerH
     instance.network.close()
 
 
-def test_note_is_repeated_to_the_agent_of_the_next_attempt(harness: WorkerHarness) -> None:
+def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: WorkerHarness) -> None:
     harness.install_script_engine(f'printf "%s\\0" "$1" >> {harness.base}/told; exit 1')
     task = harness.add_task(engine="hand")
     queue.add_note(harness.peer, task.id, "leave the tin alone")
@@ -118,7 +118,7 @@ def test_note_is_repeated_to_the_agent_of_the_next_attempt(harness: WorkerHarnes
     assert ["leave the tin alone" in prompt for prompt in harness.list_prompts()] == [True, True]
 
 
-def test_resumed_session_is_charged_only_once(harness: WorkerHarness) -> None:
+def test_cost_of_a_resumed_agent_session_is_charged_only_once(harness: WorkerHarness) -> None:
     task = harness.add_task(review=True)
     harness.run_worker()
     queue.return_result(harness.peer, task.id, "too short")
@@ -257,7 +257,9 @@ def test_nul_byte_in_task_text_does_not_crash_the_worker(harness: WorkerHarness)
     assert harness.reload(task).result == "count"
 
 
-def test_task_is_sent_again_after_context_compaction(harness: WorkerHarness) -> None:
+def test_task_text_is_repeated_to_the_agent_after_its_context_is_compacted(
+    harness: WorkerHarness,
+) -> None:
 
     script = (harness.base / "programs" / "claude").read_text()
     line = 'print(json.dumps({"type": "system", "subtype": "compact_boundary"}), flush=True)\n'
@@ -273,7 +275,7 @@ def test_task_is_sent_again_after_context_compaction(harness: WorkerHarness) -> 
     assert "count the sheep" in (harness.base / "again").read_text()
 
 
-def test_lifecycle_state_follows_engine_events_and_idle_time(
+def test_agent_is_reported_busy_stuck_or_idle_according_to_its_output_and_silence(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The test controls the engine's output and its timing."""

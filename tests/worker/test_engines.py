@@ -37,7 +37,7 @@ def test_rate_limit_outage_or_login_error_sets_the_cooldown_time(error: str, min
 @pytest.mark.parametrize(
     "error", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
 )
-def test_unrecognized_error_causes_no_cooldown(error: str) -> None:
+def test_unrecognized_agent_error_does_not_put_the_engine_into_cooldown(error: str) -> None:
     assert cooldown_end_ms(error, NOON) is None
 
 
@@ -53,7 +53,7 @@ def test_claude_result_counts_as_an_error_only_if_its_error_flag_is_set() -> Non
     )
 
 
-def test_tool_call_start_and_end_events_are_counted() -> None:
+def test_agent_output_parser_counts_tool_call_starts_and_ends() -> None:
     use = {"type": "tool_use", "name": "Bash", "input": {"command": "ls"}}
     started = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
     ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}

@@ -58,7 +58,9 @@ def run_task(peer: Context, text: str, method: str = "shell", **options: str) ->
     return current
 
 
-def test_commands_and_agents_start_through_the_wrapper(cli: PeerCli) -> None:
+def test_task_commands_and_agents_start_through_the_configured_wrapper_command(
+    cli: PeerCli,
+) -> None:
     peer = open_wrapped_peer(
         cli, write_wrapper(cli.base, "os.environ['BEHIND'] = 'yes'"), script="sh -c 'echo $BEHIND'"
     )
@@ -89,7 +91,9 @@ def test_broken_wrapper_fails_the_task_before_anything_runs(
     assert not marker.exists()
 
 
-def test_hanging_wrapper_times_out(cli: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_task_wrapper_command_times_out(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(wrap_command, "PROBE_TIMEOUT_S", 1)
     start = time.monotonic()
     task = run_task(
@@ -121,7 +125,9 @@ def test_cancelled_task_is_killed_through_the_wrapper(cli: PeerCli) -> None:
     assert not os.path.exists(f"/proc/{pid.read_text().strip()}")
 
 
-def test_task_waits_while_a_leftover_process_holds_the_slot_lock(cli: PeerCli) -> None:
+def test_task_waits_while_an_earlier_agent_process_still_holds_the_worker_lock(
+    cli: PeerCli,
+) -> None:
     """An earlier agent that runs as another user cannot be killed."""
     peer = open_wrapped_peer(cli, "")
     task = submit.add_task(peer, "echo hello", method="shell")
