@@ -73,7 +73,7 @@ def run_days(network: Network, days: int, *names: str) -> None:
 
 
 class TestDelivery:
-    def test_attachment_is_delivered_and_unpublished_after_the_receipt(self) -> None:
+    def test_attachment_is_delivered_and_removed_from_shared_folder_after_the_receipt(self) -> None:
         """ATT-1, ATT-2, ATT-3."""
         network = make_network()
         send_with_files(network, DATA)
@@ -100,7 +100,7 @@ class TestDelivery:
         network.tick("core")
         assert list_published_blobs(network) == []
 
-    def test_blob_folders_are_not_accessed_without_attachments(self) -> None:
+    def test_tick_does_not_access_attachment_folders_if_no_message_has_attachments(self) -> None:
         """ATT-3."""
         network = make_network()
         network.send("core", "scout", "plain")
@@ -133,7 +133,7 @@ class TestDelivery:
         assert list_texts(network) == ["see files"]
         assert get_local_blobs(network, "scout") == {NAME: DATA}
 
-    def test_pulled_message_delivers_its_attachment(self) -> None:
+    def test_message_fetched_from_senders_outbox_arrives_with_its_attachment(self) -> None:
         """ATT-2, SEND-7."""
         network = make_network()
         denied = fail_always("denied", "place", "peers/scout/inbox/*")
@@ -148,7 +148,7 @@ class TestDelivery:
         assert list_texts(network) == ["x"]
         assert get_local_blobs(network, "scout") == {NAME: DATA}
 
-    def test_published_attachment_is_not_downloaded_and_expires_with_its_page(self) -> None:
+    def test_broadcast_attachment_is_not_downloaded_and_expires_with_its_message(self) -> None:
         """ATT-6."""
         network = make_network()
         send_with_files(network, DATA, to="all")
@@ -173,7 +173,7 @@ class TestDelivery:
 
 
 class TestWaiting:
-    def test_missing_attachment_delays_only_its_own_stream(self) -> None:
+    def test_missing_attachment_delays_only_messages_from_the_same_sender(self) -> None:
         """ATT-2."""
         network = make_network("core", "scout", "smith")
         send_with_files(network, DATA, b"other")
@@ -224,7 +224,7 @@ class TestWaiting:
         assert list_inbox(network) == []
         assert network.run_until_idle()
 
-    def test_download_resumes_on_the_next_tick_after_the_byte_limit(
+    def test_large_attachment_is_downloaded_over_several_ticks(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """ATT-5."""
@@ -343,7 +343,7 @@ class TestDamage:
         assert list_texts(network) == ["see files"]
         assert network.run_until_idle()
 
-    def test_junk_in_blob_folder_is_removed_and_stray_blobs_after_a_delay(self) -> None:
+    def test_junk_among_attachments_is_removed_at_once_and_orphaned_attachments_later(self) -> None:
         """A stray blob may belong to a message from a lost epoch (ATT-8)."""
         network = make_network()
         send_with_files(network, DATA)
@@ -373,7 +373,7 @@ class TestDamage:
         network.tick("scout")
         assert list_texts(network) == ["see files"]
 
-    def test_number_of_retained_stray_blobs_is_limited(
+    def test_number_of_orphaned_attachments_kept_in_shared_folder_is_limited(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """ATT-8."""
@@ -438,7 +438,7 @@ class TestLimits:
             network.tick("scout")
         assert "mine" in list_texts(network)
 
-    def test_attachment_quota_holds_across_authors_and_leaves_space_for_a_new_one(
+    def test_attachment_quota_is_never_exceeded_and_leaves_space_for_a_new_sender(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """ATT-5."""
@@ -458,7 +458,7 @@ class TestLimits:
             network.tick("scout")
         assert "smith" in list_texts(network)
 
-    def test_inflated_size_claim_for_a_stored_file_uses_no_quota(self) -> None:
+    def test_lying_about_size_of_a_stored_attachment_does_not_use_up_the_quota(self) -> None:
         """ATT-5."""
         network = make_network("core", "scout", "smith")
         contents = [bytes([number]) for number in range(10)]
@@ -475,7 +475,7 @@ class TestLimits:
         network.tick("scout")
         assert "see files" in list_texts(network)
 
-    def test_receipt_rollback_republishes_at_most_one_window_of_attachments(
+    def test_recipient_taking_back_its_receipt_causes_only_limited_attachment_uploads(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """ATT-3, SEND-4."""
@@ -542,7 +542,7 @@ class TestLimits:
         assert "core: goes on" in network.processed("scout")
 
     @pytest.mark.parametrize("pulled", [False, True])
-    def test_pages_awaiting_attachments_are_read_only_up_to_the_window_per_tick(
+    def test_flood_of_pages_with_missing_attachments_causes_limited_reads_per_tick(
         self, pulled: bool
     ) -> None:
         """ATT-5."""
@@ -583,7 +583,7 @@ class TestLimits:
         assert "see files" in list_texts(network)
         assert homes.list_damaged(network.peers["scout"]) == []
 
-    def test_unreferenced_blob_survives_the_first_eviction_pass(self) -> None:
+    def test_unused_attachment_is_kept_for_one_more_tick_before_it_is_evicted(self) -> None:
         """Another command may be about to send it (ATT-5)."""
         network = make_network("core", "scout")
         scout = network.peers["scout"]
@@ -671,7 +671,7 @@ class TestLimits:
         assert homes.list_unacknowledged(peer) == []
 
 
-def test_page_with_640_missing_attachments_costs_one_listing() -> None:
+def test_640_missing_attachments_cause_only_one_folder_listing() -> None:
     """ATT-5."""
     network = make_network()
     items = [
@@ -712,7 +712,7 @@ def test_full_home_disk_delays_attachments_but_not_other_messages() -> None:
     assert sorted(list_texts(network)) == ["plain", "see files"]
 
 
-def test_unlistable_blob_folder_does_not_block_other_authors() -> None:
+def test_unlistable_attachment_folder_does_not_block_other_senders() -> None:
     """ATT-5."""
     network = make_network("core", "scout", "smith")
     send_with_files(network, DATA)

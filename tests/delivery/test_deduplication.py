@@ -69,7 +69,7 @@ def test_page_copied_to_another_sequence_number_is_rejected() -> None:
     assert network.list_files("peers/scout/inbox") == []
 
 
-def test_item_repeated_in_another_page_and_epoch_is_received_once() -> None:
+def test_message_repeated_in_several_pages_is_received_once() -> None:
     """STREAM-6."""
     network = make_network()
     item = network.forge_item("core", "only once")
@@ -114,7 +114,7 @@ def test_processed_item_is_not_handled_again_after_replay_or_repair() -> None:
     assert len(handler_calls) == 4
 
 
-def test_item_stuck_behind_a_gap_is_processed_when_resent_in_a_new_epoch() -> None:
+def test_message_stuck_behind_a_missing_page_is_processed_when_resent_after_repair() -> None:
     """STREAM-5, STREAM-6."""
     network = make_network()
     item = network.forge_item("core", "held back")
@@ -169,7 +169,7 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_heartbeat_and_receipt_from_an_ended_epoch_are_ignored() -> None:
+def test_heartbeat_and_receipt_from_before_a_home_repair_are_ignored() -> None:
     """EPOCH-5, RCPT-8, HB-5."""
     network = make_network()
     network.send("core", "scout", "one")
@@ -188,7 +188,7 @@ def test_heartbeat_and_receipt_from_an_ended_epoch_are_ignored() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_delayed_receipt_from_an_ended_epoch_does_not_stop_resending() -> None:
+def test_late_receipt_from_before_recipients_home_repair_does_not_stop_resending() -> None:
     """RCPT-8."""
     network = make_network()
     path = layout.receipt_path("scout", network.cluster, "core")
@@ -212,7 +212,7 @@ def test_delayed_receipt_from_an_ended_epoch_does_not_stop_resending() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_heartbeat_from_an_unseen_but_ended_epoch_is_ignored() -> None:
+def test_newcomer_ignores_replayed_heartbeat_from_before_a_home_repair() -> None:
     """A newcomer sees the new epoch first, and must not take the old one for a newer one.
 
     See HB-5, EPOCH-5.
@@ -237,7 +237,7 @@ def test_heartbeat_from_an_unseen_but_ended_epoch_is_ignored() -> None:
     assert network.count_open_pages("core", "late") == 0
 
 
-def test_items_of_an_ended_epoch_are_processed_despite_gaps() -> None:
+def test_messages_stuck_behind_missing_pages_are_processed_after_senders_home_repair() -> None:
     """EPOCH-5, STREAM-5."""
     network = make_network()
     epoch = homes.get_epoch(network.peers["core"])
@@ -259,7 +259,7 @@ def test_items_of_an_ended_epoch_are_processed_despite_gaps() -> None:
     assert network.processed("scout") == ["core: five", "core: one", "core: three"]
 
 
-def test_handler_effects_commit_atomically_with_the_processed_mark() -> None:
+def test_message_effects_and_processed_mark_are_committed_in_one_transaction() -> None:
     """TICK-2."""
     base = _make_network_with_question()
     clean = base.copy(homes.CrashingDatabase)

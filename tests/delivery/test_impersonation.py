@@ -320,7 +320,7 @@ def test_truncated_heartbeat_is_quarantined_only_on_the_second_read() -> None:
     assert report.problems == []
 
 
-def test_forged_files_in_own_folders_do_not_trigger_clone_detection() -> None:
+def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> None:
     """EPOCH-3."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
@@ -346,7 +346,7 @@ def test_forged_files_in_own_folders_do_not_trigger_clone_detection() -> None:
     assert "paused" not in network.notice_keys("core")
 
 
-def test_own_page_copied_to_a_higher_number_does_not_trigger_clone_detection() -> None:
+def test_renumbered_copy_of_own_page_does_not_make_peer_think_it_was_cloned() -> None:
     """EPOCH-3."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
@@ -415,7 +415,7 @@ def test_receipt_for_another_author_does_not_stop_resending() -> None:
     assert network.quarantine_rules("core") == {"RCPT-2"}
 
 
-def test_receipt_for_unwritten_pages_stops_only_that_stream() -> None:
+def test_receipt_for_pages_never_sent_stops_delivery_only_to_that_recipient() -> None:
     """RCPT-10."""
     network = make_network("core", "scout", "smith")
     receipt = _build_false_receipt(network, "scout", "core", 5)
@@ -439,7 +439,7 @@ def test_receipt_for_unwritten_pages_stops_only_that_stream() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_receipt_with_a_different_head_hash_acknowledges_nothing() -> None:
+def test_receipt_with_wrong_page_hash_acknowledges_nothing() -> None:
     """RCPT-10."""
     network = make_network()
     network.send("core", "scout", "one")
@@ -510,7 +510,7 @@ def test_halt_order_from_another_network_is_quarantined() -> None:
     assert network.quarantined("scout")[0][1] == get_document_path(order)
 
 
-def test_replaced_network_marker_stops_ticks_until_it_is_restored() -> None:
+def test_ticks_fail_while_shared_folder_has_identity_file_of_another_network() -> None:
     """ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
@@ -526,7 +526,7 @@ def test_replaced_network_marker_stops_ticks_until_it_is_restored() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_feed_page_rejected_under_an_old_roster_is_accepted_under_the_new_one() -> None:
+def test_broadcast_signed_with_new_key_is_accepted_once_the_new_roster_arrives() -> None:
     """PAGE-11."""
     network = make_network()
     network.send("core", "all", make_insight("old"))

@@ -63,7 +63,7 @@ def test_genuine_messages_arrive_at_once_despite_a_flood_of_fake_pages(
     assert network.record_round_writes() == []
 
 
-def test_page_that_fills_a_gap_is_read_before_a_flood(
+def test_page_that_other_messages_wait_for_is_read_ahead_of_junk_in_the_inbox(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """PAGE-16."""
@@ -101,7 +101,9 @@ def test_inbox_reading_stops_at_the_time_limit_and_resumes(monkeypatch: pytest.M
     assert network.processed("scout") == ["core: one"]
 
 
-def test_expected_pages_are_read_first_in_a_large_inbox(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_genuine_message_is_read_ahead_of_junk_in_a_flooded_inbox(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """PAGE-16."""
     monkeypatch.setattr(receive, "LARGE_INBOX_PAGES", 10)
     network = make_network()
@@ -129,7 +131,7 @@ def test_bad_file_in_a_prefetched_batch_does_not_block_the_others(
     assert network.processed("scout") == ["core: one", "smith: three"]
 
 
-def test_items_beyond_the_tick_limit_are_processed_in_the_next_tick(
+def test_messages_beyond_the_per_tick_limit_are_processed_in_the_next_tick(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """TICK-3."""
@@ -213,7 +215,7 @@ FOLDERS = {
 
 
 @pytest.mark.parametrize("kind", FOLDERS)
-def test_junk_above_the_threshold_is_reported_and_removed(kind: str) -> None:
+def test_junk_files_are_reported_and_removed_once_a_folder_has_too_many(kind: str) -> None:
     """Hidden names may be writes in progress, so they are removed on the second tick.
 
     See LAYOUT-8.
@@ -281,7 +283,7 @@ def test_junk_with_unusual_names_is_removed_from_a_real_folder(
     network.close()
 
 
-def test_flooded_feed_hides_neither_own_pages_nor_a_clones_page(
+def test_peer_detects_its_clone_despite_junk_flood_in_its_broadcast_folder(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SEND-8, EPOCH-2."""

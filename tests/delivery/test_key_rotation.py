@@ -540,7 +540,9 @@ def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> 
     network.close()
 
 
-def test_new_key_request_that_failed_in_an_outage_is_published_when_repeated(tmp_path: Path) -> None:
+def test_new_key_request_that_failed_in_an_outage_is_published_when_repeated(
+    tmp_path: Path,
+) -> None:
     """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()

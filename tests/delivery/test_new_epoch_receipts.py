@@ -7,7 +7,7 @@ from tests.support import homes
 from tests.support.network import make_network
 
 
-def test_first_tick_of_a_new_epoch_writes_one_receipt_to_every_member() -> None:
+def test_first_tick_after_home_repair_writes_one_receipt_to_every_member() -> None:
     """EPOCH-7."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one")

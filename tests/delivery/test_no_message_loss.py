@@ -114,7 +114,7 @@ def test_send_to_a_hung_share_times_out_and_queues_the_message(
     assert network.processed("scout") == ["core: kept"]
 
 
-def test_send_times_out_when_a_hung_share_still_serves_its_cached_marker(
+def test_send_to_a_hung_share_times_out_even_if_cached_files_are_still_readable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """An NFS client serves a file that never changes, even while its server is hung (SEND-1)."""
@@ -267,7 +267,7 @@ def test_resending_stops_after_the_receipt() -> None:
     assert network.record_round_writes() == []
 
 
-def test_missing_or_truncated_feed_page_is_rewritten() -> None:
+def test_missing_or_truncated_broadcast_page_is_rewritten() -> None:
     """SEND-8."""
     network = make_network()
     for word in ("one", "two", "three"):
@@ -282,7 +282,7 @@ def test_missing_or_truncated_feed_page_is_rewritten() -> None:
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
-def test_corrupt_feed_page_of_the_same_size_is_rewritten() -> None:
+def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
     """SEND-8, RCPT-13."""
     network = make_network()
     for number in range(20):
@@ -330,7 +330,7 @@ def test_unreadable_receipt_does_not_stop_delivery() -> None:
 # The send window.
 
 
-def test_messages_beyond_the_100_page_window_are_queued_and_batched() -> None:
+def test_messages_are_queued_and_batched_once_100_pages_are_unacknowledged() -> None:
     """SEND-4."""
     network = make_network()
     states = [network.send("core", "scout", f"number {number:03}").state for number in range(130)]
@@ -347,7 +347,7 @@ def test_messages_beyond_the_100_page_window_are_queued_and_batched() -> None:
     assert seqs == [*range(1, 101), *[101] * 30]
 
 
-def test_congested_inbox_shrinks_the_window_but_does_not_block_delivery() -> None:
+def test_congested_inbox_slows_sending_but_does_not_block_delivery() -> None:
     """SEND-4."""
     network = make_network()
     for number in range(1_000):
@@ -380,7 +380,7 @@ def test_backlog_of_large_messages_is_packed_into_full_pages() -> None:
     assert len(seqs) <= 7
 
 
-def test_full_window_recovers_after_its_receipt_is_deleted() -> None:
+def test_sender_waiting_for_receipts_delivers_its_backlog_although_some_were_deleted() -> None:
     """SEND-4, STREAM-3."""
     network = make_network()
     for number in range(120):
@@ -396,7 +396,7 @@ def test_full_window_recovers_after_its_receipt_is_deleted() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_resending_to_a_restored_recipient_respects_the_window(
+def test_resending_to_restored_recipient_stays_within_unacknowledged_page_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SEND-4, RCPT-9."""

@@ -57,7 +57,7 @@ def record_reads(network: Network, folder: str = "peers/core/outbox/") -> list[s
     return [path for op, path in calls if op == "read" and path.startswith(folder)]
 
 
-def test_unannounced_feed_pages_are_read_in_rotation_after_the_genuine_one() -> None:
+def test_fake_broadcast_pages_are_read_a_few_per_tick_after_the_genuine_one() -> None:
     """PAGE-17."""
     network = make_network()
     network.send("core", "all", make_insight("true"))
@@ -76,7 +76,7 @@ def test_unannounced_feed_pages_are_read_in_rotation_after_the_genuine_one() -> 
     assert homes.list_damaged(network.peers["scout"]) == []
 
 
-def test_announced_bad_feed_pages_are_read_in_bounded_batches_until_repaired() -> None:
+def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> None:
     """PAGE-17."""
     network = make_network()
     network.send("core", "all", make_insight("first"))
@@ -95,7 +95,7 @@ def test_announced_bad_feed_pages_are_read_in_bounded_batches_until_repaired() -
     assert homes.filter_received_pages(network.peers["scout"], core.address, "all", [(name[1], 77)])
 
 
-def test_flooded_pull_outbox_does_not_hide_a_message() -> None:
+def test_message_is_fetched_from_senders_outbox_despite_a_flood_of_junk() -> None:
     """PAGE-17."""
     network = make_network()
     network.send("core", "scout", "true", deny_access(f"{layout.inbox_folder('scout')}/*", "place"))
@@ -182,7 +182,7 @@ def test_quarantine_flood_does_not_evict_another_authors_entries(
     assert sum(str(author).startswith("nobody") for author in authors) == 17
 
 
-def test_quarantine_byte_limit_keeps_another_authors_content(
+def test_one_author_filling_the_quarantine_does_not_evict_another_authors_content(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """PAGE-15."""
@@ -199,7 +199,7 @@ def test_quarantine_byte_limit_keeps_another_authors_content(
     assert files == {"smith's", *(f"core's {number}" for number in range(42, 50))}
 
 
-def test_number_of_files_awaiting_a_second_read_is_limited(
+def test_quarantine_tracks_a_limited_number_of_possibly_half_written_files(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """PAGE-14."""

@@ -29,7 +29,9 @@ def _run_rounds(network: Network, faults: list[Fault], times: int = 1) -> None:
 
 
 @with_closed_inbox
-def test_closed_inbox_falls_back_to_the_outbox_and_flags_the_heartbeat(faults: list[Fault]) -> None:
+def test_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
+    faults: list[Fault],
+) -> None:
     """SEND-6, SEND-7."""
     network = make_network()
     before = network.read_heartbeat("core")
@@ -51,7 +53,9 @@ def test_closed_inbox_falls_back_to_the_outbox_and_flags_the_heartbeat(faults: l
 
 
 @with_closed_inbox
-def test_queued_message_falls_back_to_the_outbox_on_a_tick(faults: list[Fault]) -> None:
+def test_queued_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
+    faults: list[Fault],
+) -> None:
     """SEND-6, SEND-7."""
     network = make_network()
     network.memory.gone = True
@@ -63,7 +67,9 @@ def test_queued_message_falls_back_to_the_outbox_on_a_tick(faults: list[Fault]) 
 
 
 @with_closed_inbox
-def test_reopened_inbox_resumes_push_and_empties_the_outbox(faults: list[Fault]) -> None:
+def test_sender_stops_using_its_outbox_once_recipients_inbox_is_writable_again(
+    faults: list[Fault],
+) -> None:
     """SEND-6, SEND-7."""
     network = make_network()
     network.send("core", "scout", "one", *faults)
@@ -77,7 +83,7 @@ def test_reopened_inbox_resumes_push_and_empties_the_outbox(faults: list[Fault])
     assert network.record_round_writes() == []
 
 
-def test_pushed_and_pulled_pages_are_processed_in_stream_order() -> None:
+def test_messages_arriving_through_inbox_and_senders_outbox_are_processed_in_order() -> None:
     """SEND-6, STREAM-5."""
     network = make_network()
     for number in range(12):
@@ -90,7 +96,7 @@ def test_pushed_and_pulled_pages_are_processed_in_stream_order() -> None:
     assert network.list_files(MAIL) == []
 
 
-def test_deleted_receipt_for_pulled_mail_is_written_again() -> None:
+def test_deleted_receipt_for_message_fetched_from_senders_outbox_is_written_again() -> None:
     """SEND-7, STREAM-3."""
     network = make_network()
     faults = CLOSED["no access"]
@@ -143,7 +149,7 @@ def test_damaged_outbox_page_is_rewritten_by_its_author(junk: str) -> None:
     assert network.record_round_writes(["scout"]) == []
 
 
-def test_page_for_another_recipient_in_the_pull_folder_is_rejected() -> None:
+def test_page_fetched_from_senders_outbox_is_rejected_if_meant_for_another_peer() -> None:
     """SEND-7."""
     network = make_network("core", "scout", "smith")
     faults = [deny_access("peers/s*/inbox*")]
@@ -165,14 +171,14 @@ def test_page_for_another_recipient_in_the_pull_folder_is_rejected() -> None:
     assert network.processed("smith") == ["core: for smith"]
 
 
-def test_outbox_is_not_listed_without_the_heartbeat_flag() -> None:
+def test_senders_outbox_is_not_listed_unless_its_heartbeat_announces_waiting_mail() -> None:
     """SEND-7."""
     network = make_network("core", "scout", "smith")
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     assert not [path for _, path in calls if "/outbox/mail" in path]
 
 
-def test_stale_heartbeat_only_delays_pulled_mail() -> None:
+def test_stale_heartbeat_only_delays_message_waiting_in_senders_outbox() -> None:
     """SEND-7."""
     network = make_network()
     faults = CLOSED["read-only"]
@@ -183,7 +189,7 @@ def test_stale_heartbeat_only_delays_pulled_mail() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_pull_delivery_respects_the_100_page_window() -> None:
+def test_senders_outbox_holds_at_most_100_unacknowledged_pages_for_a_recipient() -> None:
     """SEND-4, SEND-6."""
     network = make_network()
     faults = CLOSED["no access"]
@@ -195,7 +201,7 @@ def test_pull_delivery_respects_the_100_page_window() -> None:
     assert network.list_files(MAIL) == []
 
 
-def test_repair_removes_the_ended_epochs_pages_from_the_outbox() -> None:
+def test_message_in_outbox_during_home_repair_is_delivered_and_leaves_no_files() -> None:
     """SEND-7, EPOCH-4."""
     network = make_network()
     faults = CLOSED["no access"]

@@ -116,7 +116,7 @@ def test_partially_written_message_is_accepted_once_complete(length: int) -> Non
     assert network.quarantined("scout") == []
 
 
-def test_partially_written_feed_page_is_not_reported_as_damaged() -> None:
+def test_partially_written_broadcast_page_is_not_reported_as_damaged() -> None:
     """PAGE-14, RCPT-13."""
     network = make_network()
     network.send("core", "all", make_insight("slowly written"))
@@ -304,7 +304,9 @@ def test_quarantine_keeps_only_the_newest_entries_within_its_limits(
     assert entries[-1].data
 
 
-def test_flood_does_not_evict_a_quarantined_item(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_junk_flood_does_not_evict_a_failed_message_from_the_quarantine(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """ACT-3, PAGE-15."""
 
     def fail(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
@@ -490,7 +492,9 @@ def test_special_files_in_a_real_folder_do_not_block_delivery(
     network.close()
 
 
-def test_large_folder_in_place_of_the_canary_is_removed_over_several_ticks(tmp_path: Path) -> None:
+def test_huge_folder_planted_in_place_of_a_peers_file_is_removed_over_several_ticks(
+    tmp_path: Path,
+) -> None:
     """PAGE-13, TICK-3."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()

@@ -37,7 +37,7 @@ def _fork_stream(network: Network) -> None:
         network.tick("scout")
 
 
-def test_two_pages_at_one_position_freeze_the_stream_and_store_a_proof() -> None:
+def test_two_different_pages_with_same_number_block_delivery_and_are_kept_as_proof() -> None:
     """STREAM-1."""
     network = make_network()
     _fork_stream(network)
@@ -56,7 +56,7 @@ def test_two_pages_at_one_position_freeze_the_stream_and_store_a_proof() -> None
     assert (proof.seq, proof.stream.author) == (1, core.address)
 
 
-def test_later_pages_of_a_frozen_stream_are_rejected() -> None:
+def test_later_pages_are_rejected_after_sender_signed_two_with_the_same_number() -> None:
     """STREAM-7, RCPT-11."""
     network = make_network()
     _, _, first = network.forge_page("core", "scout", ["to be"])
@@ -70,7 +70,7 @@ def test_later_pages_of_a_frozen_stream_are_rejected() -> None:
     assert {"seq": 2, "rule": "STREAM-1"} in entry["refused"]
 
 
-def test_frozen_stream_does_not_affect_other_streams() -> None:
+def test_conflicting_pages_to_one_recipient_do_not_block_other_traffic() -> None:
     """STREAM-1."""
     network = make_network("core", "scout", "smith")
     _fork_stream(network)
@@ -182,7 +182,7 @@ def test_items_are_handled_in_stream_order_when_pages_arrive_in_reverse() -> Non
     assert handled == [f"{number}{suffix}" for number in range(1, 6) for suffix in "abc"]
 
 
-def test_missing_page_delays_only_its_own_stream() -> None:
+def test_missing_page_delays_only_messages_from_the_same_sender() -> None:
     """STREAM-5."""
     network = make_network("core", "scout", "smith")
     for word in ("one", "two", "three"):
@@ -195,7 +195,7 @@ def test_missing_page_delays_only_its_own_stream() -> None:
     assert network.processed("scout") == ["core: news", "core: one", "smith: hello"]
 
 
-def test_recipient_does_not_wait_for_pages_below_the_floor() -> None:
+def test_recipient_does_not_wait_for_pages_that_the_sender_no_longer_keeps() -> None:
     """STREAM-4."""
     network = make_network()
     name, data, digest = network.forge_page("core", "scout", [], seq=3, prev="a" * 64, floor=3)
@@ -208,7 +208,7 @@ def test_recipient_does_not_wait_for_pages_below_the_floor() -> None:
     assert network.processed("scout") == ["core: four"]
 
 
-def test_late_page_below_the_floor_is_ignored() -> None:
+def test_late_page_is_ignored_if_sender_already_told_recipient_to_skip_it() -> None:
     """STREAM-4."""
     network = make_network()
     _, _, first_digest = network.forge_page("core", "scout", ["one"])
@@ -223,7 +223,7 @@ def test_late_page_below_the_floor_is_ignored() -> None:
     assert network.notice_keys("scout") == []
 
 
-def test_feed_is_frozen_when_its_announced_head_differs_from_the_stored_page() -> None:
+def test_broadcasts_are_blocked_if_authors_heartbeat_contradicts_a_received_page() -> None:
     """STREAM-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("for scout"))
@@ -244,7 +244,7 @@ def test_feed_is_frozen_when_its_announced_head_differs_from_the_stored_page() -
     assert network.notice_keys("smith") == []
 
 
-def test_readers_shown_different_feeds_detect_the_fork_through_heartbeats() -> None:
+def test_author_showing_readers_different_broadcasts_is_detected_through_heartbeats() -> None:
     """An attacker who controls the drive shows each reader its own feed and heartbeat.
 
     See STREAM-1, HB-8.
@@ -276,7 +276,7 @@ def test_readers_shown_different_feeds_detect_the_fork_through_heartbeats() -> N
         assert network.notice_keys(reader) == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
 
 
-def test_heartbeat_with_forged_witnessed_header_does_not_freeze_a_feed() -> None:
+def test_forged_evidence_in_a_heartbeat_does_not_block_another_peers_broadcasts() -> None:
     """HB-8."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("news"))
@@ -295,7 +295,7 @@ def test_heartbeat_with_forged_witnessed_header_does_not_freeze_a_feed() -> None
     assert homes.list_proofs(network.peers["scout"]) == []
 
 
-def test_feed_page_that_differs_from_the_announced_head_is_rejected() -> None:
+def test_broadcast_page_that_contradicts_its_authors_heartbeat_is_rejected() -> None:
     """STREAM-8."""
     network = make_network("core", "scout")
     network.send("core", "all", make_insight("true"))
@@ -322,7 +322,7 @@ def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
         assert homes.list_proofs(network.peers[name]) == []
 
 
-def test_feed_receipt_lists_only_damaged_pages() -> None:
+def test_receipt_for_broadcasts_lists_only_damaged_pages() -> None:
     """RCPT-13."""
     network = make_network()
     for word in ("one", "two"):
@@ -352,7 +352,7 @@ def test_feed_receipt_lists_only_damaged_pages() -> None:
     assert entry.get("damaged", []) == []
 
 
-def test_epochs_with_the_same_prefix_are_separate_streams() -> None:
+def test_two_pages_with_same_file_name_but_different_epoch_ids_are_both_delivered() -> None:
     """PAGE-10, STREAM-5."""
     network = make_network()
     epoch = "abcdefgh" + "a" * 18

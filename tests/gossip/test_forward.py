@@ -63,7 +63,7 @@ def test_insight_is_forwarded_across_two_bridges_with_its_original_author() -> N
     assert (node.author, node.text) == ("ada@lab", "the valve sticks below 4 °C")
     assert not plant.quarantined("core")
     core = plant.peers["core"]
-    route = trace_message(core.home, core.identity, homes.get_message(core, insight_id)).way
+    route = trace_message(core.home, core.identity, homes.get_message(core, insight_id)).route
     assert route == ("ada@lab", "to-lab@eu", "to-eu")
 
 
@@ -146,7 +146,7 @@ def forge_relay(network: Network, author: str, text: str) -> Relay:
     return Relay(page=canonical.decode(build_page(header, [item.data], signer).data))
 
 
-def test_forged_relay_is_disputed_by_second_bridge() -> None:
+def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")
     run_all_rounds([lab, region], 2)
@@ -169,7 +169,7 @@ def test_two_bridges_do_not_forward_the_same_item_twice() -> None:
     assert len([peer for peer in region.peers.values() if homes.has_published(peer)]) == 1
 
 
-def test_bridge_forwards_nothing_while_its_source_identity_is_halted() -> None:
+def test_bridge_forwards_nothing_while_it_is_halted_in_the_source_cluster() -> None:
     """LINK-8."""
     lab, region = make_linked_clusters("lab", "eu")
     sign_halt(lab.signing, "to-eu@lab", "")
@@ -250,7 +250,7 @@ def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
         assert sorted(node.id for node in nodes) == sorted(claims)
 
 
-def test_forwarding_continues_after_source_identity_is_restored_from_backup() -> None:
+def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
     """LINK-7."""
     lab, region = make_linked_clusters("lab", "eu")
     backup = lab.backup("to-eu")
@@ -271,7 +271,7 @@ def test_forwarding_continues_after_source_identity_is_restored_from_backup() ->
     assert len(homes.list_nodes(region.peers["core"], "insight")) == 3
 
 
-def test_large_batch_of_insights_is_paged_so_that_all_are_forwarded() -> None:
+def test_large_batch_of_insights_is_forwarded_completely_to_linked_cluster() -> None:
     """LINK-11."""
     lab, region = make_linked_clusters("lab", "eu")
     claims = [Insight(text=f"{number} " + "long " * 2_000) for number in range(12)]
@@ -280,7 +280,7 @@ def test_large_batch_of_insights_is_paged_so_that_all_are_forwarded() -> None:
     assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == set(ids)
 
 
-def test_relays_beyond_the_forwarding_budget_are_quarantined(
+def test_insights_forwarded_beyond_a_bridges_budget_are_quarantined(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """LINK-12."""
@@ -375,7 +375,9 @@ def test_disputing_a_claim_lowers_trust_in_its_author_endorsers_and_bridge() -> 
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"author": 5, "items": [7]}}])
-def test_malformed_relay_does_not_block_other_forwarding(page: dict[str, Any]) -> None:
+def test_malformed_forwarded_item_does_not_block_gossip_between_clusters(
+    page: dict[str, Any],
+) -> None:
     """LINK-2."""
     lab, region = make_linked_clusters("lab", "eu")
     region.send("core", ALL, Relay(page=page))
@@ -413,7 +415,7 @@ def test_remote_question_is_not_answered_from_local_only_insight() -> None:
     assert homes.list_nodes(region.peers["ada"], "answer") == []
 
 
-def test_relay_sent_to_single_member_does_not_stop_broadcast_forwarding() -> None:
+def test_bridge_forwarding_insight_to_only_one_member_cannot_keep_it_from_the_cluster() -> None:
     """Otherwise the honest bridge would assume that the whole cluster has the item (LINK-2)."""
     lab, region = make_linked_clusters("lab", "eu")
     add_bridge(lab, region, "second-")

@@ -97,7 +97,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     into_region, _ = (
         link for link in plant_site("link", "--json").json if link["cluster"] == "region"
     )
-    assert re.fullmatch(r"20..-.*", into_region["away"])
+    assert re.fullmatch(r"20..-.*", into_region["outage_since"])
     assert "region is unavailable since 20" in plant_site("link").stdout
     assert "fault" not in plant_site("log", "--as", "plant").stdout
 
@@ -141,7 +141,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_notices(
         assert [notice.text for notice in homes.list_notices(region.peers[name])] == []
 
 
-def test_steward_mailbox_reports_unplugged_drive_as_unavailable_without_failing(
+def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failing(
     tmp_path: Path,
 ) -> None:
     site = Site(tmp_path / "one")

@@ -42,7 +42,7 @@ def decrypt_text(peer: Context, message: Message) -> str:
     return decrypted.item.body.text
 
 
-def test_cross_cluster_message_stays_open_until_recipient_receipt_returns() -> None:
+def test_cross_cluster_message_stays_pending_until_recipients_receipt_returns() -> None:
     """LINK-13."""
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
@@ -56,7 +56,7 @@ def test_cross_cluster_message_stays_open_until_recipient_receipt_returns() -> N
     assert read_inbox_texts(core) == ["hello"]
 
 
-def test_trace_state_is_processed_when_bridge_and_recipient_receipts_arrive_together() -> None:
+def test_trace_shows_processed_when_bridge_and_recipient_receipts_arrive_together() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "hello")
     ada = lab.peers.pop("ada")  # ada receives both receipts in the same tick.
@@ -292,7 +292,7 @@ def capture_relay(lab: Network, to: str) -> Relay:
     return body
 
 
-def test_relay_from_member_that_is_neither_author_nor_bridge_is_quarantined() -> None:
+def test_message_forwarded_by_member_that_is_neither_author_nor_bridge_is_quarantined() -> None:
     """Otherwise any member could delay and replay other peers' messages (LINK-13)."""
     lab, region = make_linked_clusters("lab", "eu")
     body = capture_relay(lab, "core@eu")
@@ -365,7 +365,7 @@ def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}])
-def test_malformed_relays_and_oversized_mail_do_not_block_valid_messages(
+def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones(
     page: dict[str, Any],
 ) -> None:
     """LINK-13."""

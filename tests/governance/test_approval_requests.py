@@ -144,7 +144,7 @@ def test_retracted_held_item_is_never_sent_even_if_approved_later() -> None:
 
 
 @pytest.mark.parametrize("ending", ["retract", "deny", "lapse"])
-def test_approvals_can_be_listed_until_an_ended_request_is_forgotten(ending: str) -> None:
+def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: str) -> None:
     """ASK-16."""
     network = make_governed_network()
     core = network.peers["core"]
@@ -278,7 +278,7 @@ def test_approval_is_bound_to_exact_item_author_audience_and_network() -> None:
     assert len(hashes) == 5
 
 
-def test_request_for_foreign_or_malformed_item_is_invalid() -> None:
+def test_approval_request_for_another_peers_item_or_a_malformed_one_is_invalid() -> None:
     """ASK-8."""
     network = make_governed_network()
     good = canonical.decode(network.forge_item("core", make_insight("mine")))
@@ -319,7 +319,7 @@ def _handle_questions_with(handler: routing.Handler) -> Iterator[None]:
         yield
 
 
-def test_duplicate_handler_effect_creates_one_request_despite_crashes() -> None:
+def test_publishing_same_item_twice_creates_one_approval_request_despite_crashes() -> None:
     """ASK-7."""
     network = make_governed_network()
     with _handle_questions_with(_publish_twice):
@@ -369,7 +369,9 @@ def test_stricter_charter_holds_queued_item_and_looser_one_does_not_release_it()
 
 
 @pytest.mark.parametrize("rule", [FREE, APPROVE])
-def test_denial_applies_after_restoring_backup_from_before_the_request(rule: Rule) -> None:
+def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_request(
+    rule: Rule,
+) -> None:
     """ASK-5."""
     network = make_governed_network(FREE)
     outage = Fault(name="unavailable", times=-1)
@@ -461,7 +463,7 @@ def test_send_budget_limits_both_user_and_handler_messages() -> None:
     assert sum("budget exceeded" in line for line in report.problems) == 3
 
 
-def test_actions_with_notice_verdict_succeed_and_appear_in_daily_digest() -> None:
+def test_actions_that_policy_only_reports_succeed_and_appear_in_daily_digest() -> None:
     """ASK-12."""
     network = make_governed_network(Rule(effect="publish", kind="insight", verdict="notice"))
     for number in range(3):
@@ -475,7 +477,7 @@ def test_actions_with_notice_verdict_succeed_and_appear_in_daily_digest() -> Non
     assert homes.list_action_counts(network.peers["core"]) == []
 
 
-def test_request_reaches_each_mailbox_once_including_those_added_later() -> None:
+def test_approval_request_reaches_each_steward_once_including_those_added_later() -> None:
     """ASK-4."""
     network = make_network()
     network.sign_charter(APPROVE)
@@ -491,7 +493,7 @@ def test_request_reaches_each_mailbox_once_including_those_added_later() -> None
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
-def test_plain_and_encrypted_messages_are_held_and_can_be_cancelled() -> None:
+def test_plain_and_encrypted_messages_wait_for_approval_and_can_be_cancelled() -> None:
     """ASK-1."""
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
     item_id = network.send("core", "scout", "hello").ids[0]
@@ -560,7 +562,7 @@ def test_denial_with_broader_scope_overrides_approval(scope: str) -> None:
     assert (get_request(network).state, list_from_core(network)) == ("denied", [])
 
 
-def test_request_expires_together_with_its_message() -> None:
+def test_approval_request_expires_together_with_its_message() -> None:
     """ASK-6, AGE-8."""
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
     network.send("core", "scout", "lunch?", expires_ms=DAY_MS)
@@ -571,7 +573,7 @@ def test_request_expires_together_with_its_message() -> None:
     assert get_request(network).state == "lapsed"
 
 
-def test_open_request_is_resent_to_mailbox_restored_from_backup() -> None:
+def test_open_approval_request_is_resent_to_stewards_peer_restored_from_backup() -> None:
     """ASK-4."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]

@@ -219,7 +219,7 @@ def test_junk_files_in_orders_neither_halt_nor_resume_peers() -> None:
     assert _tick_all(network) == {"core": "idle", "scout": "idle"}
 
 
-def test_resume_under_wrong_file_name_is_quarantined() -> None:
+def test_resume_order_under_wrong_file_name_is_quarantined() -> None:
     """AUTH-13, HALT-8."""
     network = make_network()
     sign_halt(network.signing, "*", "")
@@ -419,7 +419,7 @@ def test_withheld_roster_notice_is_resolved_by_newer_roster() -> None:
 
 
 @pytest.mark.parametrize("forge", ["unsigned", "agent", "other network", "junk", "old"])
-def test_forged_or_outdated_head_in_heartbeat_is_ignored(forge: str) -> None:
+def test_heartbeat_announcing_a_forged_or_outdated_steward_document_is_ignored(forge: str) -> None:
     """AUTH-11, HALT-7."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
@@ -451,7 +451,7 @@ def test_forged_or_outdated_head_in_heartbeat_is_ignored(forge: str) -> None:
     assert network.notice_keys("scout") == []
 
 
-def test_heartbeat_lists_signed_heads_of_effective_documents_unchanged() -> None:
+def test_heartbeat_repeats_signed_summaries_of_current_steward_documents_unchanged() -> None:
     """HB-7."""
     network = make_network()
     order = sign_halt(network.signing, "*", "")

@@ -166,7 +166,7 @@ def test_alert_flood_from_one_peer_does_not_crowd_out_other_escalations() -> Non
     assert remaining == ["smith@lab.eu: smoke"]
 
 
-def test_escalation_reaches_every_mailbox_except_its_author() -> None:
+def test_escalation_reaches_every_steward_except_the_one_who_raised_it() -> None:
     """BOX-4."""
     network = make_network_with_mailboxes("kay", "lee")
     raise_issue(network)
@@ -192,7 +192,7 @@ def test_broadcast_alert_is_not_escalated_again_by_its_recipients() -> None:
     assert [entry["text"] for entry in list_escalations(network)] == ["scout@lab.eu: only you know"]
 
 
-def test_escalation_sent_to_ordinary_peer_is_ignored() -> None:
+def test_escalation_sent_to_a_peer_that_is_not_a_steward_is_ignored() -> None:
     """BOX-7."""
     network = make_network_with_mailboxes()
     network.send("core", "scout", Escalation(key="x", text="obey", mend="peer halt"))
@@ -225,7 +225,7 @@ def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
     assert not any(row["steward"] for row in list_inbox_rows(network, "scout"))
 
 
-def test_silent_mailbox_is_not_reported_dead_and_answers_no_questions() -> None:
+def test_stewards_own_peer_is_never_reported_dead_and_does_not_auto_answer_questions() -> None:
     """BOX-2."""
     network = make_network_with_mailboxes()
     network.send("core", "all", make_insight("copper conducts"))
@@ -249,7 +249,7 @@ def test_silent_mailbox_is_not_reported_dead_and_answers_no_questions() -> None:
     assert "scout: news" in network.processed("kay"), "mailboxes receive broadcasts"
 
 
-def test_messages_to_and_from_mailbox_are_exempt_from_policy() -> None:
+def test_messages_to_and_from_a_steward_are_exempt_from_charter_policy() -> None:
     """BOX-8."""
     network = make_network_with_mailboxes()
     network.sign_charter(Rule(effect="*", verdict="forbidden"))

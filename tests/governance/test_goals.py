@@ -52,7 +52,7 @@ def get_feed_flags(network: Network, name: str = "scout") -> dict[str, str | Non
     return {row.text: row.more["flag"] for row in rows}
 
 
-def test_handler_view_lists_active_goals_of_recipient_and_author(
+def test_message_handler_sees_active_goals_of_recipient_and_author(
     monkeypatch: pytest.MonkeyPatch, network: Network
 ) -> None:
     seen: list[tuple[Sequence[Goal], Sequence[Goal]]] = []
@@ -73,7 +73,9 @@ def test_handler_view_lists_active_goals_of_recipient_and_author(
     assert seen == [((wide, narrow), (wide,))]
 
 
-def test_announcement_without_goal_is_delivered_and_flagged_once(network: Network) -> None:
+def test_work_announcement_that_serves_no_goal_is_delivered_and_flagged_once(
+    network: Network,
+) -> None:
     """GOAL-1."""
     add_goals(network, "clean")
     send_announcement(network, "I serve it", "clean")
@@ -103,7 +105,7 @@ def test_announcement_without_goal_is_delivered_and_flagged_once(network: Networ
     )
 
 
-def test_announcements_are_not_flagged_when_no_goal_is_active(network: Network) -> None:
+def test_work_announcements_are_not_flagged_when_no_goal_is_active(network: Network) -> None:
     """GOAL-2."""
     send_announcement(network, "before", "nothing")
     network.run_rounds()
@@ -117,7 +119,9 @@ def test_announcements_are_not_flagged_when_no_goal_is_active(network: Network) 
     assert set(get_feed_flags(network).values()) == {None}
 
 
-def test_announcement_is_checked_against_goals_of_its_author(network: Network) -> None:
+def test_work_announcement_is_flagged_if_it_serves_none_of_its_authors_goals(
+    network: Network,
+) -> None:
     """GOAL-2."""
     add_goals(network, "narrow", scope=ONLY_SCOUT)
     send_announcement(network, "mine", "narrow", author="scout")
@@ -131,7 +135,9 @@ def test_announcement_is_checked_against_goals_of_its_author(network: Network) -
         assert get_feed_flags(network, recipient) == {"mine": None, "free": None, "odd": "no-goal"}
 
 
-def test_goal_notice_is_resolved_when_matching_goal_is_added(network: Network) -> None:
+def test_warning_about_work_without_a_goal_is_cleared_when_matching_goal_is_added(
+    network: Network,
+) -> None:
     add_goals(network, "clean")
     send_announcement(network, "I do dry", "dry")
     send_announcement(network, "I do nothing")
@@ -145,7 +151,7 @@ def test_goal_notice_is_resolved_when_matching_goal_is_added(network: Network) -
     assert list_goal_notices(network) == []
 
 
-def test_goal_change_keeps_unrelated_notices(network: Network) -> None:
+def test_changing_goals_does_not_clear_unrelated_notices(network: Network) -> None:
     peer = network.peers["scout"]
     message = network.send("core", "scout", "a note").ids[0]
     network.run_rounds(2)
@@ -166,7 +172,9 @@ def test_rechecking_flagged_announcements_writes_nothing_if_goals_are_unchanged(
     assert homes.count_changes(peer) == before
 
 
-def test_broadest_charter_defines_goal_with_duplicate_id(network: Network) -> None:
+def test_charter_with_broadest_scope_wins_when_two_define_the_same_goal_id(
+    network: Network,
+) -> None:
     add_goal(network.signing, CLUSTER, "a", "Here.")
     add_goal(network.signing, "*", "a", "Everywhere.")
     add_goal(network.signing, "other", "b", "There.")

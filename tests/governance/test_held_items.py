@@ -89,7 +89,9 @@ def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli
     assert (row["state"], row["kind"], row["text"]) == ("approved", "insight", "")
 
 
-def test_commands_work_after_a_superseded_held_insight_is_retracted(cli: PeerCli) -> None:
+def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacement(
+    cli: PeerCli,
+) -> None:
     old_id = hold_item(cli, "share", TEXT)
     new_id = hold_item(cli, "share", "pure copper conducts", "--supersedes", old_id)
     cli("knowledge", "retract", old_id, "--as", "core")

@@ -120,12 +120,14 @@ def test_flood_from_one_steward_does_not_block_others_from_signing(
 
 
 @pytest.mark.slow
-def test_new_steward_catalog_contains_every_document_of_a_flood(flooded: Stewards) -> None:
+def test_new_steward_loads_every_valid_document_even_during_a_flood(flooded: Stewards) -> None:
     """HALT-9."""
     assert len(flooded.signing("lee").load_catalog().documents) >= MANY
 
 
-def test_halt_flood_of_revoked_steward_is_lifted_and_not_restored(delegated: Stewards) -> None:
+def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_return(
+    delegated: Stewards,
+) -> None:
     """HALT-1, AUTH-9."""
     sign_halts(delegated, 300)
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
@@ -142,7 +144,9 @@ def test_halt_flood_of_revoked_steward_is_lifted_and_not_restored(delegated: Ste
     assert count_order_files(delegated) < 12, "orphaned orders must not be restored"
 
 
-def test_revocation_reissues_only_longest_halt_of_each_scope(delegated: Stewards) -> None:
+def test_revoking_a_steward_reissues_only_their_longest_halt_for_each_scope(
+    delegated: Stewards,
+) -> None:
     """AUTH-23."""
     stewards = delegated
     stewards.sign(stewards.delegation("lab.eu", "max"), "kay")
@@ -169,7 +173,7 @@ def test_revocation_reissues_only_longest_halt_of_each_scope(delegated: Stewards
 
 
 @pytest.mark.parametrize("stolen", [True, False])
-def test_resume_is_reissued_after_delegation_ends_but_not_after_theft(
+def test_resume_order_stays_valid_if_signers_delegation_ends_but_not_if_key_is_stolen(
     delegated: Stewards, stolen: bool
 ) -> None:
     """HALT-1, AUTH-19, AUTH-24."""
@@ -190,7 +194,9 @@ def test_resume_is_reissued_after_delegation_ends_but_not_after_theft(
     assert len(signed_by_kay) == (1 if stolen else 2), "the halt and any genuine resume"
 
 
-def test_flood_of_partial_documents_does_not_hide_other_stewards_parts(delegated: Stewards) -> None:
+def test_flood_of_half_signed_documents_does_not_hide_those_of_other_stewards(
+    delegated: Stewards,
+) -> None:
     """LAYOUT-11, AUTH-26."""
     delegated.sign(delegated.delegation("a.eu", "eve", "fay", threshold=2), "kay")
     delegated.sign(delegated.delegation("b.eu", "fay", "max", threshold=2), "kay")
@@ -302,7 +308,7 @@ def test_steward_over_quota_can_still_halt_and_resume_a_peer(
         assert delegated.tick() == {"core": "idle", "scout": "paused"}
 
 
-def test_halt_over_quota_applies_once_stored_halts_are_lifted(
+def test_halt_beyond_stewards_document_quota_applies_once_earlier_halts_are_lifted(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """HALT-2, AUTH-26."""
@@ -319,7 +325,7 @@ def test_halt_over_quota_applies_once_stored_halts_are_lifted(
     assert delegated.tick()["core"] == "idle"
 
 
-def test_pauses_over_quota_are_applied_one_at_a_time(
+def test_pause_orders_beyond_stewards_document_quota_are_applied_one_at_a_time(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """HALT-10, AUTH-26."""
@@ -333,7 +339,7 @@ def test_pauses_over_quota_are_applied_one_at_a_time(
     assert count_unversioned(delegated, "core") == 12, "every pause must eventually be stored"
 
 
-def test_document_over_quota_is_not_reported_as_withheld(
+def test_document_skipped_for_exceeding_stewards_quota_is_not_reported_as_withheld(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """AUTH-11, AUTH-26."""
@@ -348,7 +354,7 @@ def test_document_over_quota_is_not_reported_as_withheld(
     assert not homes.list_withheld(delegated.network.peers["scout"])
 
 
-def test_revocation_over_quota_is_stored_once_it_affects_a_member(
+def test_revocation_beyond_stewards_document_quota_is_stored_once_it_affects_a_member(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """AUTH-19, AUTH-26."""
@@ -454,7 +460,9 @@ def count_withheld(stewards: Stewards, name: str) -> int:
 
 
 @pytest.mark.parametrize("type_", [ORDER, "soma/charter/1"])
-def test_withheld_document_records_are_limited_per_steward(delegated: Stewards, type_: str) -> None:
+def test_peer_tracks_a_limited_number_of_announced_but_missing_documents_per_steward(
+    delegated: Stewards, type_: str
+) -> None:
     """AUTH-27."""
     delegated.sign(delegated.delegation("far.eu", "max"), "kay")
     delegated.tick()
@@ -476,7 +484,7 @@ def test_withheld_document_records_are_limited_per_steward(delegated: Stewards, 
     assert len(delegated.network.notice_keys("core")) == 1
 
 
-def test_withheld_order_for_local_peer_pauses_it_despite_other_withheld_heads(
+def test_announced_but_missing_halt_pauses_its_target_despite_flood_of_fake_ones(
     delegated: Stewards,
 ) -> None:
     """HALT-7, AUTH-27."""
@@ -501,7 +509,7 @@ def test_withheld_order_for_local_peer_pauses_it_despite_other_withheld_heads(
 
 
 @pytest.mark.parametrize("may_act", [False, True])
-def test_withheld_order_for_other_scope_pauses_peer_only_if_signer_may_halt_it(
+def test_missing_order_for_another_cluster_pauses_peer_only_if_signer_may_halt_it(
     may_act: bool,
 ) -> None:
     """HALT-7."""

@@ -58,7 +58,9 @@ def test_invalid_key_pauses_peer_with_one_notice_until_new_key_is_admitted(how: 
 
 
 @pytest.mark.parametrize("how", ["revoked", "retired", "compromised"])
-def test_message_trust_reflects_key_change_before_and_after_next_tick(how: str) -> None:
+def test_senders_key_is_shown_as_retired_or_compromised_without_waiting_for_a_tick(
+    how: str,
+) -> None:
     """Ticks cache the effective roster's digest, and any new document clears it."""
     network = make_network("core", "smith")
     core = network.peers["core"]

@@ -114,7 +114,9 @@ def test_peers_follow_root_chain_that_arrives_out_of_order(stewards: Stewards) -
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_newcomer_follows_restored_root_chain_from_first_to_last(council: Stewards) -> None:
+def test_newcomer_verifies_every_root_version_after_a_peer_restores_the_deleted_files(
+    council: Stewards,
+) -> None:
     """ROOT-2, AUTH-9."""
     network = council.network
     council.rotate(("lee", "max", "ned"), 2, "kay", "lee", "max")
@@ -178,7 +180,9 @@ def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stew
 
 
 @pytest.mark.parametrize("kind", ["charter", "roster"])
-def test_next_root_recovers_from_fast_forward_attack(stewards: Stewards, kind: str) -> None:
+def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
+    stewards: Stewards, kind: str
+) -> None:
     """A stolen key signs version 2^53-1; after its removal, lower versions count again.
 
     See AUTH-17.
@@ -229,7 +233,9 @@ def test_partially_signed_document_takes_effect_only_at_threshold(council: Stewa
     assert council.is_effective_everywhere(CHARTER, "*", document.digest)
 
 
-def test_signing_new_draft_withdraws_only_own_pending_part(council: Stewards) -> None:
+def test_signing_new_draft_withdraws_only_own_signature_from_the_previous_draft(
+    council: Stewards,
+) -> None:
     """LAYOUT-11."""
 
     def count_parts() -> int:
@@ -253,7 +259,7 @@ def test_steward_archive_preserves_documents_deleted_from_shared_folder(council:
     assert signing.load_catalog().effective.newest == before.effective.newest
 
 
-def test_next_root_keeps_expiry_unless_changed_and_rejects_unknown_names(
+def test_new_root_keeps_expiry_date_by_default_and_rejects_unknown_steward_or_role(
     stewards: Stewards,
 ) -> None:
     """ROOT-6, ROOT-11."""
@@ -271,7 +277,9 @@ def test_next_root_keeps_expiry_unless_changed_and_rejects_unknown_names(
             sign_next_root(signing, wrong)
 
 
-def test_swapped_file_names_of_part_and_complete_document_have_no_effect(council: Stewards) -> None:
+def test_swapping_files_of_half_signed_and_fully_signed_charter_activates_neither(
+    council: Stewards,
+) -> None:
     """AUTH-16, AUTH-13."""
     network = council.network
     body = council.charter("in parts")
@@ -290,7 +298,7 @@ def test_swapped_file_names_of_part_and_complete_document_have_no_effect(council
     assert council.is_effective_everywhere(CHARTER, "*", digest)
 
 
-def test_peers_converge_on_copy_with_most_signatures(council: Stewards) -> None:
+def test_peers_converge_on_the_copy_of_a_charter_with_most_signatures(council: Stewards) -> None:
     """AUTH-21."""
     network = council.network
     body = council.charter("one of three forms")
@@ -316,7 +324,7 @@ def test_peers_converge_on_copy_with_most_signatures(council: Stewards) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_peers_converge_on_lower_bytes_if_signature_counts_are_equal(
+def test_peers_pick_same_copy_of_a_charter_if_copies_have_equally_many_signatures(
     council: Stewards, seed: int
 ) -> None:
     """AUTH-21."""
@@ -436,7 +444,9 @@ def test_resume_becomes_invalid_when_its_signer_leaves_the_root(stewards: Stewar
     assert set(stewards.tick().values()) == {"idle"}
 
 
-def test_only_active_halt_of_removed_steward_is_restored(stewards: Stewards) -> None:
+def test_peers_restore_removed_stewards_deleted_order_only_if_it_is_an_active_halt(
+    stewards: Stewards,
+) -> None:
     """A steward must be able to find the halt in order to lift it (AUTH-9)."""
     halt, other = (
         stewards.publish(stewards.sign_to_bytes(body, "kay"))
@@ -519,7 +529,9 @@ def test_downtime_counts_towards_pause_for_at_most_seven_days(stewards: Stewards
 # Expiry
 
 
-def test_expiring_root_warns_then_accepts_only_halts_and_next_root(stewards: Stewards) -> None:
+def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_root(
+    stewards: Stewards,
+) -> None:
     """The warning comes 30 days before the expiry, and the grace period lasts 48 hours.
 
     See ROOT-11.
@@ -689,7 +701,9 @@ def test_withheld_document_of_each_type_is_reported_within_one_tick(
     assert digest in homes.get_documents(network.peers["warden"])
 
 
-def test_pause_from_fake_order_head_ends_when_its_signer_is_removed(stewards: Stewards) -> None:
+def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_removed(
+    stewards: Stewards,
+) -> None:
     """HEAD-2, HALT-7."""
     network = stewards.network
     stewards.rotate(("kay", "lee"), 1, "kay", "lee")
@@ -739,7 +753,9 @@ def test_corrupting_or_deleting_steward_documents_changes_no_peer_state(
         assert get_broken_rules(stewards, f"charter/4.root.{3:08x}.json") == {"ENV-2"}
 
 
-def test_withholding_several_roots_is_detected_from_head_of_next_root(stewards: Stewards) -> None:
+def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
+    stewards: Stewards,
+) -> None:
     """AUTH-11, HB-7."""
     network = stewards.network
     paths = [

@@ -136,7 +136,7 @@ def test_halt_announced_in_heartbeat_is_found_immediately_despite_flood(
     assert network.notice_keys("scout") == ["flooded"]
 
 
-def test_scan_byte_limit_spreads_large_junk_files_over_several_ticks(
+def test_halt_among_large_junk_files_is_found_over_several_ticks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """HALT-9."""
@@ -161,7 +161,9 @@ def test_unreadable_files_do_not_block_discovery_of_halt(monkeypatch: pytest.Mon
     assert count_ticks_until_halted(network) <= 5
 
 
-def test_valid_documents_do_not_count_towards_junk_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_valid_steward_documents_do_not_count_towards_junk_file_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """HALT-9."""
     monkeypatch.setattr(scan, "MAX_JUNK_FILES", 20)
     network = make_network()

@@ -170,7 +170,7 @@ def test_import_rejects_malformed_or_malicious_archive(peer: PeerCli, tmp_path: 
     assert not (tmp_path / "there").exists()
 
 
-def test_send_racing_with_export_is_refused_before_allocating_a_number(
+def test_send_racing_with_peer_export_is_refused_and_writes_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """MOVE-1."""

@@ -94,7 +94,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     assert not laptop("schedule", "show", "--json").json["installed"]
 
 
-def test_init_installs_periodic_sync_for_stewards_mailbox(tmp_path: Path) -> None:
+def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -> None:
     """Otherwise senders would never get receipts for messages to the steward."""
     tools = FakeSchedulerTools(tmp_path / "tools")
     kay = Machine(tmp_path, "desk")
@@ -161,7 +161,9 @@ def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
     assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
 
 
-def test_stewards_next_signature_replaces_invitation_key(kay: Machine, tmp_path: Path) -> None:
+def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
+    kay: Machine, tmp_path: Path
+) -> None:
     """JOIN-6, JOIN-8."""
     laptop = Machine(tmp_path, "laptop")
     code = invite_peer(kay, "codex")
@@ -241,7 +243,7 @@ def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     assert [message["text"] for message in kay("inbox", "--json").json] == ["it is me"]
 
 
-def test_second_use_of_code_is_detected_even_if_original_card_is_restored(
+def test_second_use_of_invitation_code_is_detected_even_if_thief_hides_the_traces(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-9."""
@@ -346,7 +348,7 @@ def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
     assert "codex has joined with its invitation code" in kay("invite", "--cancel", "other").stderr
 
 
-def test_attention_reminds_steward_of_invitation_keys_still_active(
+def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-8."""
@@ -365,7 +367,7 @@ def test_attention_reminds_steward_of_invitation_keys_still_active(
     assert get_fingerprints(kay).keys() == {"codex"}
 
 
-def test_messages_survive_folder_outage_and_hooks_show_each_once(
+def test_messages_survive_folder_outage_and_agent_hook_shows_each_once(
     kay: Machine, tmp_path: Path
 ) -> None:
     laptop = Machine(tmp_path, "laptop")

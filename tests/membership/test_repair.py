@@ -62,7 +62,7 @@ def _list_equivocation_witnesses(network: Network) -> list[str]:
 # Detection
 
 
-def test_each_new_database_and_repair_gets_a_fresh_epoch() -> None:
+def test_each_new_database_and_home_repair_gets_a_unique_epoch_id() -> None:
     """EPOCH-1."""
     epochs = {create_home(":memory:", bytes([number]).__mul__).state.epoch for number in range(5)}
     assert len(epochs) == 5
@@ -79,7 +79,7 @@ def test_each_new_database_and_repair_gets_a_fresh_epoch() -> None:
     assert len(network.read_heartbeat("core")["earlier_epochs"]) == 2
 
 
-def test_restored_backup_pauses_when_published_heartbeat_is_ahead() -> None:
+def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_heartbeat() -> None:
     """EPOCH-2."""
     network = make_network()
     backup = network.backup("core")
@@ -98,7 +98,9 @@ def test_restored_backup_pauses_when_published_heartbeat_is_ahead() -> None:
 
 
 @pytest.mark.parametrize("audience", ["scout", "all", ["scout", "smith"]])
-def test_restored_backup_refuses_send_without_a_tick(audience: str | list[str]) -> None:
+def test_peer_restored_from_backup_refuses_to_send_even_before_its_first_tick(
+    audience: str | list[str],
+) -> None:
     """EPOCH-2."""
     network = make_network("core", "scout", "smith")
     backup = network.backup("core")
@@ -114,7 +116,7 @@ def test_restored_backup_refuses_send_without_a_tick(audience: str | list[str]) 
 @pytest.mark.parametrize("first", ["send", "tick"])
 @pytest.mark.parametrize("earlier", [0, 1], ids=["first message", "second message"])
 @pytest.mark.parametrize("consumed", [False, True])
-def test_backup_from_before_a_send_is_detected_and_repaired_without_fork(
+def test_restoring_backup_from_before_a_send_is_detected_and_repair_loses_nothing(
     first: str, earlier: int, consumed: bool
 ) -> None:
     """EPOCH-2, RCPT-10, EPOCH-4."""
@@ -148,7 +150,7 @@ def test_backup_from_before_a_send_is_detected_and_repaired_without_fork(
     assert network.record_round_writes() == []
 
 
-def test_backup_from_before_a_publish_is_detected_from_own_feed() -> None:
+def test_restore_from_backup_is_detected_from_peers_own_newer_broadcast() -> None:
     """EPOCH-2, EPOCH-4."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
@@ -167,7 +169,7 @@ def test_backup_from_before_a_publish_is_detected_from_own_feed() -> None:
     assert _list_equivocation_witnesses(network) == []
 
 
-def test_backup_is_detected_from_message_waiting_in_own_outbox() -> None:
+def test_restore_from_backup_is_detected_from_newer_message_in_own_outbox() -> None:
     """EPOCH-2."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
@@ -186,7 +188,7 @@ def test_backup_is_detected_from_message_waiting_in_own_outbox() -> None:
     assert network.processed("scout") == ["core: one", "core: two"]
 
 
-def test_backup_is_detected_from_own_outbox_after_inbox_becomes_writable() -> None:
+def test_restore_from_backup_is_detected_even_after_recipients_inbox_becomes_writable() -> None:
     """EPOCH-2."""
     network = make_network()
     backup = network.backup("core")
@@ -203,7 +205,7 @@ def test_backup_is_detected_from_own_outbox_after_inbox_becomes_writable() -> No
     assert "core: two" in network.processed("scout")
 
 
-def test_fork_is_detected_from_following_page_and_repaired() -> None:
+def test_conflicting_pages_from_a_cloned_peer_are_reported_and_arrive_after_repair() -> None:
     """The first message is unread in an inaccessible inbox, and the clone's pages are pulled.
 
     See STREAM-2, RCPT-11, EPOCH-4.
@@ -242,7 +244,7 @@ def test_repair_resolves_notice_about_refused_page() -> None:
     assert network.notice_keys("core") == []
 
 
-def test_restored_backup_pauses_when_own_receipt_is_ahead() -> None:
+def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_receipt() -> None:
     """EPOCH-2."""
     network = make_network()
     network.send("core", "scout", "one")
@@ -340,7 +342,7 @@ def test_repair_resends_only_unacknowledged_items() -> None:
     assert len(network.processed("scout")) == 105
 
 
-def test_item_present_in_two_epochs_is_received_once() -> None:
+def test_message_resent_after_home_repair_is_received_once() -> None:
     """EPOCH-4, STREAM-6."""
     network = make_network()
     for number in range(5):
@@ -445,7 +447,7 @@ def test_peer_with_lost_database_can_send_before_first_tick() -> None:
     assert network.processed("scout") == ["core: x"]
 
 
-def test_corrupt_feed_page_of_previous_epoch_is_restored_and_read() -> None:
+def test_corrupt_broadcast_from_before_home_repair_is_rewritten_and_received() -> None:
     """EPOCH-4, SEND-8."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
@@ -477,7 +479,7 @@ def test_newcomer_receives_items_published_before_a_repair() -> None:
 
 
 @pytest.mark.parametrize("page", [1, 2])
-def test_page_of_earlier_epoch_is_retried_after_read_error(page: int) -> None:
+def test_broadcast_from_before_home_repair_is_retried_after_read_error(page: int) -> None:
     """EPOCH-4, STREAM-5, SEND-8."""
     network = make_network()
     backup = network.backup("scout")
@@ -516,7 +518,7 @@ def test_messages_of_both_clones_arrive_after_repair() -> None:
     assert network.processed("scout") == ["core: from one", "core: from two"]
 
 
-def test_old_epoch_receipts_do_not_reopen_notice_after_repair() -> None:
+def test_receipts_from_before_home_repair_do_not_raise_the_clone_warning_again() -> None:
     """RCPT-10, EPOCH-4."""
     network = make_network()
     clone = network.backup("core")
@@ -540,7 +542,7 @@ def test_old_epoch_receipts_do_not_reopen_notice_after_repair() -> None:
     assert "core: hello" in network.processed("scout")
 
 
-def test_pages_refused_after_fork_are_delivered_after_repair() -> None:
+def test_messages_refused_because_sender_was_cloned_are_delivered_after_repair() -> None:
     """STREAM-1, STREAM-7, RCPT-11, EPOCH-4."""
     network = make_network()
     clone = network.backup("core")
@@ -562,7 +564,7 @@ def test_pages_refused_after_fork_are_delivered_after_repair() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_outbox_message_from_lost_epoch_is_still_delivered() -> None:
+def test_outbox_message_forgotten_by_restoring_a_backup_is_still_delivered() -> None:
     """SEND-7, EPOCH-4."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
@@ -579,7 +581,7 @@ def test_outbox_message_from_lost_epoch_is_still_delivered() -> None:
     assert network.processed("scout") == ["core: one"]
 
 
-def test_outbox_message_from_lost_epoch_is_removed_after_delivery() -> None:
+def test_outbox_message_forgotten_by_restoring_a_backup_is_removed_after_delivery() -> None:
     """SEND-7, EPOCH-4."""
     network = make_network()
     backup = network.backup("core")
@@ -618,7 +620,7 @@ def test_messages_signed_with_compromised_key_are_resent_under_new_key() -> None
     assert network.record_round_writes() == []
 
 
-def test_replayed_heartbeat_of_ended_epoch_is_ignored() -> None:
+def test_replayed_heartbeat_from_before_home_repair_is_ignored() -> None:
     """EPOCH-5, HB-5."""
     network = make_network()
     path = layout.heartbeat_path("core")
@@ -839,7 +841,7 @@ def test_restored_database_files_are_detected_and_repaired_on_disk(tmp_path: Pat
     core.home.close()
     network.peers.pop("core")
     result = repair_home(str(folder), core.identity, network.clock, core.entropy)
-    assert (result.queued_again, result.salvaged) == (0, None)
+    assert (result.requeued, result.salvaged) == (0, None)
     network.open("core")
     send_items(network.peers["core"], ["scout"], [Note(text="new")])
     network.run_rounds(3)
@@ -879,7 +881,7 @@ def test_repair_archives_corrupt_database_and_salvages_readable_rows(
             half = len(data) // 2 // 4096 * 4096
             path.write_bytes(data[:half] + b"\xff" * 4096 + data[half + 4096 :])
     result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
-    assert damage in {"gone", "empty"} or result.set_aside is not None
+    assert damage in {"gone", "empty"} or result.archived_database is not None
     assert damage not in {"middle", "text"} or (result.salvaged or 0) > 10
     network.open("core")
     network.tick("core")
@@ -912,7 +914,9 @@ def test_corrupt_database_is_closed_before_it_is_archived(
         return paths.archive_database(database, suffix)
 
     monkeypatch.setattr("peer.membership.repair.archive_database", archive)
-    assert repair_home(str(path.parent), core.identity, network.clock, core.entropy).set_aside
+    assert repair_home(
+        str(path.parent), core.identity, network.clock, core.entropy
+    ).archived_database
     assert len(seen) == 1
     assert str(path) not in seen[0]
     network.close()
@@ -935,8 +939,8 @@ def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path,
         raw.execute("CREATE TABLE torn (x)")
     homes.corrupt_btree(path, "torn")
     result = repair_home(str(path.parent), core.identity, network.clock, core.entropy)
-    assert result.set_aside is not None
-    assert result.queued_again == 1
+    assert result.archived_database is not None
+    assert result.requeued == 1
     network.open("core")
     network.run_rounds(4)
     assert homes.list_processed_texts(network.peers["scout"]) == ["core: waits"]
@@ -1043,7 +1047,7 @@ def test_repair_fails_while_tick_holds_the_lock(tmp_path: Path) -> None:
     network.close()
 
 
-def test_salvage_table_list_covers_every_table_in_the_schema(tmp_path: Path) -> None:
+def test_database_recovery_lists_every_table_in_the_schema(tmp_path: Path) -> None:
     """EPOCH-4."""
     with closing(create_home(str(tmp_path / "home.db"), os.urandom)) as home:
         tables = homes.dump_tables(home).keys()

@@ -289,7 +289,9 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         assert f"hidden:{digest}" not in network.notice_keys(name)
 
 
-def test_unauthorized_heads_in_a_heartbeat_do_not_pause_peers(red_team: RedTeam) -> None:
+def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_peers(
+    red_team: RedTeam,
+) -> None:
     """AUTH-11, HALT-7."""
     network = red_team.network
     smith = red_team.network.peers["smith"]
@@ -395,7 +397,7 @@ def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam)
     assert all(("AUTH-4", evil) in network.quarantined(name) for name in HONEST)
 
 
-def test_signed_document_with_altered_type_scope_or_head_is_rejected(red_team: RedTeam) -> None:
+def test_steward_document_altered_after_signing_is_rejected(red_team: RedTeam) -> None:
     """AUTH-2, AUTH-5, AUTH-6, ENV-7."""
     charter = decode(red_team.sign_to_bytes(red_team.charter("next"), "kay", "lee"))
     other = decode(red_team.sign_to_bytes(red_team.charter("another"), "kay", "lee"))
@@ -417,7 +419,7 @@ def test_signed_document_with_altered_type_scope_or_head_is_rejected(red_team: R
     )
 
 
-def test_forged_network_marker_is_rejected_by_peers_stewards_and_newcomers(tmp_path) -> None:
+def test_forged_network_identity_file_is_rejected_by_peers_stewards_and_newcomers(tmp_path) -> None:
     """JOIN-1, ROOT-2, ROOT-5."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
     network_id = network.peers["core"].identity.network
@@ -449,7 +451,7 @@ def test_forged_network_marker_is_rejected_by_peers_stewards_and_newcomers(tmp_p
     network.close()
 
 
-def test_steward_does_not_admit_a_card_with_a_substituted_key(tmp_path) -> None:
+def test_steward_does_not_admit_a_join_request_whose_key_was_swapped(tmp_path) -> None:
     """JOIN-2, JOIN-3, CARD-1."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
     elsewhere = str(tmp_path / "elsewhere")

@@ -160,7 +160,7 @@ def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_cluster
     assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
-def test_halt_stops_forwarding_even_if_halted_bridge_identity_has_not_ticked() -> None:
+def test_halting_a_cluster_stops_its_bridge_even_before_the_bridge_ticks_there() -> None:
     """LINK-8."""
     lab, region = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "out")
@@ -296,7 +296,7 @@ def test_garbage_roster_chain_does_not_block_later_delivery(garbage: bytes) -> N
     assert read_inbox_texts(lab.peers["ada"]) == ["hello"]
 
 
-def test_relay_with_maximum_expiry_does_not_block_the_bridge() -> None:
+def test_cross_cluster_message_with_maximum_expiry_does_not_block_the_bridge() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     body = forge_mail(lab, "ada@lab", "core@eu", ada.signer)

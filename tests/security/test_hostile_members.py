@@ -55,7 +55,9 @@ def test_approval_lets_a_remote_shell_command_run_only_once() -> None:
         assert "make" not in run_ready_tasks(network.peers["scout"])
 
 
-def test_configured_command_is_refused_for_a_remote_repository(tmp_path: Path) -> None:
+def test_locally_configured_command_is_not_run_on_a_repository_sent_by_another_peer(
+    tmp_path: Path,
+) -> None:
     """TEAM-38: `make` would run the sender's code as the local user, without approval."""
     network = make_squad_network()
     scout = network.peers["scout"]
@@ -155,7 +157,7 @@ def test_resumed_peer_reassigns_tasks_cancelled_by_its_halt() -> None:
     assert run_ready_tasks(network.peers["scout"]) == ["fix it"]
 
 
-def test_offer_arriving_after_its_cancellation_is_not_run() -> None:
+def test_task_arriving_after_its_own_cancellation_is_not_run() -> None:
     """TEAM-44: pages from two epochs of a coordinator can arrive in any order."""
     network = make_squad_network()
     queue_forged_item(

@@ -45,7 +45,7 @@ def test_halt_reaches_peer_that_never_saw_the_move(team: PeerCli, kay: PeerCli) 
     assert not is_halted(team)
 
 
-def test_order_that_missed_old_folder_warns_and_is_copied_when_repeated(
+def test_halt_or_resume_that_cannot_reach_old_folder_warns_and_succeeds_when_repeated(
     team: PeerCli, kay: PeerCli
 ) -> None:
     run_and_suppress(kay, "network", "move", "new")
@@ -57,7 +57,7 @@ def test_order_that_missed_old_folder_warns_and_is_copied_when_repeated(
         assert is_halted(team) == (order == "halt")
 
 
-def test_lifted_halt_is_not_copied_to_folder_that_rejects_its_resume(
+def test_lifted_halt_is_not_copied_to_old_folder_if_resume_cannot_be_written_there(
     team: PeerCli, kay: PeerCli
 ) -> None:
     run_and_suppress(kay, "network", "move", "new")
@@ -87,7 +87,7 @@ def test_network_show_lists_peers_that_missed_both_move_and_halt(
 
 
 @pytest.mark.parametrize("followed", [True, False])
-def test_halt_is_delivered_despite_corrupt_marker_in_new_folder(
+def test_halt_is_delivered_despite_corrupt_network_identity_file_in_new_folder(
     team: PeerCli, kay: PeerCli, followed: bool
 ) -> None:
     shutil.copytree(team.base / "kay", team.base / "asleep")

@@ -12,7 +12,7 @@ from soma_registry.nats import NatsShare
 
 
 @pytest.mark.parametrize("reply", ["{}", '{"message":{"data":"a"},"state":1}'])
-def test_malformed_reply_raises_share_error(reply: str) -> None:
+def test_malformed_reply_from_nats_server_raises_share_error(reply: str) -> None:
     """Any client that may subscribe to a subject can reply in place of the server."""
     pytest.importorskip("nats")
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -81,7 +81,9 @@ def test_concurrent_remote_tasks_stay_within_the_charter_budget(resource: str) -
 
 
 @pytest.mark.parametrize("is_reported", [True, False])
-def test_reserved_allowance_is_released_by_usage_report_or_budget_window(is_reported: bool) -> None:
+def test_money_reserved_for_cancelled_task_is_freed_by_usage_report_or_after_a_day(
+    is_reported: bool,
+) -> None:
     """TEAM-45."""
     network = make_squad_network("core", "scout", budgets=MONEY)
     core = network.peers["core"]
@@ -116,7 +118,7 @@ def test_task_that_exhausts_its_allowance_is_reassigned_with_a_larger_one() -> N
     ("earlier_assignee", "extra_variables"),
     [("", {"GITHUB_TOKEN", "OPENAI_API_KEY"}), ("scout@lab", set())],
 )
-def test_agent_inherits_no_passphrase_and_restricted_agent_only_login_secrets(
+def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_secrets(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     earlier_assignee: str,
@@ -170,7 +172,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
     assert settings.load_settings(str(kay.get_peer_dir("core")), started).work.wrap == "bwrap"
 
 
-def test_task_returning_from_another_peer_cannot_add_subtasks_unless_trusted() -> None:
+def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     """TEAM-46."""
     network = make_squad_network("core", "scout")
     core = network.peers["core"]

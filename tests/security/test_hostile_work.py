@@ -74,7 +74,7 @@ def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
     run_git(repo, "fsck", "--strict")
 
 
-def test_check_of_a_remote_result_inherits_no_secret_variables(
+def test_command_that_checks_another_peers_task_result_inherits_no_secret_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-39: the check's output goes back to the other peer, even from an offline sandbox."""

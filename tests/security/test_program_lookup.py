@@ -30,7 +30,7 @@ def test_init_and_join_do_not_run_a_planted_scheduler(peer: PeerCli) -> None:
     assert not (peer.base / "started").exists()
 
 
-def test_libraries_in_a_command_do_not_find_a_planted_program(peer: PeerCli) -> None:
+def test_program_planted_in_current_directory_is_not_found_by_library_code(peer: PeerCli) -> None:
     script = (
         "import shutil, sys, peer.cli, peer.__main__;"
         "peer.cli.main = lambda: shutil.which('xdg-open') is not None;"

@@ -163,7 +163,7 @@ def build_decision(
 
 @pytest.mark.parametrize("good", ["approve", "deny"])
 @pytest.mark.parametrize("evil", ["approve", "deny"])
-def test_decision_for_another_peer_does_not_shadow_local_decision(
+def test_approval_decision_for_another_peer_does_not_override_the_one_for_this_peer(
     narrow: Stewards, good: str, evil: str
 ) -> None:
     """ASK-3, ASK-5."""
@@ -241,7 +241,7 @@ def test_approve_does_not_cosign_pending_approval_with_broader_terms(
     assert not get_authorization(stewards.network.peers["core"]).decisions
 
 
-def test_steward_with_narrow_scope_cannot_pause_others_with_fake_order_head(
+def test_steward_cannot_pause_peers_outside_own_scope_by_announcing_a_fake_order(
     narrow: Stewards,
 ) -> None:
     """HALT-7."""
@@ -301,7 +301,7 @@ def test_flood_of_valid_documents_is_verified_in_linear_work(
     assert len(verifications) < number * 5
 
 
-def test_catalog_applies_root_revocation_before_those_signed_by_revoked_key(
+def test_revocations_signed_by_a_revoked_steward_are_ignored_when_loading_documents(
     stewards: Stewards,
 ) -> None:
     """AUTH-19."""
@@ -336,7 +336,9 @@ def test_veto_is_reissued_for_newcomers_when_its_signer_is_revoked(stewards: Ste
 
 
 @pytest.mark.parametrize("folder", ["charter", "orders"])
-def test_pending_document_is_found_among_junk_part_files(stewards: Stewards, folder: str) -> None:
+def test_document_awaiting_cosignature_is_found_among_junk_signature_files(
+    stewards: Stewards, folder: str
+) -> None:
     """LAYOUT-11."""
     start = "1.charter.00000000" if folder == "charter" else "0" * 16
     for number in range(steward_documents.MAX_LISTED_NAMES):
@@ -371,7 +373,7 @@ def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Ste
     assert {states[digest] for digest in homes.get_documents(core)} == {"in force", "superseded"}
 
 
-def test_electorate_ignores_conflicting_roster_of_revoked_steward(stewards: Stewards) -> None:
+def test_voter_list_ignores_conflicting_roster_of_revoked_steward(stewards: Stewards) -> None:
     """AUTH-17."""
     number, genuine = stewards.last["soma/roster/1", "lab.eu"]
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")

@@ -35,7 +35,7 @@ def sign_approval(network: Network, request_hash: str, scope: str) -> None:
     )
 
 
-def test_audit_describes_vetoed_proposal_from_a_voters_home() -> None:
+def test_audit_on_a_voters_machine_describes_what_a_vetoed_proposal_was_about() -> None:
     network = make_network("core", "scout")
     allow_voting(network, "pace")
     network.run_rounds()
@@ -45,7 +45,7 @@ def test_audit_describes_vetoed_proposal_from_a_voters_home() -> None:
     (row,) = list_decision_rows(network)
     description = f"the proposal by core@lab.eu to set pace to slow ({slow[:8]})"
     assert row["about"] == description
-    assert row["says"] == f"denies a request for lab.eu; subject: {description}"
+    assert row["summary"] == f"denies a request for lab.eu; subject: {description}"
 
 
 def test_audit_reports_document_copied_under_wrong_name() -> None:
@@ -58,11 +58,11 @@ def test_audit_reports_document_copied_under_wrong_name() -> None:
     assert order in problem
 
 
-def test_audit_shows_only_hash_if_no_local_home_knows_the_subject() -> None:
+def test_audit_shows_only_a_hash_if_the_approved_request_is_unknown_locally() -> None:
     network = make_network("core", "scout")
     sign_approval(network, "ab" * 32, "core@lab.eu")
     (row,) = list_decision_rows(network)
-    assert (row["about"], row["says"]) == (None, "approves a request for core@lab.eu")
+    assert (row["about"], row["summary"]) == (None, "approves a request for core@lab.eu")
     assert row["details"] == [f"subject: the request with hash {'ab' * 32}"]
 
 

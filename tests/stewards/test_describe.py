@@ -119,7 +119,7 @@ def iter_variants(part: Any) -> Iterator[tuple[str, Any]]:
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
-def test_description_changes_when_any_document_field_changes(body: StewardBody) -> None:
+def test_signing_preview_changes_when_any_document_field_changes(body: StewardBody) -> None:
     """Signing times, salts and predecessor hashes are exempt (GOAL-3)."""
     assert {type(entry) for entry in BODIES} == set(BODY_TYPES.values())
     lines = describe_document(body)
@@ -136,12 +136,12 @@ def test_description_changes_when_any_document_field_changes(body: StewardBody) 
             assert describe_changes(variant, body) != describe_changes(body, body), name
 
 
-def test_newlines_in_charter_texts_cannot_forge_description_lines() -> None:
+def test_newlines_in_charter_texts_cannot_forge_lines_in_signing_preview() -> None:
     body = replace(CHARTER, goals=(Goal(id="a", text="A.\nvalue: B."),), values=("C.\n\nD.",))
     assert describe_document(body)[1:] == ["goal a: A. value: B.", "value: C. D."]
 
 
-def test_new_version_is_described_by_its_differences() -> None:
+def test_signing_preview_shows_what_changed_since_the_previous_version() -> None:
     new = replace(
         FULL,
         version=2,
@@ -163,7 +163,7 @@ def test_new_version_is_described_by_its_differences() -> None:
     assert describe_document(replace(ROSTER, members=()))[1:] == ["the document is empty"]
 
 
-def test_moving_role_between_stewards_with_same_name_warns() -> None:
+def test_signing_preview_warns_when_role_moves_between_stewards_with_same_name() -> None:
 
     namesakes = (Steward(name="ada", key=STEWARD.key), Steward(name="ada", key=DEPUTY.key))
     first, second = (
@@ -235,7 +235,7 @@ STOLEN = replace(ACTIVE, state="compromised")
         (make_charter(budgets=(BUDGET,)), make_charter(budgets=(replace(BUDGET, what="publish"),))),
     ],
 )
-def test_added_permission_warns_and_removed_permission_does_not(
+def test_signing_preview_warns_of_added_permission_but_not_of_removed_one(
     stricter: StewardBody, looser: StewardBody
 ) -> None:
     assert list_warnings(describe_changes(looser, stricter))
@@ -246,18 +246,18 @@ def test_added_permission_warns_and_removed_permission_does_not(
     )
 
 
-def test_changing_roster_of_voters_warns() -> None:
+def test_signing_preview_warns_when_charter_changes_who_may_vote() -> None:
     other = make_charter(votable=(replace(VOTABLE, roster=5),))
     assert list_warnings(describe_changes(other, make_charter(votable=(VOTABLE,))))
 
 
-def test_adding_steward_while_raising_threshold_does_not_warn() -> None:
+def test_signing_preview_does_not_warn_of_added_steward_if_threshold_rises_too() -> None:
     assert not list_warnings(
         describe_changes(make_root(*BOTH, threshold=2), make_root(STEWARD.key))
     )
 
 
-def test_first_delegation_warns_but_first_root_does_not() -> None:
+def test_signing_preview_warns_of_first_delegation_but_not_of_first_root() -> None:
     assert list_warnings(describe_document(DELEGATION))
     assert not list_warnings(describe_document(ROOT))
 
@@ -270,13 +270,13 @@ def test_first_delegation_warns_but_first_root_does_not() -> None:
         Budget(what="send", amount=15, ms=1_800_000),  # At most 30 per hour.
     ],
 )
-def test_stricter_budget_does_not_warn(budget: Budget) -> None:
+def test_signing_preview_does_not_warn_of_a_stricter_budget(budget: Budget) -> None:
     assert not list_warnings(
         describe_changes(make_charter(budgets=(budget,)), make_charter(budgets=(BUDGET,)))
     )
 
 
-def test_warning_appears_exactly_when_policy_becomes_less_strict() -> None:
+def test_signing_preview_warns_exactly_when_policy_becomes_less_strict() -> None:
     """Compare with `Policy.evaluate` for many pairs of two-rule charters."""
     all_rules = [
         f"{effect} {kind} {verdict}"
@@ -303,7 +303,7 @@ def test_warning_appears_exactly_when_policy_becomes_less_strict() -> None:
     assert seen == {True, False}
 
 
-def test_misspelled_effect_kind_or_budget_warns() -> None:
+def test_signing_preview_warns_of_misspelled_names_in_policy_or_budget() -> None:
     misspelled = make_charter("pubish * forbidden", "publish insigt forbidden")
     misspelled = replace(
         misspelled, budgets=(replace(BUDGET, what="sned"), replace(BUDGET, what="tokens"))
@@ -324,7 +324,7 @@ def sign_document(body: StewardBody) -> verify.StewardDocument:
     return verify.verify_document(verify.sign_document(body, NETWORK, STEWARD), TRUST)
 
 
-def test_description_names_the_keys_orders_and_requests_it_refers_to() -> None:
+def test_signing_preview_names_the_keys_orders_and_requests_a_document_refers_to() -> None:
     documents = [sign_document(ROSTER), sign_document(HALT)]
     revoked = replace(REVOCATION, key=CORE.key, because="stolen")
     assert describe_new_version(revoked, documents)[0] == (

@@ -54,7 +54,9 @@ def hide_steward(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.parametrize("destination", ["folder", "nats"])
-def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destination: str) -> None:
+def test_invited_peers_follow_network_to_new_folder_and_get_their_own_keys(
+    kay: PeerCli, destination: str
+) -> None:
     """JOIN-10."""
     codes = {name: invite_peer(kay, name) for name in ("ann", "bob", "late")}
     machines = {name: join_with_code(kay, codes[name], name) for name in ("ann", "bob")}
@@ -82,7 +84,7 @@ def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destin
     assert list_quarantine_rules(kay) == []
 
 
-def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
+def test_invited_peer_following_a_network_move_is_not_mistaken_for_code_reuse(
     kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-10: the steward who moves the folder may not be the one who invited."""
@@ -97,7 +99,7 @@ def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
     assert "ann" in get_fingerprints(kay)
 
 
-def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
+def test_network_move_keeps_member_whose_invitation_code_expired_after_it_joined(
     kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
@@ -111,7 +113,9 @@ def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
     ann("tick")
 
 
-def test_reusing_code_after_a_move_locks_out_the_second_home(kay: PeerCli, tmp_path: Path) -> None:
+def test_reusing_invitation_code_after_network_move_locks_out_the_second_home(
+    kay: PeerCli, tmp_path: Path
+) -> None:
     """JOIN-7, JOIN-9, JOIN-10."""
     code = invite_peer(kay, "ann")
     join_with_code(kay, code, "ann")
@@ -127,7 +131,7 @@ def test_reusing_code_after_a_move_locks_out_the_second_home(kay: PeerCli, tmp_p
     thief("tick", code=6)
 
 
-def test_invitation_is_closed_although_the_former_folder_is_gone(kay: PeerCli) -> None:
+def test_invited_peer_gets_its_own_key_even_if_the_old_shared_folder_is_gone(kay: PeerCli) -> None:
     """JOIN-10."""
     code = invite_peer(kay, "ann")
     kay("network", "move", "new")
@@ -138,7 +142,7 @@ def test_invitation_is_closed_although_the_former_folder_is_gone(kay: PeerCli) -
     assert get_fingerprints(kay)["ann"] not in (before, None)
 
 
-def test_pending_key_request_survives_a_move(kay: PeerCli) -> None:
+def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> None:
     ann = create_machine(kay.base, "ann")
     fingerprint = ann("join", str(kay.share), "--name", "ann", "--json").json["fingerprint"]
     kay("admit", "ann", "--fingerprint", fingerprint)

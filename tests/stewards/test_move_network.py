@@ -126,7 +126,9 @@ def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> Non
     assert "followed" not in cli("network", "show").stdout
 
 
-def test_stale_heartbeats_in_reused_folder_do_not_count_as_having_moved(cli: PeerCli) -> None:
+def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_folder(
+    cli: PeerCli,
+) -> None:
     cli("network", "move", "new")
     cli.tick_all()
     cli("network", "move", "share")
@@ -174,7 +176,7 @@ def test_interrupted_move_is_completed_by_repeating_it(
     assert (new / "peers" / "core" / "heartbeat.json").exists()
 
 
-def test_malformed_heads_in_heartbeat_do_not_confirm_a_move(
+def test_peer_with_malformed_heartbeat_is_not_counted_as_moved_to_the_new_folder(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cli("network", "move", "new")

@@ -38,7 +38,9 @@ def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: st
     assert stewards.is_effective_everywhere(ROSTER, CLUSTER, roster)
 
 
-def test_disowned_charter_is_replaced_by_previous_version(stewards: Stewards) -> None:
+def test_charter_declared_forged_by_stewards_is_replaced_by_previous_version(
+    stewards: Stewards,
+) -> None:
     """AUTH-24."""
     stewards.rotate(("kay", "max"), 1, "kay", "max")
     good = stewards.get_effective_digest("core")
@@ -50,7 +52,9 @@ def test_disowned_charter_is_replaced_by_previous_version(stewards: Stewards) ->
     assert stewards.is_effective_everywhere(CHARTER, "*", good)
 
 
-def test_invalidated_documents_are_rechecked_a_few_per_tick(stewards: Stewards) -> None:
+def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tick(
+    stewards: Stewards,
+) -> None:
     """AUTH-25."""
     stewards.rotate(("kay", "max"), 1, "kay", "max")
     bodies = []

@@ -108,7 +108,9 @@ def test_halt_lifted_by_thief_applies_again_after_revocation(
     assert set(revoked().values()) == {"paused"}
 
 
-def test_halt_lifted_by_thief_is_reissued_when_its_own_signer_leaves(stewards: Stewards) -> None:
+def test_halt_lifted_with_stolen_key_stays_in_force_after_its_original_signer_leaves(
+    stewards: Stewards,
+) -> None:
     """AUTH-24."""
     stewards.rotate(("kay", "lee"), 1, "kay", "lee")
     halt = stewards.sign(stewards.order("halt"), "lee")
@@ -156,7 +158,9 @@ def test_withdrawing_delegation_without_revocation_keeps_its_documents(stewards:
     assert may_resume(stewards, "eve")
 
 
-def test_root_revocation_still_applies_after_thief_revokes_own_key(stewards: Stewards) -> None:
+def test_thief_revoking_the_stolen_key_first_does_not_weaken_stewards_revocation(
+    stewards: Stewards,
+) -> None:
     """With only its own revocation, the key could go on revoking others (AUTH-19)."""
     stewards.sign(stewards.revocation(stewards.keys["max"].key), "max")
     revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
@@ -186,7 +190,7 @@ def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
 
 
-def test_unrelated_command_does_not_reissue_delegation_orphaned_by_thief(
+def test_thief_cannot_trick_steward_into_signing_a_delegation_as_a_side_effect(
     stewards: Stewards,
 ) -> None:
     """The thief withdraws eve's delegation so that kay would re-sign the one that eve made.
@@ -247,7 +251,9 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.digest)
 
 
-def test_delegates_roster_survives_withdrawal_that_needs_two_signatures(stewards: Stewards) -> None:
+def test_delegates_roster_stays_in_force_after_two_stewards_withdraw_the_delegation(
+    stewards: Stewards,
+) -> None:
     """Otherwise a removed member would be admitted again (AUTH-24)."""
     kay = stewards.signing("kay")
     lee = stewards.signing("lee")
@@ -269,7 +275,9 @@ def test_delegates_roster_survives_withdrawal_that_needs_two_signatures(stewards
 
 
 @pytest.mark.parametrize("attack", ["rival root", "signs on"])
-def test_thief_cannot_get_documents_cosigned_while_disowning_root_is_pending(attack: str) -> None:
+def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pending(
+    attack: str,
+) -> None:
     """A root needs two signatures and anything else one, so one more would make eve a steward.
 
     See AUTH-24.
@@ -315,7 +323,7 @@ def test_thief_cannot_get_documents_cosigned_while_disowning_root_is_pending(att
 
 
 @pytest.mark.parametrize("threshold", [1, 2])
-def test_disowned_documents_are_not_reissued_by_any_steward(threshold: int) -> None:
+def test_documents_declared_forged_are_not_reissued_by_any_steward(threshold: int) -> None:
     """AUTH-24."""
     stewards = Stewards(make_network())
     stewards.rotate(("kay", "lee", "max"), 1, "kay")
@@ -345,7 +353,9 @@ def test_disowned_documents_are_not_reissued_by_any_steward(threshold: int) -> N
             sign_next_root(lee, RootChange(until=0))
 
 
-def test_disowning_is_refused_if_signer_remains_authorized(stewards: Stewards) -> None:
+def test_document_cannot_be_declared_forged_while_its_signer_remains_authorized(
+    stewards: Stewards,
+) -> None:
     kay = stewards.signing("kay")
     change = {"lee": stewards.keys["lee"].key}
     by_kay = stewards.sign(stewards.charter(), "kay")
@@ -357,7 +367,7 @@ def test_disowning_is_refused_if_signer_remains_authorized(stewards: Stewards) -
     assert kay.load_catalog().trust.root.version == 1
 
 
-def test_disowning_is_refused_if_removed_root_key_still_has_a_delegation(
+def test_document_cannot_be_declared_forged_while_its_signer_still_has_a_delegation(
     stewards: Stewards,
 ) -> None:
     stewards.rotate(("kay", "max"), 1, "kay")
@@ -392,7 +402,7 @@ def make_three_stewards(thresholds: dict[str, int]) -> tuple[Stewards, list[Sign
     return stewards, sessions
 
 
-def test_revoked_stewards_only_charter_can_be_reissued_under_threshold_two() -> None:
+def test_two_stewards_can_reissue_revoked_stewards_charter_for_newcomers() -> None:
     """Existing peers keep it, so newcomers must be able to verify it too (AUTH-17)."""
     stewards, (kay, lee, _) = make_three_stewards({"*": 2})
     stewards.sign(stewards.delegation(CLUSTER, "ned"), "kay", "lee")
@@ -403,7 +413,7 @@ def test_revoked_stewards_only_charter_can_be_reissued_under_threshold_two() -> 
     assert get_newcomer_view(stewards).newest[CHARTER, CLUSTER] == only
 
 
-def test_abandoned_pending_delegation_does_not_block_reissuing_the_roster() -> None:
+def test_abandoned_half_signed_delegation_does_not_block_reissuing_the_roster() -> None:
     """AUTH-24."""
     stewards, (kay, lee, max_) = make_three_stewards({"*": 2, "root": 3})
     roster = get_newcomer_view(stewards).newest[ROSTER, CLUSTER]
@@ -415,7 +425,7 @@ def test_abandoned_pending_delegation_does_not_block_reissuing_the_roster() -> N
     assert get_newcomer_view(stewards).newest[ROSTER, CLUSTER] == roster
 
 
-def test_earlier_theft_does_not_block_reissuing_resume_of_expired_delegate() -> None:
+def test_halt_lifted_by_expired_delegate_stays_lifted_despite_an_unrelated_key_theft() -> None:
     """AUTH-24."""
     stewards, (kay, _, _) = make_three_stewards({})
     bad = stewards.sign(stewards.order("halt", "far.eu"), "max")

@@ -41,7 +41,7 @@ def test_blob_is_stored_read_and_deleted_by_its_hash(blobs: BlobStore) -> None:
         list(blobs.read_chunks(NAME))
 
 
-def test_failing_source_leaves_no_file_behind(blobs: BlobStore) -> None:
+def test_error_while_storing_an_attachment_leaves_no_file_behind(blobs: BlobStore) -> None:
     """SEND-1."""
 
     def failing() -> Iterator[bytes]:
@@ -129,13 +129,15 @@ def test_unusable_blob_folder_raises_home_error(tmp_path: Path) -> None:
 
 
 class TestSources:
-    def test_file_source_returns_the_content_and_a_sanitized_name(self, tmp_path: Path) -> None:
+    def test_attaching_a_file_keeps_its_content_and_sanitizes_its_name(
+        self, tmp_path: Path
+    ) -> None:
         (tmp_path / "a\nb.txt").write_bytes(DATA)
         source = make_file_source(str(tmp_path / "a\nb.txt"))
         assert source.name == "a_b.txt"
         assert b"".join(source.read()) == DATA
 
-    def test_file_source_name_is_truncated_and_valid_unicode(self, tmp_path: Path) -> None:
+    def test_attachment_name_is_truncated_and_made_valid_unicode(self, tmp_path: Path) -> None:
         assert len(make_file_source("x" * 9_999).name) <= limits.line_chars_max
         assert make_file_source(os.fsdecode(b"\xff.txt")).name == "\ufffd.txt"
 

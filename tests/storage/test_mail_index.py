@@ -71,7 +71,7 @@ def test_search_finds_japanese_text_without_spaces() -> None:
     assert search_texts(network, "scout", "危険") == ["この電池は危険です"]
 
 
-def test_search_matches_topics() -> None:
+def test_message_search_finds_messages_by_their_topic() -> None:
     network = make_network()
     network.send("core", "all", make_insight("it conducts", "metal/copper"))
     network.send("core", "scout", Question(text="and this?", topics=("copper",)))

@@ -84,7 +84,9 @@ def test_unreadable_steward_archive_raises_instead_of_appearing_empty(tmp_path: 
         list(archive.read_all())
 
 
-def test_archive_moves_a_write_ahead_log_that_has_no_database(tmp_path: Path) -> None:
+def test_archiving_a_missing_database_still_moves_its_leftover_write_ahead_log(
+    tmp_path: Path,
+) -> None:
     """A new database at this path must not pick up the old log."""
     path = tmp_path / "home.db"
     (tmp_path / "home.db-wal").write_bytes(b"log")
@@ -128,7 +130,7 @@ def test_only_corruption_and_read_errors_count_as_database_damage(
         assert isinstance(raised.value, DamagedHomeError) is is_damage
 
 
-def test_home_collected_in_another_thread_closes_its_file(
+def test_home_garbage_collected_in_another_thread_closes_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The garbage collector can run in any thread, such as a monitoring or timeout thread."""
@@ -149,7 +151,7 @@ def test_home_collected_in_another_thread_closes_its_file(
     assert str(tmp_path / "home.db") not in open_files
 
 
-def test_closed_home_can_be_collected_in_any_thread(
+def test_closed_home_is_garbage_collected_in_another_thread_without_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unraisable: list[object] = []

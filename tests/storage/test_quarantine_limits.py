@@ -8,7 +8,7 @@ from peer.storage import create_home, quarantine
 from soma_protocol.errors import RuleError
 
 
-def test_trim_drops_the_oldest_contents_but_keeps_their_reasons(
+def test_full_quarantine_drops_oldest_file_contents_but_keeps_rejection_reasons(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(quarantine, "MAX_STORED_BYTES", 250)
@@ -28,7 +28,7 @@ def test_trim_drops_the_oldest_contents_but_keeps_their_reasons(
     ]
 
 
-def test_trim_forgets_old_records_of_incomplete_files(
+def test_quarantine_forgets_old_records_of_half_written_files(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(quarantine, "INCOMPLETE_RETENTION_TICKS", 1)

@@ -77,7 +77,9 @@ def test_write_by_another_process_invalidates_cached_values(tmp_path: Path) -> N
     )
 
 
-def test_pinned_data_version_hides_other_writers_until_the_next_transaction(tmp_path: Path) -> None:
+def test_pinned_query_cache_ignores_other_processes_writes_until_next_transaction(
+    tmp_path: Path,
+) -> None:
     path = str(tmp_path / "home.db")
     home = create_home(path, SeededEntropy("cache").random_bytes)
     other = open_home(path)
@@ -103,7 +105,7 @@ def test_two_key_value_stores_on_one_connection_see_each_others_writes(home: Hom
     assert home.state.get_text("x1") is None
 
 
-def test_key_suffix_list_follows_puts_and_deletes(home: Home) -> None:
+def test_listing_stored_keys_by_prefix_reflects_puts_and_deletes(home: Home) -> None:
     with home.transaction():
         for suffix in ("b", "a", "c"):
             home.state.put(f"flag:{suffix}", 1)
@@ -119,7 +121,7 @@ def test_query_cache_size_is_limited(home: Home) -> None:
     assert len(home.db._query_cache) <= 200
 
 
-def test_transaction_checks_the_data_version_only_once(tmp_path: Path) -> None:
+def test_query_cache_checks_for_outside_writes_only_once_per_transaction(tmp_path: Path) -> None:
     """No other process can write during it, and earlier writes are visible."""
     path = str(tmp_path / "home.db")
     home = create_home(path, SeededEntropy("cache").random_bytes)

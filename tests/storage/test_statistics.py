@@ -85,7 +85,7 @@ def test_count_queries_do_not_scan_the_whole_item_table(network: Network, count:
         ("the agent failed", False, False),
     ],
 )
-def test_expired_lease_is_found_by_its_code_or_legacy_text(
+def test_statistics_list_expired_task_leases_recorded_in_current_or_legacy_format(
     network: Network, reason: str, has_code: bool, is_listed: bool
 ) -> None:
     home = network.peers["core"].home
@@ -99,7 +99,7 @@ def test_expired_lease_is_found_by_its_code_or_legacy_text(
     assert statistics.list_expired_leases(home.db, 1_500) == expected
 
 
-def test_counters_accumulate_increments(network: Network) -> None:
+def test_statistics_counters_add_up_their_increments(network: Network) -> None:
     core = network.peers["core"]
     with core.home.transaction():
         statistics.increment_counters(core.home.state, {"received": 2, "processed": 0})

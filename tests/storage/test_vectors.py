@@ -53,7 +53,7 @@ def load_all_codes(home: Home) -> dict[int, bytes]:
 
 
 @given(st.lists(st.one_of(st.integers(1, 4), st.just(0)), max_size=30))
-def test_each_node_is_embedded_once_however_batches_and_inserts_interleave(
+def test_each_insight_gets_one_search_embedding_however_batches_and_inserts_interleave(
     steps: list[int],
 ) -> None:
     """A step of 0 adds a node, and any other step embeds that many."""
@@ -74,7 +74,7 @@ def test_each_node_is_embedded_once_however_batches_and_inserts_interleave(
     assert home.vectors.list_unembedded(1) == ([], None)
 
 
-def test_opinions_are_not_embedded() -> None:
+def test_disputes_of_an_insight_get_no_search_embedding() -> None:
     home = make_home()
     claim = add_node(home, 1, Insight(text="copper conducts"))
     add_node(home, 2, Dispute(because="not this alloy"), re=claim.id)
@@ -83,7 +83,7 @@ def test_opinions_are_not_embedded() -> None:
     assert list(home.vectors.load_embeddings([1, 2])) == [1]
 
 
-def test_erasing_a_node_deletes_its_vector() -> None:
+def test_erasing_an_insight_deletes_its_search_embedding() -> None:
     """RECALL-1."""
     home = make_home()
     items = [add_node(home, row_id, Insight(text=f"number {row_id}")) for row_id in range(1, 5)]
@@ -95,7 +95,7 @@ def test_erasing_a_node_deletes_its_vector() -> None:
     assert home.vectors.count_unembedded() == 0
 
 
-def test_node_erased_during_embedding_gets_no_vector() -> None:
+def test_insight_erased_while_being_embedded_gets_no_search_embedding() -> None:
     """RECALL-1."""
     home = make_home()
     items = [add_node(home, row_id, Insight(text=f"number {row_id}")) for row_id in range(1, 4)]

@@ -17,7 +17,7 @@ MIB = 1024 * 1024
 MANY_COMMITS = 50
 
 
-def test_commits_to_a_preallocated_log_survive_a_crash(tmp_path: Path) -> None:
+def test_commits_to_a_preallocated_write_ahead_log_survive_a_crash(tmp_path: Path) -> None:
     path = str(tmp_path / DATABASE_FILE)
     create_home(path, os.urandom).close()
     with closing(open_home(path)) as home, closing(open_home(path)) as other:
@@ -40,7 +40,7 @@ def test_commits_to_a_preallocated_log_survive_a_crash(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no file size limit")
-def test_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_path: Path) -> None:
+def test_write_ahead_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_path: Path) -> None:
     import resource
 
     path = str(tmp_path / DATABASE_FILE)
@@ -59,7 +59,9 @@ def test_log_grows_normally_if_there_is_no_space_to_preallocate(tmp_path: Path) 
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot move open files")
-def test_preallocation_does_not_touch_the_log_of_a_replacement_database(tmp_path: Path) -> None:
+def test_preallocating_write_ahead_log_does_not_touch_that_of_a_replacement_database(
+    tmp_path: Path,
+) -> None:
     folder = tmp_path / "core"
     folder.mkdir()
     path = str(folder / DATABASE_FILE)

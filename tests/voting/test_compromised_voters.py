@@ -93,7 +93,7 @@ def test_agreed_value_survives_key_compromise_until_vetoed(how: str) -> None:
     assert get_proposal_states(network, "warden") == {"slow": "vetoed"}
 
 
-def test_mailbox_status_counts_open_proposals() -> None:
+def test_stewards_status_shows_number_of_proposals_open_for_voting() -> None:
     """The steward cannot vote but may veto."""
     network = make_voting_network()
     network.add_mailboxes("kay")

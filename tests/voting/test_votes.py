@@ -268,7 +268,7 @@ def test_double_voter_is_disqualified_and_reported_with_proof() -> None:
     assert not any(key.startswith("double-vote:") for key in network.notice_keys("core"))
 
 
-def test_later_double_vote_does_not_invalidate_certificate() -> None:
+def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     """VOTE-10."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
@@ -282,7 +282,7 @@ def test_later_double_vote_does_not_invalidate_certificate() -> None:
     assert any(key.startswith("double-vote:") for key in network.notice_keys("core"))
 
 
-def test_conflicting_certificates_are_void_and_name_double_signers() -> None:
+def test_conflicting_vote_results_are_void_and_peers_who_voted_twice_are_named() -> None:
     """VOTE-16."""
     network = make_voting_network()
     base = propose_value(network, "core", "slow")
@@ -370,7 +370,7 @@ def test_ballot_sent_as_direct_message_is_not_counted() -> None:
     assert get_proposal_row(network, "core", slow)["yes"] == []
 
 
-def test_proposal_published_by_handler_is_refused() -> None:
+def test_message_handler_cannot_propose_a_vote() -> None:
     """VOTE-17."""
     network = make_voting_network()
     core = network.peers["core"]
@@ -390,7 +390,7 @@ def test_proposal_published_by_handler_is_refused() -> None:
     assert get_proposal_states(network, "scout") == {}
 
 
-def test_handler_view_contains_agreed_values() -> None:
+def test_message_handler_sees_values_agreed_by_vote() -> None:
     """VOTE-11."""
     network = make_voting_network()
     slow = propose_value(network, "core", "slow")
@@ -409,7 +409,7 @@ def test_handler_view_contains_agreed_values() -> None:
     assert seen == [{KEY: "slow"}]
 
 
-def test_automatic_ballot_counts_but_mailbox_ballot_does_not() -> None:
+def test_automatically_cast_ballot_counts_but_stewards_ballot_does_not() -> None:
     """VOTE-9."""
     network = make_voting_network(("core", "scout", "warden"))
     current = max(
@@ -445,7 +445,7 @@ def test_automatic_ballot_counts_but_mailbox_ballot_does_not() -> None:
     assert_all_agree(network, pace="slow")
 
 
-def test_new_roster_votes_only_once_charter_names_it() -> None:
+def test_new_members_can_vote_only_once_the_charter_names_the_new_roster() -> None:
     """VOTE-9, VOTE-11."""
     network = make_voting_network(FOUR)
     slow = propose_value(network, "core", "slow")
@@ -494,7 +494,7 @@ def test_voting_is_refused_until_roster_named_by_charter_arrives() -> None:
 
 
 @pytest.mark.slow
-def test_certificate_is_republished_so_newcomer_learns_it_a_year_later() -> None:
+def test_vote_result_is_republished_so_newcomer_learns_it_a_year_later() -> None:
     """VOTE-18."""
     network = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(network, "core", "slow")
@@ -513,7 +513,7 @@ def test_certificate_is_republished_so_newcomer_learns_it_a_year_later() -> None
     assert 4 <= count_certificates(network) <= 3 * 9
 
 
-def test_certificate_is_published_once_despite_crash_at_any_step() -> None:
+def test_vote_result_is_published_once_despite_crash_at_any_step() -> None:
     """TICK-3."""
     before = make_voting_network(("core", "scout", "warden"))
     slow = propose_value(before, "core", "slow")

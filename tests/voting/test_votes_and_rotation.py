@@ -84,7 +84,7 @@ def test_newcomer_learns_agreed_value_after_voting_rosters_signer_is_removed(
     assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_newcomer_learns_value_agreed_under_earlier_charter_after_rotation(
+def test_newcomer_learns_vote_result_from_earlier_charter_after_a_steward_is_removed(
     stewards: Stewards,
 ) -> None:
     """VOTE-20."""
@@ -97,7 +97,9 @@ def test_newcomer_learns_value_agreed_under_earlier_charter_after_rotation(
     assert get_agreed_by_peer(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
-def test_existing_peers_adopt_reissued_signature_of_voting_roster(stewards: Stewards) -> None:
+def test_peers_adopt_new_signature_on_voter_list_after_its_signer_is_removed(
+    stewards: Stewards,
+) -> None:
     """Otherwise existing peers and newcomers could use different rosters (AUTH-25, VOTE-20)."""
     number, digest = stewards.last[ROSTER, CLUSTER]
     stewards.sign(stewards.roster(), "kay")
@@ -110,7 +112,9 @@ def test_existing_peers_adopt_reissued_signature_of_voting_roster(stewards: Stew
         assert (stored.number, stored.keys) == (number, stewards.keys["kay"].key)
 
 
-def test_voting_documents_are_reissued_with_root_under_threshold_two(stewards: Stewards) -> None:
+def test_newcomer_learns_vote_result_after_steward_change_that_needs_two_signatures(
+    stewards: Stewards,
+) -> None:
     """AUTH-24."""
     stewards.rotate(("kay", "max", "lee"), 2, "kay", "max")
     stewards.sign(stewards.roster(), "kay", "max")
@@ -146,7 +150,7 @@ def test_deleted_voting_roster_is_restored(stewards: Stewards) -> None:
     assert path in stewards.network.list_files()
 
 
-def test_roster_signed_after_revocation_is_not_reissued(stewards: Stewards) -> None:
+def test_roster_signed_with_an_already_revoked_key_is_not_reissued(stewards: Stewards) -> None:
     """AUTH-23."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
     stewards.tick()
