@@ -42,13 +42,13 @@ def defined_rules(rules_text: str) -> set[str]:
     return set(RULE_DEFINITION.findall(rules_text))
 
 
-def test_every_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:
+def test_every_specification_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:
     assert defined_rules, "no rule is defined in the form **PAGE-3**"
     counts = Counter(RULE_DEFINITION.findall(rules_text))
     assert not {rule: count for rule, count in counts.items() if count > 1}
 
 
-def test_every_normative_statement_has_a_rule_id(rules_text: str) -> None:
+def test_every_requirement_in_the_specification_has_a_rule_id(rules_text: str) -> None:
     """Each paragraph, list item or table row that contains MUST defines a rule."""
     text = re.sub(r"^```.*?^```", "", rules_text, flags=re.DOTALL | re.MULTILINE)
     blocks = re.split(r"\n\s*\n|\n(?=\s*(?:[-*|]|\d+\.)\s)|\n(?=\|)", text)
@@ -62,7 +62,7 @@ def test_every_normative_statement_has_a_rule_id(rules_text: str) -> None:
     assert not unnumbered, f"MUST without an id: {unnumbered}"
 
 
-def test_every_rule_is_cited_by_a_test(root: Path, defined_rules: set[str]) -> None:
+def test_every_specification_rule_is_cited_by_a_test(root: Path, defined_rules: set[str]) -> None:
     cited: set[str] = set()
     for file in (root / "tests").rglob("*.py"):
         if "architecture" not in file.relative_to(root).parts:
@@ -84,14 +84,14 @@ def find_raised_rules(tree: ast.Module) -> Iterator[str]:
                     yield value.value
 
 
-def test_every_rule_that_the_code_raises_is_defined(
+def test_every_rule_id_that_the_code_raises_is_defined_in_the_specification(
     sources: list[Source], defined_rules: set[str]
 ) -> None:
     raised = {rule: source.path for source in sources for rule in find_raised_rules(source.tree)}
     assert not {rule: path for rule, path in raised.items() if rule not in defined_rules}
 
 
-def test_every_rule_that_the_code_mentions_is_defined(
+def test_every_rule_id_that_the_code_mentions_is_defined_in_the_specification(
     sources: list[Source], defined_rules: set[str]
 ) -> None:
     families = {rule.split("-")[0] for rule in defined_rules}
@@ -128,7 +128,7 @@ def test_every_command_has_help_with_an_example(commands: dict[str, click.Comman
     )
 
 
-def test_every_option_has_help(commands: dict[str, click.Command]) -> None:
+def test_every_command_line_option_has_help(commands: dict[str, click.Command]) -> None:
     without_help = [
         f"{path} {option.opts[0]}"
         for path, command in commands.items()

@@ -53,7 +53,9 @@ def lint_with_planted_imports(
     return lint_imports(copy)
 
 
-def test_delivery_cycle_is_the_only_contract_exception(root: Path) -> None:
+def test_import_cycle_in_delivery_package_is_the_only_exception_to_layering_rules(
+    root: Path,
+) -> None:
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
     contracts = config["tool"]["importlinter"]["contracts"]
     assert {
@@ -88,7 +90,9 @@ PLANTED = [
 ]
 
 
-def test_contracts_report_planted_violations(root: Path, tmp_path: Path) -> None:
+def test_import_linter_reports_deliberately_added_layering_violations(
+    root: Path, tmp_path: Path
+) -> None:
     result = lint_with_planted_imports(root, tmp_path, [entry[:2] for entry in PLANTED])
     assert result.returncode == 1, result.stdout + result.stderr
     broken = [line for line in result.stdout.splitlines() if line.endswith(" BROKEN")]
@@ -98,7 +102,9 @@ def test_contracts_report_planted_violations(root: Path, tmp_path: Path) -> None
         assert f"{module} -> {imported} " in details
 
 
-def test_cycle_between_modules_of_a_nested_package_is_reported(root: Path, tmp_path: Path) -> None:
+def test_import_cycle_between_modules_of_a_nested_package_is_reported(
+    root: Path, tmp_path: Path
+) -> None:
     first = "peer.knowledge.mentoring.relations"
     second = "peer.knowledge.mentoring.search"
     result = lint_with_planted_imports(root, tmp_path, [(first, second), (second, first)])
@@ -143,7 +149,7 @@ def test_clock_and_randomness_are_banned_outside_the_clock_module(root: Path, li
     assert "TID251" not in check_banned_apis(root, "peer/core/clock.py", line + "\n")
 
 
-def test_no_module_suppresses_the_banned_api_rule(sources: list[Source]) -> None:
+def test_no_module_suppresses_the_lint_rule_against_banned_apis(sources: list[Source]) -> None:
     offenders = [
         source.path
         for source in sources
@@ -195,7 +201,7 @@ def test_no_file_imports_a_test_module(root: Path) -> None:
     assert not offenders
 
 
-def test_protocol_calls_no_builtin_with_side_effects(sources: list[Source]) -> None:
+def test_protocol_package_calls_no_builtin_with_side_effects(sources: list[Source]) -> None:
     forbidden = {"open", "print", "input", "exec", "eval", "breakpoint", "__import__"}
     calls = [
         f"{source.path}:{node.lineno} {node.func.id}"
@@ -223,7 +229,9 @@ def find_broad_handlers(tree: ast.Module) -> Iterator[int]:
             yield node.lineno
 
 
-def test_broad_except_clauses_are_within_the_limit(sources: list[Source]) -> None:
+def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
+    sources: list[Source],
+) -> None:
     broad = [
         f"{source.path}:{line}" for source in sources for line in find_broad_handlers(source.tree)
     ]
@@ -265,7 +273,7 @@ def find_global_state(tree: ast.Module) -> Iterator[str]:
                 yield inner.name
 
 
-def test_modules_have_no_unlisted_global_state(
+def test_modules_have_no_global_state_beyond_an_explicit_allowlist(
     sources: list[Source],
 ) -> None:
     """All state belongs in the home, because tests run many commands in one process."""

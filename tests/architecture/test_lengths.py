@@ -32,12 +32,12 @@ def get_line_span(node: ast.stmt) -> set[int]:
     return set(range(node.lineno, (node.end_lineno or node.lineno) + 1))
 
 
-def test_modules_are_within_the_line_limit(sources: list[Source]) -> None:
+def test_no_source_module_exceeds_the_maximum_number_of_lines(sources: list[Source]) -> None:
     lengths = {source.path: len(find_code_lines(source)) for source in sources}
     assert not {path: length for path, length in lengths.items() if length > MAX_MODULE_LINES}
 
 
-def test_functions_are_within_the_line_limit(sources: list[Source]) -> None:
+def test_no_function_exceeds_the_maximum_number_of_lines(sources: list[Source]) -> None:
     lengths = {}
     for source in sources:
         code_lines = find_code_lines(source)

@@ -71,7 +71,7 @@ def test_no_other_distribution_provides_the_same_packages() -> None:
     }
 
 
-def test_both_console_scripts_are_installed() -> None:
+def test_peer_command_and_its_alias_are_installed_as_console_scripts() -> None:
     scripts = importlib.metadata.distribution("soma-network").entry_points
     assert {
         script.name: script.value for script in scripts if script.group == "console_scripts"
@@ -135,7 +135,9 @@ def test_wheel_installs_only_three_top_level_names(wheel: Path) -> None:
     assert importable == {"peer", "soma_protocol", "soma_registry"}
 
 
-def test_api_imports_next_to_user_modules_named_protocol_and_registry(tmp_path: Path) -> None:
+def test_api_can_be_imported_when_user_has_own_modules_named_protocol_and_registry(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "protocol.py").write_text("OWNER = 'user'\n")
     (tmp_path / "registry").mkdir()
     (tmp_path / "registry" / "__init__.py").write_text("OWNER = 'user'\n")

@@ -68,7 +68,7 @@ def snapshot_folder(folder: Path) -> dict[str, bytes | None]:
 
 class TestLinks:
     @pytest.mark.parametrize("depth", range(len(parts)))
-    def test_link_in_any_path_component_is_not_followed(
+    def test_symlink_in_any_path_component_is_not_followed(
         self, rig: FolderRig, tmp_path: Path, depth: int
     ) -> None:
         """SHARE-2, SHARE-11."""
@@ -100,14 +100,14 @@ class TestLinks:
         assert not link.is_symlink()
         assert snapshot_folder(outside) == before
 
-    def test_write_replaces_link_instead_of_following_it(self, rig: FolderRig) -> None:
+    def test_write_replaces_symlink_instead_of_following_it(self, rig: FolderRig) -> None:
         """SHARE-11."""
         (rig.root / "a").symlink_to(rig.target)
         rig.share.write("a", b"mine")
         assert rig.target.read_bytes() == b"not yours"
         assert not (rig.root / "a").is_symlink()
 
-    def test_root_may_be_a_link(self, rig: FolderRig, tmp_path: Path) -> None:
+    def test_shared_folder_itself_may_be_a_symlink(self, rig: FolderRig, tmp_path: Path) -> None:
         """SHARE-2 applies only below the root."""
         rig.share.write("a", b"x")
         (tmp_path / "link").symlink_to(rig.root)
@@ -117,7 +117,7 @@ class TestLinks:
         share.write("b", b"y")
         assert rig.share.list_names("", 9) == ["a", "b"]
 
-    def test_folder_swapped_for_link_during_reads_is_not_followed(self, tmp_path: Path) -> None:
+    def test_folder_swapped_for_symlink_during_reads_is_not_followed(self, tmp_path: Path) -> None:
         """SHARE-2: access by descriptor cannot be raced into leaving the share."""
         rig = FolderRig(tmp_path)
         (tmp_path / "outside").mkdir()
@@ -144,7 +144,7 @@ class TestLinks:
         assert str(b"mine") in seen
         assert any("Not a directory" in answer for answer in seen)  # The reader did hit the link.
 
-    def test_windows_junction_is_not_a_folder(self) -> None:
+    def test_windows_junction_is_not_treated_as_a_folder(self) -> None:
         """SHARE-2: `lstat` reports a directory, and only the reparse tag reveals the junction."""
         junction = SimpleNamespace(st_mode=stat.S_IFDIR, st_reparse_tag=0xA0000003)
         assert not is_folder(cast(os.stat_result, junction))
@@ -180,7 +180,9 @@ class TestSpecialFiles:
         with pytest.raises(SpecialFileError):
             rig.share.list_names("fifo", 9)
 
-    def test_socket_is_unreadable_but_can_be_listed_and_replaced(self, rig: FolderRig) -> None:
+    def test_socket_in_shared_folder_is_unreadable_but_can_be_listed_and_replaced(
+        self, rig: FolderRig
+    ) -> None:
         """SHARE-6, SHARE-11, SHARE-13."""
         with (
             tempfile.TemporaryDirectory() as short_folder,
@@ -194,7 +196,9 @@ class TestSpecialFiles:
         rig.share.write("socket", b"mine")
         assert rig.share.read("socket", 9) == b"mine"
 
-    def test_device_is_unreadable_but_can_be_removed(self, rig: FolderRig) -> None:
+    def test_device_file_in_shared_folder_is_unreadable_but_can_be_removed(
+        self, rig: FolderRig
+    ) -> None:
         """SHARE-6, SHARE-13."""
         try:
             os.mknod(rig.root / "zero", stat.S_IFCHR | 0o666, os.makedev(1, 5))
@@ -238,7 +242,7 @@ class TestSizes:
         assert rig.share.list_entries("", 9) == [("huge", 10 * 1024**3)]
 
     @pytest.mark.parametrize("reported_size", [0, 3, 7])
-    def test_read_limit_holds_when_reported_size_is_too_small(
+    def test_read_size_limit_holds_when_reported_file_size_is_too_small(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch, reported_size: int
     ) -> None:
         """SHARE-7: the file may grow during the read, or a stale cache may report an old size."""
@@ -265,7 +269,7 @@ class TestSizes:
             rig.share.read("a", 8)
         assert sum(read_sizes) <= 9
 
-    def test_short_reads_are_continued(
+    def test_file_is_read_completely_when_the_os_returns_it_in_small_pieces(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-5."""
@@ -294,7 +298,7 @@ class TestSizes:
         assert len(rig.share.list_entries("inbox", 4096)) == 4096
         assert len(rig.share.list_names("inbox", 99_999)) == 20_000
 
-    def test_remove_is_bounded_per_call_and_resumes(
+    def test_removing_a_large_tree_deletes_a_bounded_amount_per_call_until_done(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-13."""
@@ -312,7 +316,7 @@ class TestSizes:
                 attempts += 1
         assert 1 < attempts < 10
 
-    def test_remove_many_is_bounded_per_call_and_resumes(
+    def test_batch_removal_deletes_a_bounded_amount_per_call_until_done(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-19: 5,000 folders of 10,000 names each must not use up a tick."""
@@ -332,7 +336,7 @@ class TestSizes:
         assert list(rig.root.iterdir()) == []
         assert rig.share.list_names("", 9) == []
 
-    def test_very_deep_tree_is_removed(self, rig: FolderRig) -> None:
+    def test_very_deep_folder_tree_is_removed(self, rig: FolderRig) -> None:
         """SHARE-13: removal exceeds neither the recursion limit nor the limit on open files."""
         previous_cwd = os.getcwd()
         try:
@@ -359,7 +363,7 @@ class TestSizes:
         rig.share.remove("x")
         assert list(rig.root.iterdir()) == []
 
-    def test_deep_tree_is_removed_in_bounded_steps(
+    def test_deep_folder_tree_is_removed_in_bounded_steps(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-13, SHARE-19: each call continues where the previous one stopped."""
@@ -416,7 +420,7 @@ class TestPermissions:
         assert pauses == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_inaccessible_root_raises_denied_error(
+    def test_inaccessible_shared_folder_raises_permission_error(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
         """SHARE-18."""
@@ -427,7 +431,9 @@ class TestPermissions:
 
 
 class TestRoot:
-    def test_only_create_makes_the_root(self, tmp_path: Path) -> None:
+    def test_missing_shared_folder_is_created_only_by_an_explicit_create_call(
+        self, tmp_path: Path
+    ) -> None:
         """SHARE-17."""
         root = tmp_path / "share"
         share = FolderShare(str(root), "core", lambda: "1")
@@ -438,14 +444,16 @@ class TestRoot:
             FolderShare.create(str(root), "core", lambda: "1").write("a", b"x")
         assert share.read("a", 9) == b"x"
 
-    def test_create_does_not_make_parent_folders(self, tmp_path: Path) -> None:
+    def test_creating_a_shared_folder_does_not_make_parent_folders(self, tmp_path: Path) -> None:
         """SHARE-17."""
         with pytest.raises(ShareError, match="No such file"):
             FolderShare.create(str(tmp_path / "a/b"), "core", lambda: "1")
         assert list(tmp_path.iterdir()) == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_file_as_root_is_unavailable(self, tmp_path: Path, by_descriptor: bool) -> None:
+    def test_shared_folder_is_reported_unavailable_if_its_path_is_a_regular_file(
+        self, tmp_path: Path, by_descriptor: bool
+    ) -> None:
         """SHARE-17."""
         (tmp_path / "file").touch()
         share = FolderShare(str(tmp_path / "file"), "core", lambda: "1")
@@ -454,7 +462,7 @@ class TestRoot:
             share.list_names("", 9)
 
 
-def test_operations_close_all_descriptors_even_on_failure(rig: FolderRig) -> None:
+def test_shared_folder_operations_close_all_descriptors_even_on_failure(rig: FolderRig) -> None:
     """Descriptors go stale on network drives, so none may be kept between operations."""
     rig.share.make_folder("p/a")
     rig.share.write("p/a/x", b"x")
@@ -472,7 +480,7 @@ def test_operations_close_all_descriptors_even_on_failure(rig: FolderRig) -> Non
 
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ESTALE, errno.ENOTCONN, errno.ETIMEDOUT])
-def test_io_errors_raise_unavailable_error(
+def test_io_errors_are_reported_as_shared_folder_unavailable(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     """SHARE-18."""

@@ -111,7 +111,7 @@ ERRORS_BY_CODE = [
 
 @pytest.mark.parametrize(("code", "error"), ERRORS_BY_CODE)
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
-def test_failure_at_any_step_leaves_old_or_new_content(
+def test_failure_at_any_step_of_a_write_leaves_old_or_new_content(
     rig: FolderRig,
     monkeypatch: pytest.MonkeyPatch,
     step: int,
@@ -139,7 +139,7 @@ def test_failure_at_any_step_leaves_old_or_new_content(
     assert rig.share.read("f/a", 99) == b"next content"
 
 
-def test_interrupt_leaves_no_temporary_file(
+def test_interrupted_write_leaves_no_temporary_file(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SHARE-9."""
@@ -152,7 +152,7 @@ def test_interrupt_leaves_no_temporary_file(
 
 
 @pytest.mark.parametrize("step", range(len(WRITE_STEPS)), ids=WRITE_STEPS)
-def test_kill_at_any_step_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
+def test_kill_at_any_step_of_a_write_leaves_old_or_new_content(rig: FolderRig, step: int) -> None:
     """SHARE-9."""
     child = os.fork()
     if child == 0:
@@ -169,7 +169,9 @@ def test_kill_at_any_step_leaves_old_or_new_content(rig: FolderRig, step: int) -
     assert rig.share.read("f/a", 99) == b"next content"
 
 
-def test_short_writes_are_continued(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_is_written_completely_when_the_os_accepts_it_in_small_pieces(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """SHARE-9."""
     real_write = os.write
     monkeypatch.setattr(os, "write", lambda fd, data: real_write(fd, bytes(data)[:3]))
@@ -225,7 +227,9 @@ def test_lost_temporary_file_is_not_reported_as_missing_folder(
                 rig.share.write("f/a", b"x")
 
 
-def test_taken_temporary_name_is_retried_and_never_overwritten(tmp_path: Path) -> None:
+def test_write_picks_another_temporary_name_instead_of_overwriting_an_existing_file(
+    tmp_path: Path,
+) -> None:
     """SHARE-9."""
     nonces = itertools.chain("1112", itertools.repeat("1"))
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: next(nonces))
@@ -238,7 +242,9 @@ def test_taken_temporary_name_is_retried_and_never_overwritten(tmp_path: Path) -
     assert not (tmp_path / "secret").exists()
 
 
-def test_unsafe_nonce_raises_value_error(tmp_path: Path) -> None:
+def test_write_with_path_traversal_in_its_temporary_file_name_raises_value_error(
+    tmp_path: Path,
+) -> None:
     """SHARE-1."""
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: "../x")
     with pytest.raises(ValueError, match="unsafe shared-folder path"):
@@ -255,7 +261,9 @@ class TestModes:
     def mode(self, path: Path) -> str:
         return oct(stat.S_IMODE(path.stat().st_mode))
 
-    def test_modes_do_not_depend_on_the_umask(self, rig: FolderRig) -> None:
+    def test_permissions_of_created_files_and_folders_do_not_depend_on_the_umask(
+        self, rig: FolderRig
+    ) -> None:
         """SHARE-12."""
         rig.share.make_folder("p/core/inbox", shared=True)
         rig.share.make_folder("p/core/outbox/feed")
@@ -266,7 +274,7 @@ class TestModes:
         for folder in ("p", "p/core", "p/core/outbox", "p/core/outbox/feed"):
             assert int(self.mode(rig.root / folder), 8) & 0o755 == 0o755
 
-    def test_new_root_is_accessible_to_other_users(self, tmp_path: Path) -> None:
+    def test_new_shared_folder_is_accessible_to_other_users(self, tmp_path: Path) -> None:
         """SHARE-12: otherwise no other user could join the network."""
         FolderShare.create(str(tmp_path / "new"), "core", lambda: "x")
         assert int(self.mode(tmp_path / "new"), 8) & 0o755 == 0o755
@@ -315,7 +323,7 @@ assert share.list_names("", 9) == []
 class TestWindows:
     """Windows behaviour that can be simulated elsewhere: missing calls and sharing violations."""
 
-    def test_share_works_without_posix_only_apis(self, root: Path, tmp_path: Path) -> None:
+    def test_shared_folder_works_without_posix_only_apis(self, root: Path, tmp_path: Path) -> None:
 
         command = [sys.executable, "-c", WITHOUT_POSIX_SCRIPT, str(tmp_path / "share")]
         subprocess.run(command, cwd=root, check=True, timeout=60)
@@ -341,7 +349,7 @@ class TestWindows:
 
         return wrapped
 
-    def test_share_works_without_directory_descriptors_or_fchmod(
+    def test_shared_folder_works_without_directory_descriptors_or_fchmod(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-9, SHARE-14."""
@@ -355,7 +363,7 @@ class TestWindows:
         assert rig.share.list_names("", 9) == ["f"]
         assert pauses == []
 
-    def test_sharing_violation_is_retried(
+    def test_operation_is_retried_when_windows_reports_file_in_use(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-18: a reader holds the file open only briefly."""
@@ -373,7 +381,7 @@ class TestWindows:
         assert rig.share.list_names("f", 9) == []
 
     @pytest.mark.parametrize("code", [errno.EACCES, errno.EBUSY])
-    def test_sharing_violation_on_mounted_windows_drive_is_retried(
+    def test_file_in_use_error_on_mounted_windows_drive_is_retried(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch, code: int
     ) -> None:
         """SHARE-18: clients on other systems report it as EACCES or EBUSY."""
@@ -401,7 +409,7 @@ class TestWindows:
     @pytest.mark.parametrize(
         ("winerror", "error"), [(5, ShareDeniedError), (32, ShareUnavailableError)]
     )
-    def test_sharing_violation_retries_are_bounded(
+    def test_retries_after_windows_file_in_use_error_are_bounded(
         self,
         rig: FolderRig,
         pauses: list[float],

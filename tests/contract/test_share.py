@@ -68,7 +68,9 @@ def parametrize_operations(table: dict[str, Operation]) -> pytest.MarkDecorator:
 
 class TestPaths:
     @parametrize_operations(ALL_OPERATIONS)
-    def test_unsafe_path_raises_value_error(self, share: Share, operate: Operation) -> None:
+    def test_unsafe_shared_folder_path_raises_value_error(
+        self, share: Share, operate: Operation
+    ) -> None:
         """SHARE-1."""
         for path in UNSAFE_PATHS:
             with pytest.raises(ValueError, match="unsafe shared-folder path"):
@@ -82,7 +84,9 @@ class TestPaths:
             operate(share, "")
         assert share.list_entries("", 9) == []
 
-    def test_safe_paths_are_accepted(self, share: Share) -> None:
+    def test_well_formed_relative_paths_are_accepted_in_the_shared_folder(
+        self, share: Share
+    ) -> None:
         """SHARE-1."""
         for path in [*SAFE_PATHS, "a" * MAX_NAME_CHARS]:
             share.write(path, path.encode())
@@ -115,7 +119,9 @@ class TestPaths:
 
 
 class TestListings:
-    def test_listing_returns_first_names_in_sorted_order(self, share: Share) -> None:
+    def test_truncated_folder_listing_returns_the_first_names_in_sorted_order(
+        self, share: Share
+    ) -> None:
         """SHARE-3."""
         share.make_folder("f")
         for name in ("b", "a10", "a9", "B", "_", "a"):
@@ -126,7 +132,9 @@ class TestListings:
         assert share.list_names("f", 0) == []
         assert share.list_entries("f", 0) == []
 
-    def test_rank_function_orders_and_filters_listing(self, share: Share) -> None:
+    def test_callers_ranking_function_orders_and_filters_a_folder_listing(
+        self, share: Share
+    ) -> None:
         """SHARE-3: each name is ranked once, before the limit applies."""
         share.make_folder("f")
         for name in ("b", "a10", "a9", "x1", "c"):
@@ -143,7 +151,7 @@ class TestListings:
         assert share.list_names("f", 9, lambda name: None) == []
         assert share.list_entries("f", 9, lambda name: "same") == share.list_entries("f", 9)
 
-    def test_hidden_and_unsafe_names_are_omitted_and_do_not_count_toward_limit(
+    def test_folder_listing_omits_hidden_and_unsafe_names_without_counting_them_toward_its_limit(
         self, rig: Rig
     ) -> None:
         """SHARE-3."""
@@ -153,7 +161,9 @@ class TestListings:
         assert rig.share.list_names("f", 1) == ["z"]
         assert rig.share.list_entries("f", 1) == [Entry("z", 1)]
 
-    def test_rank_function_sees_unsafe_names_but_cannot_include_them(self, rig: Rig) -> None:
+    def test_ranking_function_sees_unsafe_file_names_but_cannot_add_them_to_the_listing(
+        self, rig: Rig
+    ) -> None:
         """SHARE-3."""
         rig.share.make_folder("f")
         rig.put_unlisted("f")
@@ -165,7 +175,7 @@ class TestListings:
             assert len(ranked) == len(set(ranked)) > 5
             assert {"z", ".core.1f", "a b"} < set(ranked)
 
-    def test_only_regular_files_have_a_size(self, rig: Rig) -> None:
+    def test_folder_listing_gives_a_size_only_for_regular_files(self, rig: Rig) -> None:
         """SHARE-4."""
         rig.share.write("file", b"12345")
         rig.share.write("empty", b"")
@@ -203,7 +213,7 @@ class TestReading:
             with pytest.raises(SpecialFileError, match=name):
                 rig.share.read(name, 9)
 
-    def test_read_limit_is_inclusive(self, share: Share) -> None:
+    def test_file_at_read_size_limit_can_be_read_but_larger_one_cannot(self, share: Share) -> None:
         """SHARE-7."""
         share.write("a", b"12345")
         assert share.read("a", 5) == b"12345"
@@ -248,7 +258,9 @@ class TestReading:
         ]
         assert share.read_many([], 9) == []
 
-    def test_read_many_returns_none_for_unchanged_digest(self, share: Share) -> None:
+    def test_batch_read_returns_none_for_file_whose_hash_the_caller_already_has(
+        self, share: Share
+    ) -> None:
         """SHARE-8."""
         share.write("same", b"same content")
         share.write("new", b"new content")
@@ -261,7 +273,7 @@ class TestReading:
         assert results[3:] == [b"same content"] * 2
         assert isinstance(share.read_many(["same"], 11, [same])[0], OversizedError)
 
-    def test_read_many_requires_one_digest_per_path(self, share: Share) -> None:
+    def test_batch_read_with_known_hashes_requires_exactly_one_per_path(self, share: Share) -> None:
         """SHARE-8."""
         with pytest.raises(ValueError, match=r"shorter|longer"):
             share.read_many(["a", "b"], 9, [None])
@@ -288,7 +300,9 @@ class TestReading:
 
 
 class TestWriting:
-    def test_write_chunks_behaves_like_write(self, rig: Rig) -> None:
+    def test_writing_a_file_in_chunks_gives_same_result_as_writing_it_at_once(
+        self, rig: Rig
+    ) -> None:
         """SHARE-20."""
         share = rig.share
         share.write_chunks("a", [])
@@ -305,7 +319,9 @@ class TestWriting:
             share.write_chunks("no/such", [b"x"])
         assert share.list_names("", 9) == ["a", "f", "special"]
 
-    def test_failing_chunk_iterator_propagates_and_changes_nothing(self, share: Share) -> None:
+    def test_error_while_producing_chunks_aborts_the_write_and_changes_nothing(
+        self, share: Share
+    ) -> None:
         """SHARE-20."""
         share.write("a", b"old")
 
@@ -391,7 +407,7 @@ class TestWriting:
             share.remove_many("g", ["x"])
 
     @pytest.mark.parametrize("name", ["", ".", "..", "../neighbour", "a/b", "/", "a\0b"])
-    def test_remove_many_rejects_escaping_name_before_deleting_anything(
+    def test_batch_removal_rejects_path_traversal_before_deleting_anything(
         self, share: Share, name: str
     ) -> None:
         """SHARE-19."""
@@ -422,7 +438,7 @@ class TestWriting:
 
 class TestRoot:
     @parametrize_operations(ALL_OPERATIONS)
-    def test_missing_root_is_unavailable_and_not_recreated(
+    def test_missing_shared_folder_is_reported_unavailable_and_not_recreated(
         self, rig: Rig, operate: Operation
     ) -> None:
         """SHARE-17."""
@@ -438,7 +454,7 @@ class TestRoot:
         assert rig.share.list_names("", 9) == ["a", "f"]
 
 
-def test_every_error_is_one_line_that_names_the_path(rig: Rig) -> None:
+def test_every_shared_folder_error_is_one_line_that_names_the_path(rig: Rig) -> None:
     """SHARE-16."""
     rig.share.make_folder("folder")
     rig.put_special("special")

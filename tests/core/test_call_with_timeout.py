@@ -11,12 +11,12 @@ from peer.core.shared_folder import call_with_timeout
 from soma_protocol.errors import MissingError, ShareUnavailableError
 
 
-def test_call_that_finishes_in_time_returns_its_result() -> None:
+def test_call_that_finishes_in_time_returns_its_result_through_the_timeout_wrapper() -> None:
     assert call_with_timeout(lambda: [1, 2]) == [1, 2]
     assert call_with_timeout(lambda: None) is None
 
 
-def test_share_error_raised_by_the_call_is_propagated() -> None:
+def test_timeout_wrapper_propagates_shared_folder_error_raised_by_the_call() -> None:
     def missing() -> None:
         raise MissingError("no such file")
 
@@ -24,7 +24,9 @@ def test_share_error_raised_by_the_call_is_propagated() -> None:
         call_with_timeout(missing)
 
 
-def test_hanging_call_raises_unavailable_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_call_times_out_with_shared_folder_unavailable_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(shared_folder, "DEFAULT_TIMEOUT_S", 0.1)
     done = threading.Event()
     with pytest.raises(ShareUnavailableError, match="is not responding"):

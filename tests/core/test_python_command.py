@@ -21,7 +21,9 @@ PRINT_COMMAND = "from peer.core.version import PEER_COMMAND; print(*PEER_COMMAND
 
 
 @pytest.mark.parametrize("installation", ["site-packages", "user", "checkout"])
-def test_peer_command_ignores_project_modules(tmp_path: Path, installation: str) -> None:
+def test_peer_command_does_not_import_python_modules_from_the_current_directory(
+    tmp_path: Path, installation: str
+) -> None:
     venv.create(tmp_path / "venv", system_site_packages=installation == "user", symlinks=True)
     python = str(tmp_path / "venv/bin/python")
     site_packages = "lib/python{}.{}/site-packages".format(*sys.version_info)

@@ -31,7 +31,7 @@ def read_settings_file(folder: str) -> str:
     return (Path(folder) / settings.SETTINGS_FILE).read_text()
 
 
-def test_environment_overrides_file_and_file_overrides_default(folder: str) -> None:
+def test_environment_overrides_settings_file_and_file_overrides_default(folder: str) -> None:
     resolved = {
         setting.name: setting
         for setting in settings.resolve_settings(folder, {"PEER_RUN_POLL_S": "7"})
@@ -60,7 +60,7 @@ def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
 
 
-def test_editing_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
+def test_editing_a_setting_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
     path = Path(folder) / settings.SETTINGS_FILE
     path.write_text('[metrics]\ntextfile = "/a#b"  # it is "c#d"\n')
     settings_editor.save_setting(folder, "metrics.textfile", 'q"\\#')
@@ -68,7 +68,7 @@ def test_editing_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
     assert settings.load_settings(folder, {}).metrics.textfile == 'q"\\#'
 
 
-def test_editing_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
+def test_editing_a_setting_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
     path = Path(folder) / settings.SETTINGS_FILE
     path.write_text("[run] # a\u2028b\x85c\npoll_s = 3 # d\u2029e\n")
     settings_editor.save_setting(folder, "run.poll_s", 4)
@@ -76,7 +76,9 @@ def test_editing_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
 
 
 @pytest.mark.parametrize("layout", ["schedule.cron = {}\n", "schedule = {{cron = {}}}\n"])
-def test_dotted_keys_and_inline_tables_are_edited_in_place(folder: str, layout: str) -> None:
+def test_settings_in_dotted_keys_and_inline_toml_tables_are_edited_in_place(
+    folder: str, layout: str
+) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text(layout.format('"0 1 * * *"'))
     settings_editor.save_setting(folder, "schedule.cron", "0 2 * * *")
     assert read_settings_file(folder) == layout.format('"0 2 * * *"')
@@ -84,7 +86,7 @@ def test_dotted_keys_and_inline_tables_are_edited_in_place(folder: str, layout: 
     assert read_settings_file(folder) == ""
 
 
-def test_unset_without_settings_file_creates_no_file(tmp_path: Path) -> None:
+def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Path) -> None:
     path = Path(settings_editor.unset_setting(str(tmp_path), "run.poll_s"))
     assert path == tmp_path / settings.SETTINGS_FILE
     assert not path.exists()
@@ -109,7 +111,7 @@ def test_unset_without_settings_file_creates_no_file(tmp_path: Path) -> None:
         ('[ping]\nstart = "ftp://x"\n', "use a URL"),
     ],
 )
-def test_invalid_file_error_names_location_and_problem(
+def test_invalid_settings_file_error_names_location_and_problem(
     tmp_path: Path, content: str, message: str
 ) -> None:
     (tmp_path / settings.SETTINGS_FILE).write_text(content)
@@ -121,7 +123,7 @@ def test_invalid_file_error_names_location_and_problem(
     assert (tmp_path / settings.SETTINGS_FILE).read_text() == content
 
 
-def test_unreadable_file_raises_instead_of_using_defaults(tmp_path: Path) -> None:
+def test_unreadable_settings_file_raises_instead_of_using_defaults(tmp_path: Path) -> None:
     (tmp_path / settings.SETTINGS_FILE).mkdir()
     with pytest.raises(UsageError, match="cannot read"):
         settings.load_settings(str(tmp_path), {})
@@ -131,7 +133,7 @@ def test_unreadable_file_raises_instead_of_using_defaults(tmp_path: Path) -> Non
         settings.load_settings(str(tmp_path), {})
 
 
-def test_environment_and_command_line_values_are_validated(tmp_path: Path) -> None:
+def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="PEER_RUN_POLL_S must be a whole number, not 'two'"):
         settings.load_settings(None, {"PEER_RUN_POLL_S": "two"})
     with pytest.raises(UsageError, match="PEER_SCHEDULE_CRON"):
@@ -220,14 +222,16 @@ def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> No
         ("[run]\n\n[log]\nfiles = 2\n", "[run]\n\n[log]\nfiles = 2\n"),
     ],
 )
-def test_unset_removes_section_that_becomes_empty(tmp_path: Path, before: str, after: str) -> None:
+def test_unsetting_last_setting_of_a_section_removes_the_section(
+    tmp_path: Path, before: str, after: str
+) -> None:
     """Sections with comments, and sections that were already empty, are kept."""
     (tmp_path / settings.SETTINGS_FILE).write_text(before)
     settings_editor.unset_setting(str(tmp_path), "run.poll_s")
     assert read_settings_file(str(tmp_path)) == after
 
 
-def test_variable_similar_to_a_setting_is_reported_as_typo() -> None:
+def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None:
     legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "LOG_FILES", "X")
     assert (
         find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"LOG_FLIES": ""})

@@ -52,7 +52,7 @@ def make_slow_share(ms: int) -> SlowShare:
 
 
 @pytest.mark.parametrize("ms", [0, 1, 700, 20_000, 59_000])
-def test_slow_batch_read_never_counts_as_stalled(ms: int) -> None:
+def test_hang_watchdog_does_not_fire_during_a_slow_batch_read_that_makes_progress(ms: int) -> None:
     """TICK-6: every file that is read counts as progress."""
     share = make_slow_share(ms)
     assert share.watched is not None
@@ -63,14 +63,14 @@ def test_slow_batch_read_never_counts_as_stalled(ms: int) -> None:
     assert share.watched.stalled_ms() == 0
 
 
-def test_fast_share_is_read_in_few_batches() -> None:
+def test_hang_watchdog_reads_files_of_a_fast_drive_in_few_batches() -> None:
     share = make_slow_share(0)
     assert share.watched is not None
     share.watched.read_many(NAMES, 100)
     assert share.call_count <= 12
 
 
-def test_known_digests_stay_aligned_with_paths_across_batches() -> None:
+def test_unchanged_files_are_still_recognised_when_a_read_is_split_into_batches() -> None:
     share = make_slow_share(700)
     assert share.watched is not None
     known = [
@@ -80,7 +80,7 @@ def test_known_digests_stay_aligned_with_paths_across_batches() -> None:
     assert read == [None if number % 2 else name.encode() for number, name in enumerate(NAMES)]
 
 
-def test_watchdog_reports_current_operation() -> None:
+def test_hang_watchdog_reports_which_file_operation_is_in_progress() -> None:
     """TICK-6: the user can see which file the drive is stuck on."""
     share = make_slow_share(1)
     assert share.watched is not None
@@ -109,7 +109,7 @@ class SlowFolder:
         return []
 
 
-def test_each_listed_name_counts_as_progress() -> None:
+def test_hang_watchdog_does_not_fire_while_a_slow_listing_still_yields_names() -> None:
     """TICK-6: listing 200,000 names on a slow drive must not abort the tick."""
     clock = FakeClock()
     share = SlowFolder(clock)
@@ -120,7 +120,7 @@ def test_each_listed_name_counts_as_progress() -> None:
     assert share.watched.stalled_ms() == 0
 
 
-def test_watchdog_passes_listings_through_unchanged() -> None:
+def test_hang_watchdog_does_not_alter_folder_listings() -> None:
     share = MemoryShare()
     for name in ("b", "a", "c"):
         share.write(name, b"x")
@@ -130,7 +130,9 @@ def test_watchdog_passes_listings_through_unchanged() -> None:
     assert watched.list_entries("", 1) == [Entry("a", 1)]
 
 
-def test_hidden_names_and_size_lookups_count_as_progress(tmp_path: Path) -> None:
+def test_hang_watchdog_does_not_fire_while_listing_hidden_files_or_looking_up_sizes(
+    tmp_path: Path,
+) -> None:
     """TICK-6."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")
@@ -151,7 +153,7 @@ def test_hidden_names_and_size_lookups_count_as_progress(tmp_path: Path) -> None
     assert watched.stalled_ms() == 0
 
 
-def test_each_written_chunk_counts_as_progress() -> None:
+def test_hang_watchdog_does_not_fire_while_chunks_are_still_being_written() -> None:
     """TICK-6."""
     clock = FakeClock()
     share = MemoryShare()
@@ -170,7 +172,9 @@ def test_each_written_chunk_counts_as_progress() -> None:
     assert [watched.read_range("a", offset, 4) for offset in (0, 4)] == [b"abcd", b"ef"]
 
 
-def test_each_file_open_counts_as_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hang_watchdog_does_not_fire_while_files_are_still_being_opened(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """TICK-6: a file server that waits for another client delays each open by about 30 seconds."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")

@@ -29,7 +29,7 @@ def _run_module(module: str, *args: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_short_crash_campaign_loses_duplicates_and_corrupts_nothing() -> None:
+def test_short_run_of_random_crashes_loses_duplicates_and_corrupts_nothing() -> None:
     """Real processes are killed and calls fail in every scene, from sending to voting.
 
     See TICK-2, TICK-3, SEND-1, SEND-2, SEND-10, EPOCH-4, SHARE-10.
@@ -102,12 +102,14 @@ def world(tmp_path: Path) -> World:
     return healthy
 
 
-def test_verifier_reports_confirmed_but_undelivered_message_as_lost(world: World) -> None:
+def test_crash_checker_reports_confirmed_but_undelivered_message_as_lost(world: World) -> None:
     world.ledger.append("confirmed", by="core", text="two", recipients=[], ids=["x"], to=["scout"])
     assert [line[:4] for line in world.verify().lines()] == ["lost"]
 
 
-def test_verifier_accepts_expired_message_only_if_author_has_a_notice(world: World) -> None:
+def test_crash_checker_counts_expired_message_as_lost_unless_its_author_was_notified(
+    world: World,
+) -> None:
     world.run_all(Operation("", "send", "core", ("scout",), "two"))
     core = find_databases(world.home)["core"]
     homes.expire_all(core)
@@ -117,13 +119,13 @@ def test_verifier_accepts_expired_message_only_if_author_has_a_notice(world: Wor
     assert world.verify().lines() == []
 
 
-def test_verifier_reports_item_processed_twice_as_duplicated(world: World) -> None:
+def test_crash_checker_reports_item_processed_twice_as_duplicated(world: World) -> None:
     with homes.open_database(find_databases(world.home)["scout"]) as db:
         homes.duplicate_crash_log(db)
     assert {line.partition(":")[0] for line in world.verify().lines()} == {"duplicated"}
 
 
-def test_verifier_reports_processed_item_that_was_never_sent_as_corrupt(world: World) -> None:
+def test_crash_checker_reports_processed_item_that_was_never_sent_as_corrupt(world: World) -> None:
     with homes.open_database(find_databases(world.home)["scout"]) as db:
         homes.forge_crash_log(db, "one", "two")
     assert {line[:7] for line in world.verify().lines()} == {"corrupt"}
@@ -132,12 +134,12 @@ def test_verifier_reports_processed_item_that_was_never_sent_as_corrupt(world: W
     assert sum("unannounced" in line for line in world.verify().corrupt) == 1
 
 
-def test_verifier_reports_admission_missing_from_rosters_as_lost(world: World) -> None:
+def test_crash_checker_reports_admitted_peer_missing_from_rosters_as_lost(world: World) -> None:
     world.ledger.append("admitted", name="late")
     assert len(world.verify().lost) == 3
 
 
-def test_world_digest_changes_with_any_file_content_mode_or_name(world: World) -> None:
+def test_crash_test_state_hash_changes_with_any_file_content_mode_or_name(world: World) -> None:
     file = world.share / ".hidden"
     digests = [world.digest()]
     for change in (
@@ -153,7 +155,7 @@ def test_world_digest_changes_with_any_file_content_mode_or_name(world: World) -
     assert world.digest() == digests[-1]
 
 
-def test_installing_audit_triggers_twice_logs_no_duplicates(world: World) -> None:
+def test_installing_crash_test_database_triggers_twice_logs_no_duplicates(world: World) -> None:
     install_audit_triggers(world.home)
     world.run_all(Operation("", "send", "core", ("scout",), "two"))
     world.run_recovery_rounds()

@@ -40,7 +40,7 @@ def test_documented_output_matches_actual_output(page: Path) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_command_blocks_are_run_or_state_a_reason(page: Path) -> None:
+def test_command_examples_in_docs_are_executed_or_state_why_not(page: Path) -> None:
     for block in parse_blocks(page.read_text(encoding="utf-8")):
         location = f"line {block.line_number}"
         if block.info == "sh":
@@ -50,13 +50,13 @@ def test_command_blocks_are_run_or_state_a_reason(page: Path) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_hidden_commands_are_short(page: Path) -> None:
+def test_hidden_setup_commands_in_docs_do_not_exceed_the_maximum_length(page: Path) -> None:
     for command in HIDDEN_COMMAND.findall(page.read_text(encoding="utf-8")):
         assert len(command) <= MAX_HIDDEN_COMMAND_CHARS, f"move to fixtures.sh: {command}"
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_relative_links_resolve(page: Path) -> None:
+def test_relative_links_in_docs_resolve(page: Path) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text(encoding="utf-8"))
     for path, anchor in links:
         target = (page.parent / path).resolve() if path else page
@@ -66,7 +66,7 @@ def test_relative_links_resolve(page: Path) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_inline_commands_and_options_exist(page: Path) -> None:
+def test_commands_and_options_mentioned_in_docs_exist(page: Path) -> None:
     for command_line in re.findall(r"`peer ([^`]+)`", page.read_text(encoding="utf-8")):
         command: click.Command = cli
         context = click.Context(cli)
@@ -79,48 +79,50 @@ def test_inline_commands_and_options_exist(page: Path) -> None:
         assert {arg for arg in args if arg.startswith("--")} <= options, command_line
 
 
-def test_index_links_to_every_page() -> None:
+def test_documentation_index_links_to_every_document() -> None:
     docs = ROOT / "docs"
     index = (docs / "README.md").read_text(encoding="utf-8")
     paths = [page.relative_to(docs) for page in docs.rglob("*.md") if page.name != "README.md"]
     assert [path for path in paths if f"({path})" not in index] == []
 
 
-def test_readme_is_within_line_limit() -> None:
+def test_readme_does_not_exceed_the_maximum_number_of_lines() -> None:
     assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= MAX_README_LINES
 
 
 @pytest.mark.parametrize("name", reference.render_pages())
-def test_generated_reference_is_up_to_date(name: str) -> None:
+def test_generated_reference_documentation_is_up_to_date(name: str) -> None:
     committed = (ROOT / "docs" / "reference" / name).read_text(encoding="utf-8")
     assert committed == reference.render_pages()[name], UPDATE_HINT
 
 
-def test_documented_id_matches_exactly_one_actual_id() -> None:
+def test_example_id_in_docs_must_stand_for_the_same_real_id_throughout() -> None:
     id_map: dict[str, str] = {}
     assert output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to core", id_map)
     assert id_map == {"6mzn53hr": "k3vab2c7"}
     assert not output_matches("sent 6mzn53hr to core", "sent w4kvyi7f to core", id_map)
 
 
-def test_different_words_and_counts_do_not_match() -> None:
+def test_docs_output_check_fails_if_words_or_counts_differ() -> None:
     assert not output_matches("sent 6mzn53hr to core", "sent k3vab2c7 to scout", {})
     assert not output_matches("2 received", "3 received", {})
 
 
-def test_timestamps_and_short_ages_may_differ() -> None:
+def test_docs_output_check_tolerates_different_timestamps_and_short_ages() -> None:
     assert output_matches("2026-11-21 09:00, 5 s ago", "2027-01-02 10:11, 12 s ago", {})
     assert output_matches("seen 68 s ago  idle", "seen 2 min ago idle", {})
     assert not output_matches("seen 68 s ago", "seen 2 days ago", {})
 
 
-def test_refresh_keeps_matching_lines_after_a_reworded_line() -> None:
+def test_refreshing_example_output_in_docs_keeps_lines_that_still_match_after_a_changed_one() -> (
+    None
+):
     documented = ["…", "check: accepted", "commit: …", "merge: accepted"]
     actual = "task\ncheck: ok\ncommit: 1\nmerge: accepted"
     assert refresh_output(documented, actual) == "…\ncheck: ok\ncommit: …\nmerge: accepted"
 
 
-def test_ellipsis_matches_omitted_text() -> None:
+def test_ellipsis_in_documented_output_matches_any_omitted_text() -> None:
     assert output_matches("…\nb …\n…", "a\nb c\nd", {})
     assert output_matches("…\nb\n…", "b", {})
     assert not output_matches("…\nb\n…", "a\nc", {})

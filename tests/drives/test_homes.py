@@ -79,7 +79,7 @@ def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
     ("break_disk", "fix"),
     [(_make_read_only, "mount it"), (_fill_disk, "free up"), (_exhaust_inodes, "free up")],
 )
-def test_commands_on_unwritable_home_fail_with_a_fix_and_change_nothing(
+def test_commands_on_unwritable_home_fail_with_a_suggested_fix_and_change_nothing(
     peer: PeerCli, break_disk: Callable[[Path], None], fix: str
 ) -> None:
     """No command reports success, and the intact database is not reported as damaged (SEND-1)."""

@@ -40,7 +40,7 @@ def _add_resolved_notice(cluster: ProcessCluster) -> None:
     peer.home.close()
 
 
-def test_consistency_check_detects_each_violation(
+def test_drive_test_consistency_check_detects_each_kind_of_injected_violation(
     tmp_path: Path, report: Callable[[str], None]
 ) -> None:
     share = tmp_path / "share"

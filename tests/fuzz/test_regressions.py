@@ -28,7 +28,9 @@ def write_node(network: Network, path: str, node: Node) -> None:
 
 @pytest.mark.parametrize("kind", INVALID_NODES)
 @pytest.mark.parametrize("path", [layout.heartbeat_path("core"), CORES_RECEIPT, DOCUMENT])
-def test_special_or_oversized_file_is_quarantined_once_with_its_rule(path: str, kind: str) -> None:
+def test_special_or_oversized_file_is_quarantined_once_with_the_violated_rule(
+    path: str, kind: str
+) -> None:
     """This includes receipts, which used to be skipped silently (LAYOUT-9, ENV-1)."""
     network = make_network()
     network.send("scout", "core", "one")
@@ -58,7 +60,7 @@ def test_page_with_noncanonical_signature_is_quarantined_immediately() -> None:
 
 
 @pytest.mark.parametrize("node", [b"junk", b'{"a":1}', None, {"in": b"x"}], ids=repr)
-def test_junk_in_own_mail_folder_is_cleared_on_next_send_to_that_recipient(node: Node) -> None:
+def test_junk_in_own_outbox_folder_is_cleared_on_next_send_to_that_recipient(node: Node) -> None:
     """SEND-11."""
     network = make_network("core", "scout", "smith")
     path = f"{layout.mail_folder('core', 'scout')}/aaaaaaaa.1.page"
@@ -72,7 +74,7 @@ def test_junk_in_own_mail_folder_is_cleared_on_next_send_to_that_recipient(node:
     assert network.read_heartbeat("core")["mail"] == []
 
 
-def test_junk_at_path_of_unwritten_receipt_is_overwritten() -> None:
+def test_junk_file_where_a_receipt_belongs_is_overwritten_by_the_real_receipt() -> None:
     """RCPT-16, LAYOUT-7."""
     network = make_network()
     assert network.list_files(layout.peer_folder("scout") + "/receipts") == []
@@ -86,7 +88,7 @@ def test_junk_at_path_of_unwritten_receipt_is_overwritten() -> None:
     assert network.count_open_pages("core", "scout") == 0
 
 
-def test_quarantine_stays_bounded_while_a_flood_is_being_read(
+def test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Trimming only at the end of a tick would let a flood of large files fill the disk.

@@ -38,7 +38,9 @@ def peer(tmp_path: Path) -> PeerCli:
     return peer
 
 
-def test_peers_exchange_and_acknowledge_messages_in_both_directions(peer: PeerCli) -> None:
+def test_python_and_nodejs_peers_exchange_and_acknowledge_messages_in_both_directions(
+    peer: PeerCli,
+) -> None:
     (question_id,) = peer("send", "node", TEXT, "--as", "core", "--json").json["ids"]
     peer("share", "ours, for all", "--as", "core")
     assert get_texts(run_node(peer, "tick")) == [TEXT, "ours, for all"]
@@ -64,7 +66,7 @@ def test_peers_exchange_and_acknowledge_messages_in_both_directions(peer: PeerCl
     assert "core@lab" in result["heard"]
 
 
-def test_node_peer_rejects_forged_pages_and_revoked_keys(peer: PeerCli) -> None:
+def test_nodejs_peer_rejects_forged_pages_and_revoked_keys(peer: PeerCli) -> None:
     for name in ("core", "librarian", "scout"):
         peer("send", "node", "true", "--as", name)
     item, header, _ = sorted(peer.share.glob("peers/node/inbox/*.page"))
@@ -76,7 +78,7 @@ def test_node_peer_rejects_forged_pages_and_revoked_keys(peer: PeerCli) -> None:
     assert sorted(result["refused"].values()) == ["ENV-8", "HB-4", "PAGE-12", "PAGE-8"]
 
 
-def test_node_peer_obeys_halt_and_resume(peer: PeerCli) -> None:
+def test_nodejs_peer_obeys_halt_and_resume(peer: PeerCli) -> None:
     peer("send", "node", "later", "--as", "core")
     peer("halt", "node")
     assert get_texts(run_node(peer, "tick")) == []

@@ -20,7 +20,7 @@ MOUNTS = [("/", "ext4"), ("/team drive", "autofs"), ("/team drive", "nfs4")]
         ("/team drives", "ext4", False),
     ],
 )
-def test_path_has_the_type_of_its_innermost_mount(
+def test_file_system_type_of_a_path_comes_from_its_innermost_mount(
     monkeypatch: pytest.MonkeyPatch, path: str, expected_type: str, is_network: bool
 ) -> None:
     partitions = [SimpleNamespace(mountpoint=point, fstype=kind) for point, kind in MOUNTS]

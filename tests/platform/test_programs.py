@@ -46,7 +46,7 @@ def windows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATHEXT", ".EXE;;.BAT")
 
 
-def test_path_entries_are_absolute_unique_and_in_order() -> None:
+def test_program_search_path_entries_are_absolute_unique_and_in_order() -> None:
     assert absolute_path_entries("/b::.:/a:bin:/b:~/bin") == ["/b", "/a"]
 
 
@@ -62,14 +62,16 @@ def test_program_lookup_ignores_relative_path_entries(
     assert require_program("tool") == program
 
 
-def test_lookup_accepts_an_absolute_path_but_no_relative_path(installed: Path) -> None:
+def test_program_lookup_accepts_an_absolute_path_but_no_relative_path(installed: Path) -> None:
     program = write_program(installed / "tool")
     assert find_program(program, "") == program
     assert find_program("./tool", str(installed)) is None
     assert find_program("bin/tool", str(installed.parent)) is None
 
 
-def test_lookup_skips_directories_and_files_that_are_not_executable(installed: Path) -> None:
+def test_program_lookup_skips_directories_and_files_that_are_not_executable(
+    installed: Path,
+) -> None:
     (installed / "directory").mkdir()
     (installed / "text").touch(mode=0o644)
     assert find_program("directory", str(installed)) is None
@@ -77,7 +79,9 @@ def test_lookup_skips_directories_and_files_that_are_not_executable(installed: P
 
 
 @pytest.mark.usefixtures("windows")
-def test_lookup_on_windows_tries_suffixes_in_order_within_each_directory(installed: Path) -> None:
+def test_program_lookup_on_windows_tries_suffixes_in_order_within_each_directory(
+    installed: Path,
+) -> None:
     search_path = f".:{installed}:{installed.parent / 'later'}"
     write_program(installed / "tool")
     assert find_program("tool", search_path) is None
@@ -89,7 +93,7 @@ def test_lookup_on_windows_tries_suffixes_in_order_within_each_directory(install
 
 
 @pytest.mark.usefixtures("windows")
-def test_lookup_on_windows_adds_a_suffix_only_if_the_name_has_no_executable_one(
+def test_program_lookup_on_windows_adds_a_suffix_only_if_the_name_has_no_executable_one(
     installed: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batch_file = write_program(installed / "tool.BAT")
@@ -102,7 +106,7 @@ def test_lookup_on_windows_adds_a_suffix_only_if_the_name_has_no_executable_one(
     assert find_program("npm", str(installed)) == shim
 
 
-def test_restricted_path_is_never_empty() -> None:
+def test_removing_relative_entries_from_path_variable_never_leaves_it_empty() -> None:
     assert restrict_search_path({"PATH": ".:/a:", "HOME": "."}) == {"PATH": "/a", "HOME": "."}
     assert restrict_search_path({}) == {}
     assert all(map(os.path.isabs, restrict_search_path({"PATH": "."})["PATH"].split(":")))
@@ -110,7 +114,7 @@ def test_restricted_path_is_never_empty() -> None:
 
 @pytest.mark.parametrize("entry", RELATIVE_ENTRIES)
 @pytest.mark.parametrize("name", ["tool", "wrapper"])
-def test_scheduler_tools_and_checks_never_run_a_planted_program(
+def test_scheduler_tools_and_checks_never_run_a_program_planted_in_the_working_directory(
     installed: Path, entry: str, name: str
 ) -> None:
     environment = {"PATH": f"{entry}:{installed}", "HOME": str(installed)}
@@ -122,7 +126,9 @@ def test_scheduler_tools_and_checks_never_run_a_planted_program(
     assert check == subprocesses.CommandResult("installed\n")
 
 
-def test_check_runs_a_relative_path_that_the_user_configured(installed: Path) -> None:
+def test_check_command_that_the_user_configured_with_a_relative_path_is_run(
+    installed: Path,
+) -> None:
     write_program(installed / "tool")
     check = subprocesses.run_command(["./tool"], 60_000, SystemClock(), str(installed), {})
     assert check == subprocesses.CommandResult("installed\n")

@@ -20,7 +20,7 @@ def test_only_a_pseudo_terminal_is_detected_as_a_terminal() -> None:
 @pytest.mark.parametrize(
     ("variable", "expected"), [("120", 120), ("0", DEFAULT_COLUMNS), ("wide", DEFAULT_COLUMNS)]
 )
-def test_columns_variable_sets_the_width_unless_it_is_invalid(
+def test_columns_variable_sets_the_terminal_width_unless_it_is_invalid(
     monkeypatch: pytest.MonkeyPatch, variable: str, expected: int
 ) -> None:
     monkeypatch.setenv("COLUMNS", variable)

@@ -53,14 +53,16 @@ def try_verify(name: str, data: bytes) -> tuple[Any, str | None]:
 
 
 @given(st.sampled_from(sorted(VERIFIERS)), st.data())
-def test_modified_document_is_rejected_with_rule_error(name: str, data: st.DataObject) -> None:
+def test_modified_steward_document_is_rejected_as_a_protocol_violation(
+    name: str, data: st.DataObject
+) -> None:
     """AUTH-5, AUTH-6, HEAD-2."""
     bad = data.draw(mutated_bytes(DOCUMENTS[name]))
     verified, rule = try_verify(name, bad)
     assert (verified is None) == (rule is not None) == (bad != DOCUMENTS[name])
 
 
-def test_flipping_a_bit_in_any_byte_is_rejected() -> None:
+def test_steward_document_with_a_flipped_bit_in_any_byte_is_rejected() -> None:
     """AUTH-5, AUTH-6, HEAD-2."""
     for name in VERIFIERS:
         good = DOCUMENTS[name]
@@ -72,7 +74,7 @@ def test_flipping_a_bit_in_any_byte_is_rejected() -> None:
 
 
 @given(mutated_bytes(MARKER_DATA))
-def test_modified_marker_yields_same_root_or_is_rejected(bad: bytes) -> None:
+def test_modified_network_id_file_is_rejected_or_yields_the_same_root_document(bad: bytes) -> None:
     """ROOT-2, ROOT-4: the marker's cluster hint is unsigned, but its root is not."""
     verified, rule = capture_rule_error(lambda: verify_marker(bad, NETWORK))
     if verified is None:
@@ -86,7 +88,7 @@ signers = st.sampled_from([STEWARD, DEPUTY, CORE, LIBRARIAN, STRANGER])
 
 
 @given(st.sampled_from([CHARTER, ROSTER, HALT]), signers, signers)
-def test_document_and_head_must_be_signed_by_same_authorized_key(
+def test_document_and_its_summary_must_be_signed_by_same_authorized_key(
     body: Any, first: Signer, second: Signer
 ) -> None:
     """AUTH-4, AUTH-6."""
@@ -110,7 +112,7 @@ def test_document_of_another_network_is_rejected(body: Any, network: str) -> Non
 
 
 @given(st.sampled_from([*STEWARD_DOCUMENTS, "root"]), canonical_objects, canonical_values)
-def test_malformed_document_signed_by_steward_raises_only_rule_error(
+def test_malformed_document_signed_by_steward_raises_only_protocol_errors(
     name: str, body: dict[str, Any], head: Any
 ) -> None:
     """AUTH-1, ROOT-1."""
@@ -122,7 +124,9 @@ def test_malformed_document_signed_by_steward_raises_only_rule_error(
 
 
 @given(st.sampled_from(sorted(VERIFIERS)), canonical_objects)
-def test_unsigned_extra_fields_are_rejected(name: str, extra: dict[str, Any]) -> None:
+def test_steward_document_with_unsigned_extra_fields_is_rejected(
+    name: str, extra: dict[str, Any]
+) -> None:
     """ENV-3."""
     value = decode(DOCUMENTS[name])
     verified, rule = try_verify(name, encode({**extra, **value}))

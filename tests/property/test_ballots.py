@@ -74,7 +74,7 @@ def make_random_ballots(rng: random.Random, count: int, cheaters: int) -> list[S
     return ballots
 
 
-def test_tally_is_independent_of_delivery_order() -> None:
+def test_vote_tally_is_independent_of_delivery_order() -> None:
     """VOTE-10: the full check tries 10,000 orders, including duplicate ballots."""
     rng = random.Random(7)
     disqualified_runs = 0
@@ -141,7 +141,7 @@ def test_compromising_more_keys_never_adds_yes_votes() -> None:
     assert undone > 50
 
 
-def test_readers_reach_same_decision_in_any_order() -> None:
+def test_peers_reach_the_same_vote_result_whatever_order_ballots_arrive_in() -> None:
     """VOTE-10: it does not matter when a reader certifies, or learns of a double vote or denial."""
     rng = random.Random(11)
     agreed = 0
@@ -197,7 +197,7 @@ def run_equivocation_attack(rng: random.Random, count: int, cheaters: int) -> se
     return choices
 
 
-def test_conflicting_certificates_are_impossible_with_under_a_third_cheating() -> None:
+def test_vote_cannot_have_two_certified_results_if_under_a_third_of_voters_cheat() -> None:
     """VOTE-10, VOTE-16."""
     rng = random.Random(13)
     outcomes = [0, 0, 0]
@@ -210,7 +210,7 @@ def test_conflicting_certificates_are_impossible_with_under_a_third_cheating() -
     assert outcomes[1] > ORDERS // 10
 
 
-def test_conflicting_certificates_occur_with_a_third_cheating() -> None:
+def test_vote_can_have_two_certified_results_if_a_third_of_voters_cheat() -> None:
     """VOTE-16: the bound is tight, which also shows that the simulated attack works."""
     rng = random.Random(17)
     pairs = 0
@@ -220,7 +220,7 @@ def test_conflicting_certificates_occur_with_a_third_cheating() -> None:
     assert pairs > 50
 
 
-def test_conflicting_certificates_share_a_third_of_signers() -> None:
+def test_conflicting_vote_certificates_have_at_least_a_third_of_voters_in_common() -> None:
     """VOTE-16: two certificates therefore identify the double voters."""
     for count in range(1, 60):
         electorate = make_electorate(count)
@@ -270,7 +270,7 @@ def test_modified_ballot_is_rejected(at: int, byte: int) -> None:
 
 
 @given(data=st.data())
-def test_modified_certificate_is_rejected(data: st.DataObject) -> None:
+def test_modified_vote_certificate_is_rejected(data: st.DataObject) -> None:
     """VOTE-5 to VOTE-8."""
     assert CERTIFICATE is not None
     fields = {name: getattr(CERTIFICATE, name) for name in field_names(Certificate)}

@@ -67,7 +67,7 @@ def test_rendered_charter_round_trips(charter: Charter) -> None:
 
 
 @given(charters)
-def test_parsed_draft_is_valid_protocol_charter(charter: Charter) -> None:
+def test_parsed_charter_draft_passes_protocol_validation(charter: Charter) -> None:
     parts = parse_draft(render_charter(charter)).sections
     body = Charter(network=NETWORK, version=1, at=0, **parts)
     assert wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1") == body
@@ -118,7 +118,7 @@ files = st.lists(
 
 
 @given(files | st.text())
-def test_arbitrary_file_parses_or_raises_printable_usage_error(text: str) -> None:
+def test_arbitrary_charter_file_parses_or_raises_printable_usage_error(text: str) -> None:
     try:
         draft = parse_draft(text)
     except UsageError as error:
@@ -129,7 +129,7 @@ def test_arbitrary_file_parses_or_raises_printable_usage_error(text: str) -> Non
 
 
 @given(charters, st.data())
-def test_corrupted_draft_parses_or_raises_printable_usage_error(
+def test_corrupted_charter_draft_parses_or_raises_printable_usage_error(
     charter: Charter, data: st.DataObject
 ) -> None:
     draft = render_charter(charter)
@@ -166,7 +166,7 @@ def test_corrupted_draft_parses_or_raises_printable_usage_error(
     ],
     ids=lambda text: text[:24].encode("ascii", "replace").decode(),
 )
-def test_malformed_or_oversized_draft_is_rejected(text: str) -> None:
+def test_malformed_or_oversized_charter_draft_is_rejected(text: str) -> None:
     with pytest.raises(UsageError):
         parse_draft(text)
 
@@ -209,13 +209,13 @@ def test_malformed_or_oversized_draft_is_rejected(text: str) -> None:
         ("scope = 'a b'", "`scope` 'a b'; expected *, a cluster"),
     ],
 )
-def test_error_names_location_and_expected_value(text: str, message: str) -> None:
+def test_charter_draft_error_names_location_and_expected_value(text: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_draft(text)
     assert message in str(caught.value)
 
 
-def test_values_from_newer_version_are_rejected_instead_of_dropped() -> None:
+def test_charter_draft_with_values_from_newer_software_is_rejected_instead_of_losing_them() -> None:
     for parts in (
         {"policy": (Rule(effect="send", verdict="later"),)},
         {"goals": (Goal(id="a", text="A.", state="paused"),)},
@@ -226,7 +226,7 @@ def test_values_from_newer_version_are_rejected_instead_of_dropped() -> None:
             parse_draft(render_charter(charter))
 
 
-def test_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
+def test_charter_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
     draft = render_charter(CHARTER)
     for word in ("peer charter diff", "peer charter sign", "verdict", "per", "roster", "replaces"):
         assert word in draft
@@ -238,7 +238,7 @@ def test_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
     assert short.policy == (Rule(effect="send", kind="*", verdict="free"),)
 
 
-def test_empty_draft_has_valid_commented_example_of_each_table() -> None:
+def test_empty_charter_draft_has_a_valid_commented_out_example_of_each_section() -> None:
 
     draft = render_charter(Charter(network=NETWORK, version=1, at=0))
     assert parse_draft(draft).sections == CharterDraft().sections

@@ -58,7 +58,7 @@ def test_corrupted_envelope_is_rejected_or_fails_signature_check(
 
 
 @given(st.binary())
-def test_random_bytes_are_rejected(data: bytes) -> None:
+def test_random_bytes_are_rejected_as_a_signed_envelope(data: bytes) -> None:
     """ENV-2."""
     envelope, rule = try_parse(data)
     assert envelope is None
@@ -69,7 +69,7 @@ def test_random_bytes_are_rejected(data: bytes) -> None:
     canonical_values
     | st.fixed_dictionaries({"signatures": canonical_values, "signed": canonical_values})
 )
-def test_random_canonical_json_is_rejected(document: Any) -> None:
+def test_random_canonical_json_is_rejected_as_a_signed_envelope(document: Any) -> None:
     """ENV-2 to ENV-7."""
     envelope, rule = try_parse(encode(document))
     assert envelope is None
@@ -77,7 +77,7 @@ def test_random_canonical_json_is_rejected(document: Any) -> None:
 
 
 @given(bodies, bodies)
-def test_digests_are_equal_exactly_when_bodies_are(
+def test_signed_documents_have_equal_digests_exactly_when_their_contents_are_equal(
     first: dict[str, Any], second: dict[str, Any]
 ) -> None:
     """ENV-9."""

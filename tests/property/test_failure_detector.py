@@ -20,13 +20,15 @@ periods = st.integers(0, 10**8)
 
 
 @given(millis, millis, millis)
-def test_phi_stays_in_range_for_any_input(elapsed: int, announced: int, seen: int) -> None:
+def test_failure_suspicion_score_stays_in_range_for_any_input(
+    elapsed: int, announced: int, seen: int
+) -> None:
     """HEALTH-1."""
     assert 0 <= compute_phi(elapsed, announced, seen) <= PHI_MAX
 
 
 @given(periods, periods, st.integers(0, 10**9), st.integers(0, 10**9))
-def test_phi_and_state_never_improve_as_silence_grows(
+def test_peers_suspicion_score_and_liveness_never_improve_as_its_silence_grows(
     announced: int, seen: int, elapsed: int, extra: int
 ) -> None:
     """HEALTH-1, HEALTH-2."""
@@ -37,7 +39,9 @@ def test_phi_and_state_never_improve_as_silence_grows(
 
 
 @given(st.integers(1, 10**8), st.integers(0, 120))
-def test_phi_is_monotonic_across_formula_branches(period: int, hundredths: int) -> None:
+def test_failure_suspicion_score_is_monotonic_where_its_formula_switches(
+    period: int, hundredths: int
+) -> None:
     """HEALTH-1: checked in steps of a thousandth of a period."""
     start = period * hundredths // 10
     step = max(period // 1_000, 1)
@@ -46,7 +50,9 @@ def test_phi_is_monotonic_across_formula_branches(period: int, hundredths: int) 
 
 
 @given(periods, periods, millis)
-def test_longer_period_never_increases_phi(announced: int, seen: int, elapsed: int) -> None:
+def test_longer_heartbeat_period_never_increases_failure_suspicion_score(
+    announced: int, seen: int, elapsed: int
+) -> None:
     """HEALTH-1: the larger of the announced and the observed interval is used."""
     longest = max(announced, seen)
     assert compute_phi(elapsed, announced, seen) == compute_phi(elapsed, longest, longest)
@@ -54,14 +60,16 @@ def test_longer_period_never_increases_phi(announced: int, seen: int, elapsed: i
 
 
 @given(st.integers(1, 10**9), st.integers(0, 10**9))
-def test_updated_mean_lies_between_old_mean_and_new_interval(mean: int, interval: int) -> None:
+def test_updated_mean_heartbeat_interval_lies_between_old_mean_and_new_interval(
+    mean: int, interval: int
+) -> None:
     """HEALTH-3."""
     assert min(mean, interval) <= update_mean_interval(mean, interval) <= max(mean, interval)
     assert update_mean_interval(0, interval) == interval
 
 
 @given(st.integers(0, 100), st.integers(0, 100))
-def test_local_outage_requires_silent_majority_of_at_least_four_peers(
+def test_local_outage_is_assumed_only_if_most_of_at_least_four_peers_are_silent(
     watched: int, silent: int
 ) -> None:
     """HEALTH-6."""
@@ -72,7 +80,9 @@ def test_local_outage_requires_silent_majority_of_at_least_four_peers(
 
 
 @given(st.integers(0, 3 * 10**8), periods, periods)
-def test_classify_liveness_matches_classify_phi(elapsed: int, announced: int, seen: int) -> None:
+def test_liveness_from_heartbeat_timing_equals_liveness_from_suspicion_score(
+    elapsed: int, announced: int, seen: int
+) -> None:
     assert classify_liveness(elapsed, announced, seen) == classify_phi(
         compute_phi(elapsed, announced, seen)
     )

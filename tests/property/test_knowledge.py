@@ -98,7 +98,7 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
 
 @given(item_graphs(), st.randoms(use_true_random=False))
 @settings(max_examples=scaled_examples(150))
-def test_beliefs_are_independent_of_order_and_duplicates(
+def test_confidence_in_claims_does_not_depend_on_message_order_or_duplicates(
     items: list[Item], rng: random.Random
 ) -> None:
     """KNOW-2."""
@@ -135,7 +135,7 @@ TRUSTS = st.fixed_dictionaries({author: st.floats(0.01, 1) for author in (*AUTHO
 
 
 @given(STANCES, TRUSTS)
-def test_new_endorsement_raises_and_new_dispute_lowers_belief(
+def test_new_endorsement_raises_and_new_dispute_lowers_confidence_in_a_claim(
     edges: list[IncomingEdge], trust: dict[str, float]
 ) -> None:
     """KNOW-4."""
@@ -151,7 +151,7 @@ def test_new_endorsement_raises_and_new_dispute_lowers_belief(
 
 
 @given(STANCES, TRUSTS, st.integers(2, 10))
-def test_repeated_stance_of_an_author_counts_once(
+def test_repeated_endorsement_or_dispute_of_a_claim_by_one_author_counts_once(
     edges: list[IncomingEdge], trust: dict[str, float], times: int
 ) -> None:
     """KNOW-3."""
@@ -167,7 +167,7 @@ def test_repeated_stance_of_an_author_counts_once(
 
 
 @given(STANCES, TRUSTS, st.sampled_from(["refutes", "supersedes"]))
-def test_contradictory_stances_of_one_author_are_flagged_and_ignored(
+def test_author_who_both_endorses_and_disputes_a_claim_is_flagged_and_ignored(
     edges: list[IncomingEdge], trust: dict[str, float], no: EdgeKind
 ) -> None:
     """KNOW-3."""
@@ -179,7 +179,9 @@ def test_contradictory_stances_of_one_author_are_flagged_and_ignored(
 
 
 @given(st.floats(0, 1), st.floats(0, 1))
-def test_stance_is_discounted_as_in_subjective_logic(stance: float, trust: float) -> None:
+def test_weight_of_an_endorsement_or_dispute_is_scaled_by_trust_in_its_author(
+    stance: float, trust: float
+) -> None:
     """KNOW-4: a stance is an opinion from one observation, discounted by trust (Jøsang 2016)."""
     opinion = discount_stance(stance, trust)
     assert opinion.belief == pytest.approx(trust * stance / 3)
@@ -189,7 +191,7 @@ def test_stance_is_discounted_as_in_subjective_logic(stance: float, trust: float
 
 
 @given(st.floats(0.001, 1e6), st.floats(1, 100), st.floats(0, 1))
-def test_claim_with_double_support_outweighs_disputing_rival(
+def test_claim_with_twice_the_support_outweighs_rival_claim_whose_supporters_dispute_it(
     support: float, factor: float, disputed: float
 ) -> None:
     """KNOW-5: this holds even if all supporters of the rival dispute the claim."""
@@ -198,7 +200,7 @@ def test_claim_with_double_support_outweighs_disputing_rival(
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_liars_cannot_displace_answer_with_double_support(seed: int) -> None:
+def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support(seed: int) -> None:
     """KNOW-5: 30% of the authors lie, using every kind of item."""
     rng = random.Random(seed)
     count = rng.choice([10, 20, 50])
@@ -242,7 +244,9 @@ def test_liars_cannot_displace_answer_with_double_support(seed: int) -> None:
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])
-def test_flood_of_lies_cannot_hide_claim_with_double_support(topics: tuple[str, ...]) -> None:
+def test_search_still_ranks_well_supported_claim_first_despite_a_flood_of_lies(
+    topics: tuple[str, ...],
+) -> None:
     """KNOW-5: 30% of the authors publish more lies than a search examines."""
     liars = [f"l{n}@lab" for n in range(3)]
     honest = [f"h{n}@lab" for n in range(7)]
@@ -267,7 +271,7 @@ def test_flood_of_lies_cannot_hide_claim_with_double_support(topics: tuple[str, 
     assert best.node.id == truth.id
 
 
-def test_topics_are_ranked_by_author_count_not_item_count() -> None:
+def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
     """MENTOR-4, RESTART-4."""
     junk = tuple(f"junk{n}" for n in range(8))
     items = [make_item("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
@@ -278,7 +282,7 @@ def test_topics_are_ranked_by_author_count_not_item_count() -> None:
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])
-def test_flood_of_answers_does_not_hide_claim_in_graph(topics: tuple[str, ...]) -> None:
+def test_flood_of_answers_does_not_hide_claim_in_knowledge_graph(topics: tuple[str, ...]) -> None:
     question = make_item("h1@lab", 0, Question(text="what?", topics=("metal",)))
     honest = make_item("h0@lab", 1, Insight(text="copper conducts", topics=("metal",)))
     flood = [make_item("l0@lab", n, Answer(text=f"no {n}"), question.id) for n in range(2, 300)]
@@ -297,7 +301,9 @@ def test_flood_of_answers_does_not_hide_claim_in_graph(topics: tuple[str, ...]) 
         ("Straße und Fluß", {"strasse", "und", "fluss"}),
     ],
 )
-def test_keywords_include_abbreviations_and_cjk_characters(text: str, keywords: set[str]) -> None:
+def test_search_keywords_include_abbreviations_and_cjk_characters(
+    text: str, keywords: set[str]
+) -> None:
     assert extract_keywords(text) == keywords
 
 
@@ -308,7 +314,7 @@ def test_search_matches_words_with_special_case_folding() -> None:
         assert Beliefs(home, ME, NOW).search(text, NodeFilter(), 5), text
 
 
-def test_edges_are_deduplicated_and_need_a_target() -> None:
+def test_knowledge_graph_omits_duplicate_links_and_links_without_a_target() -> None:
     """KNOW-1."""
     insight = Insight(text="x", supersedes=("a" * 26, "a" * 26), derived=("b" * 26,))
     assert extract_edges(make_item(ME, 1, insight)) == (

@@ -20,7 +20,7 @@ from tests.support.strategies import capture_rule_error, clusters, name_like, na
 
 
 @given(name_like | texts)
-def test_name_check_agrees_with_pattern_and_length_limit(text: str) -> None:
+def test_peer_name_check_agrees_with_pattern_and_length_limit(text: str) -> None:
     """NAME-1, NAME-2: reserved names match the pattern but are rejected by other rules."""
     parsed, rule = capture_rule_error(lambda: check_name(text))
     well_formed = re.fullmatch(name_pattern, text) and len(text) <= limits.name_chars_max
@@ -29,7 +29,7 @@ def test_name_check_agrees_with_pattern_and_length_limit(text: str) -> None:
 
 
 @given(st.lists(name_like, max_size=4).map(".".join) | texts)
-def test_accepted_cluster_matches_pattern_and_length_limit(text: str) -> None:
+def test_accepted_cluster_name_matches_pattern_and_length_limit(text: str) -> None:
     """NAME-5."""
     parsed, rule = capture_rule_error(lambda: check_cluster(text))
     if rule is None:
@@ -51,6 +51,6 @@ def test_accepted_address_round_trips_and_matches_pattern(text: str) -> None:
 
 
 @given(names, clusters)
-def test_valid_address_is_accepted(name: str, cluster: str) -> None:
+def test_valid_peer_address_is_accepted(name: str, cluster: str) -> None:
     """NAME-6."""
     assert Address.parse(f"{name}@{cluster}") == Address(name, cluster)

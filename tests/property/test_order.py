@@ -64,7 +64,9 @@ def test_network_wide_resume_frees_every_peer(orders: dict[str, Order], address:
 
 
 @given(addresses, st.data())
-def test_address_is_in_scope_of_each_enclosing_region(address: str, data: st.DataObject) -> None:
+def test_peer_is_in_halt_scope_of_every_region_that_encloses_its_cluster(
+    address: str, data: st.DataObject
+) -> None:
     """HALT-3."""
     name, _, cluster = address.partition("@")
     labels = cluster.split(".")
@@ -78,7 +80,9 @@ def test_address_is_in_scope_of_each_enclosing_region(address: str, data: st.Dat
 
 
 @given(addresses, clusters | addresses)
-def test_is_in_scope_matches_label_by_label_comparison(address: str, scope: str) -> None:
+def test_halt_scope_matching_agrees_with_comparing_cluster_names_label_by_label(
+    address: str, scope: str
+) -> None:
     """HALT-3."""
     name, _, cluster = scope.rpartition("@")
     parsed = Address.parse(address)
@@ -88,14 +92,18 @@ def test_is_in_scope_matches_label_by_label_comparison(address: str, scope: str)
 
 
 @given(scopes, scopes, members)
-def test_scope_contains_all_peers_of_its_subscopes(outer: str, inner: str, address: str) -> None:
+def test_halt_scope_contains_all_peers_of_its_subscopes(
+    outer: str, inner: str, address: str
+) -> None:
     """HALT-1: a resume therefore never frees a peer outside its scope."""
     if scope_contains(outer, inner) and is_in_scope(address, inner):
         assert is_in_scope(address, outer)
 
 
 @given(scopes, scopes)
-def test_scope_containment_is_reflexive_and_antisymmetric(first: str, second: str) -> None:
+def test_halt_scope_contains_itself_and_distinct_scopes_never_contain_each_other(
+    first: str, second: str
+) -> None:
     """HALT-1."""
     assert scope_contains(first, first)
     assert (scope_contains(first, second) and scope_contains(second, first)) == (first == second)

@@ -59,7 +59,9 @@ def test_item_round_trips_with_id_derived_from_its_bytes(item: Item) -> None:
 
 
 @given(canonical_objects)
-def test_arbitrary_object_is_parsed_as_item_or_rejected(value: dict[str, object]) -> None:
+def test_arbitrary_json_object_is_either_parsed_as_a_message_or_cleanly_rejected(
+    value: dict[str, object],
+) -> None:
     """ITEM-2."""
     parsed, rule = try_read_item(value)
     assert (parsed is None) == (rule is not None)
@@ -80,7 +82,9 @@ def test_item_with_unknown_kind_or_body_keeps_its_bytes(
 
 
 @given(valid_headers(), item_lists)
-def test_built_page_verifies(header: PageHeader, items: list[Item]) -> None:
+def test_any_correctly_built_page_of_messages_passes_verification(
+    header: PageHeader, items: list[Item]
+) -> None:
     """PAGE-1 to PAGE-8."""
     built = build_page(header, [item.data for item in items], CORE)
     page = verify_page(built.data, NETWORK)
@@ -160,7 +164,9 @@ def test_page_signed_by_key_other_than_header_key_is_rejected(
 
 
 @given(valid_headers(), st.sampled_from(["soma/heartbeat/1", "soma/receipt/1", "soma/page/2"]))
-def test_header_signed_as_another_type_is_rejected(header: PageHeader, type_: str) -> None:
+def test_page_header_signed_as_another_document_type_is_rejected(
+    header: PageHeader, type_: str
+) -> None:
     """ENV-7, ENV-8: correcting the type afterwards invalidates the signature."""
     signed = decode(build_page(header, [], CORE).data)["signed"]
     data = sign_envelope(type_, {**signed, "type": type_}, [CORE], rest={"items": []})
@@ -170,7 +176,7 @@ def test_header_signed_as_another_type_is_rejected(header: PageHeader, type_: st
 
 
 @given(valid_headers(), item_lists, st.data())
-def test_null_item_is_accepted_only_in_feed_and_when_known_as_erased(
+def test_null_in_place_of_a_message_is_accepted_only_for_a_broadcast_known_to_be_erased(
     header: PageHeader, items: list[Item], data: st.DataObject
 ) -> None:
     """PAGE-7."""
@@ -196,7 +202,7 @@ def try_prove_equivocation(
 
 
 @given(valid_headers(), valid_headers(), item_lists, item_lists)
-def test_equivocation_is_proved_only_for_different_pages_at_same_position(
+def test_only_different_pages_with_same_sequence_number_prove_that_author_equivocated(
     first_header: PageHeader, second_header: PageHeader, first: list[Item], second: list[Item]
 ) -> None:
     """PAGE-9: the order of the two pages does not affect the proof."""
@@ -226,13 +232,13 @@ def test_equivocation_is_proved_only_for_different_pages_at_same_position(
 
 
 @given(st.binary(max_size=200))
-def test_random_bytes_are_rejected(data: bytes) -> None:
+def test_random_bytes_are_rejected_as_a_message_page(data: bytes) -> None:
     """PAGE-1."""
     assert try_verify(data)[0] is None
 
 
 @given(canonical_objects, canonical_values)
-def test_validly_signed_garbage_raises_only_rule_error(
+def test_validly_signed_page_of_garbage_raises_only_protocol_errors(
     signed: dict[str, object], items: object
 ) -> None:
     """PAGE-1."""

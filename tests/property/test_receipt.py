@@ -36,7 +36,9 @@ seq_sets = st.sets(st.integers(1, 80))
 
 
 @given(seq_sets, st.integers(1, 70))
-def test_ranges_encode_exactly_the_lowest_numbers(numbers: set[int], runs_max: int) -> None:
+def test_receipt_ranges_encode_exactly_the_lowest_page_numbers_that_fit(
+    numbers: set[int], runs_max: int
+) -> None:
     """RCPT-6."""
     ranges = to_ranges(sorted(numbers), runs_max)
     expanded = [n for low, high in ranges for n in range(low, high + 1)]
@@ -49,7 +51,7 @@ def test_ranges_encode_exactly_the_lowest_numbers(numbers: set[int], runs_max: i
 
 
 @given(seq_sets)
-def test_receipt_covers_exactly_the_received_pages(numbers: set[int]) -> None:
+def test_receipt_acknowledges_exactly_the_received_pages(numbers: set[int]) -> None:
     """RCPT-5, RCPT-6, RCPT-14."""
     received = next(n for n in range(1, 90) if n not in numbers) - 1
     stream = StreamReceipt(
@@ -78,7 +80,9 @@ def test_receipt_covers_exactly_the_received_pages(numbers: set[int]) -> None:
 
 
 @given(seq_sets, seq_sets)
-def test_receiving_more_pages_never_reduces_coverage(numbers: set[int], extra: set[int]) -> None:
+def test_receiving_more_pages_never_makes_a_receipt_acknowledge_fewer(
+    numbers: set[int], extra: set[int]
+) -> None:
     """RCPT-6."""
     assert get_covered_numbers(numbers) == numbers
     assert get_covered_numbers(numbers) <= get_covered_numbers(numbers | extra)
@@ -113,7 +117,9 @@ def try_verify(name: str, data: bytes) -> tuple[Any, str | None]:
 
 
 @given(st.sampled_from(sorted(SAMPLES_AND_VERIFIERS)), st.data())
-def test_corrupted_document_is_rejected_with_rule_error(name: str, data: st.DataObject) -> None:
+def test_corrupted_peer_document_is_rejected_as_a_protocol_violation(
+    name: str, data: st.DataObject
+) -> None:
     """HB-3, RCPT-3, CARD-3."""
     good = SAMPLES_AND_VERIFIERS[name][0]
     bad = data.draw(mutated_bytes(good))
@@ -122,7 +128,7 @@ def test_corrupted_document_is_rejected_with_rule_error(name: str, data: st.Data
 
 
 @pytest.mark.slow
-def test_document_with_any_flipped_bit_is_rejected() -> None:
+def test_peer_document_with_any_flipped_bit_is_rejected() -> None:
     """HB-3, RCPT-3, CARD-3."""
     for name, (good, _) in SAMPLES_AND_VERIFIERS.items():
         assert try_verify(name, good)[0] is not None
@@ -133,6 +139,6 @@ def test_document_with_any_flipped_bit_is_rejected() -> None:
 
 
 @given(st.sampled_from(sorted(SAMPLES_AND_VERIFIERS)), st.binary(max_size=100))
-def test_random_bytes_are_rejected(name: str, data: bytes) -> None:
+def test_random_bytes_are_rejected_as_a_peer_document(name: str, data: bytes) -> None:
     """HB-1, RCPT-1, CARD-1."""
     assert try_verify(name, data)[0] is None

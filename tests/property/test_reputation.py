@@ -52,7 +52,7 @@ rating_values = st.builds(
 
 
 @given(st.lists(experiences), st.randoms(use_true_random=False))
-def test_reputation_is_independent_of_order_and_within_bounds(
+def test_reputation_is_independent_of_evidence_order_and_within_bounds(
     history: list[Experience], rng: object
 ) -> None:
     """REP-1."""
@@ -64,7 +64,7 @@ def test_reputation_is_independent_of_order_and_within_bounds(
 
 
 @given(st.lists(experiences, max_size=8), experiences)
-def test_good_experience_raises_bad_lowers_and_both_decay(
+def test_good_experience_raises_reputation_bad_lowers_it_and_both_fade_over_time(
     history: list[Experience], added: Experience
 ) -> None:
     """REP-3."""
@@ -95,7 +95,9 @@ def test_beta_quantile_matches_numerical_integration(a: float, b: float) -> None
 
 
 @given(st.lists(rating_values), st.randoms(use_true_random=False))
-def test_expertise_is_independent_of_order(ratings: list[Rating], rng: object) -> None:
+def test_peers_expertise_score_does_not_depend_on_the_order_of_ratings(
+    ratings: list[Rating], rng: object
+) -> None:
     """ASKED-1."""
     shuffled = list(ratings)
     rng.shuffle(shuffled)  # type: ignore[attr-defined]
@@ -103,7 +105,7 @@ def test_expertise_is_independent_of_order(ratings: list[Rating], rng: object) -
 
 
 @given(st.integers(1, 200))
-def test_repeated_ratings_by_one_witness_have_diminishing_weight(times: int) -> None:
+def test_repeated_ratings_by_one_peer_have_diminishing_weight(times: int) -> None:
     """ASKED-1: a witness's k-th rating weighs 1/k, up to a total of 2."""
     one_witness = compute_expertise(
         [Rating("a@lab.eu", f"t{n}", True, 0, 0.5) for n in range(times)]
@@ -118,7 +120,7 @@ def test_repeated_ratings_by_one_witness_have_diminishing_weight(times: int) -> 
 
 
 @given(st.integers(1, 1000), st.booleans(), st.floats(0.1, 1))
-def test_only_newest_rating_per_item_and_witness_counts(
+def test_only_a_peers_newest_rating_of_an_item_counts_toward_expertise(
     times: int, good: bool, trust: float
 ) -> None:
     """ASKED-1: contradictory ratings of one item cancel out."""
@@ -170,7 +172,7 @@ lies = st.lists(
 
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
-def test_third_party_stances_do_not_change_reputation(
+def test_endorsements_and_disputes_by_third_parties_do_not_change_local_reputation_scores(
     stances: list[tuple[str, str, bool, int]], seed: int
 ) -> None:
     """REP-1."""
@@ -205,7 +207,7 @@ def test_third_party_stances_do_not_change_reputation(
 
 @settings(max_examples=scaled_examples(40))
 @given(st.lists(st.tuples(st.integers(0, 1), st.booleans()), max_size=12), st.integers(0, 99))
-def test_only_newest_stance_counts_and_retraction_removes_it(
+def test_only_newest_opinion_on_a_claim_affects_reputation_and_retracting_removes_it(
     stances: list[tuple[int, bool]], seed: int
 ) -> None:
     """REP-2."""
@@ -224,7 +226,7 @@ def test_only_newest_stance_counts_and_retraction_removes_it(
     assert world.scorer.get_reputation(GOOD) == Reputation()
 
 
-def test_evidence_decays_with_days_the_home_was_active() -> None:
+def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_active() -> None:
     """REP-3, REP-6: half-lives are 30 days for good evidence and 120 days for bad."""
     world = World(1)
     world.add_item(ME, Endorsement(), world.claims[GOOD])

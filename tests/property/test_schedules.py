@@ -133,7 +133,7 @@ def test_windows_task_matches_cron_expression(cron: str, active: str) -> None:
 
 
 @pytest.mark.parametrize("cron", SAMPLE_CRONS)
-def test_sample_expressions_match_on_all_schedulers(cron: str) -> None:
+def test_sample_cron_expressions_give_the_same_run_times_on_all_schedulers(cron: str) -> None:
     plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
     assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
@@ -155,7 +155,7 @@ def test_active_hours_include_start_and_exclude_end(active: str) -> None:
 
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(30))
-def test_croniter_days_and_times_are_independent(cron: str) -> None:
+def test_cron_library_gives_the_same_times_of_day_on_each_matching_day(cron: str) -> None:
     """`evaluate_croniter` relies on this, so it is checked against all run times of two days."""
     minutes_by_day = calendars.evaluate_croniter(make_plan(cron).cron)
     days = [day for day in DAYS if minutes_by_day(day)][:2]
@@ -169,7 +169,7 @@ def test_croniter_days_and_times_are_independent(cron: str) -> None:
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
 @pytest.mark.parametrize("cron", [cron for cron in SAMPLE_CRONS if cron != "30 6 29 2 *"])
-def test_systemd_analyze_agrees_with_croniter(cron: str) -> None:
+def test_systemd_itself_computes_the_same_run_times_as_the_cron_library(cron: str) -> None:
     plan = make_plan(cron)
     actual: set[str] = set()
     for line in get_on_calendar_values(plan):

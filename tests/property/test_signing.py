@@ -18,7 +18,9 @@ from tests.support.strategies import seeds, texts
 
 
 @given(texts, st.binary(), texts, st.binary())
-def test_pre_auth_encoding_is_injective(a: str, a_body: bytes, b: str, b_body: bytes) -> None:
+def test_different_types_or_bodies_never_produce_the_same_bytes_to_sign(
+    a: str, a_body: bytes, b: str, b_body: bytes
+) -> None:
     """SIG-1."""
     assert (pre_auth_encode(a, a_body) == pre_auth_encode(b, b_body)) == (
         (a, a_body) == (b, b_body)
@@ -26,7 +28,9 @@ def test_pre_auth_encoding_is_injective(a: str, a_body: bytes, b: str, b_body: b
 
 
 @given(st.binary(), st.integers(0, 40))
-def test_moving_bytes_between_type_and_body_changes_encoding(data: bytes, cut: int) -> None:
+def test_moving_bytes_between_document_type_and_body_changes_the_bytes_to_sign(
+    data: bytes, cut: int
+) -> None:
     """SIG-1."""
     text = data.hex()
     whole = pre_auth_encode(text, b"")
@@ -50,7 +54,7 @@ def test_signature_with_flipped_bit_is_rejected(seed: bytes, message: bytes, bit
 
 
 @given(st.binary(max_size=70), st.binary(max_size=80), st.binary(max_size=140))
-def test_verify_returns_false_for_arbitrary_bytes(
+def test_signature_verification_returns_false_for_arbitrary_bytes(
     key: bytes, message: bytes, signature: bytes
 ) -> None:
     """SIG-2."""

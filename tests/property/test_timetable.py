@@ -114,7 +114,7 @@ def list_slots_by_brute_force(
 
 @settings(max_examples=scaled_examples(25))
 @given(timetables())
-def test_each_slot_occurs_once_at_its_due_time(
+def test_each_scheduled_run_occurs_exactly_once_at_its_due_time(
     case: tuple[Timetable, frozenset[int], frozenset[int], int],
 ) -> None:
     """RUN-1: this includes local times that a DST change repeats or skips."""
@@ -136,7 +136,7 @@ def test_each_slot_occurs_once_at_its_due_time(
 
 @settings(max_examples=scaled_examples(25))
 @given(timetables(), st.integers(DAY, DAYS * DAY))
-def test_missed_slots_are_caught_up_with_a_single_run(
+def test_missed_scheduled_runs_are_caught_up_with_a_single_run(
     case: tuple[Timetable, frozenset[int], frozenset[int], int], asleep: int
 ) -> None:
     """RUN-1."""
@@ -156,7 +156,7 @@ def test_missed_slots_are_caught_up_with_a_single_run(
 
 @settings(max_examples=scaled_examples(25))
 @given(timetables(), st.integers(0, DAYS * DAY), st.integers(0, 20 * HOUR))
-def test_clock_going_back_repeats_no_slot(
+def test_clock_going_back_does_not_repeat_a_scheduled_run(
     case: tuple[Timetable, frozenset[int], frozenset[int], int], offset_ms: int, back: int
 ) -> None:
     """RUN-1."""
@@ -202,7 +202,7 @@ def test_hourly_schedule_also_runs_in_repeated_dst_hour(
     assert actual == expected
 
 
-def test_slot_completed_under_far_future_clock_is_ignored() -> None:
+def test_run_recorded_under_far_future_clock_does_not_block_the_schedule() -> None:
     """RUN-1."""
     table = Timetable("0 * * * *", "UTC", "", 0, "core@lab")
     now = local_ms("2026-11-21T09:30", "UTC")
@@ -211,7 +211,7 @@ def test_slot_completed_under_far_future_clock_is_ignored() -> None:
     assert table.next_slot(now, "no time at all").local == "2026-11-21T10:00"
 
 
-def test_daily_slot_in_dst_transition_runs_once() -> None:
+def test_daily_run_scheduled_during_daylight_saving_change_happens_once() -> None:
     """RUN-1."""
     table = Timetable("30 1 * * *", "Europe/London", "", 0, "core@lab")
     autumn = table.next_slot(local_ms("2026-10-25T00:00", "Europe/London"))
@@ -222,7 +222,7 @@ def test_daily_slot_in_dst_transition_runs_once() -> None:
     assert table.next_slot(spring.at_ms).local == "2026-03-30T01:30"
 
 
-def test_system_zone_is_used_when_none_is_configured(
+def test_system_time_zone_is_used_when_none_is_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """RUN-1."""
@@ -242,7 +242,7 @@ def test_system_zone_is_used_when_none_is_configured(
         time.tzset()
 
 
-def test_schedule_that_never_runs_has_no_slots() -> None:
+def test_schedule_that_matches_no_date_has_no_run_times() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")
         with pytest.raises(ValueError, match="never runs"):
@@ -278,7 +278,7 @@ def test_peer_that_ticks_on_schedule_is_considered_alive(
     assert announced <= max(heartbeat_ms - now, period + table.jitter_ms())
 
 
-def test_announced_interval_covers_inactive_hours() -> None:
+def test_announced_time_until_next_heartbeat_includes_the_schedules_inactive_hours() -> None:
     table = Timetable("0 * * * *", "UTC", "08:00-20:00", 0, "core@lab")
     assert table.announced_interval_ms(local_ms("2026-11-21T12:00", "UTC")) == HOUR
     assert table.announced_interval_ms(local_ms("2026-11-21T12:59", "UTC")) == HOUR
@@ -294,11 +294,11 @@ def test_randomized_cron_syntax_is_rejected(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["0 9 * mar fri", "*/5 8-20 * * thu,fri", "0 0 L * *"])
-def test_day_and_month_names_are_accepted(text: str) -> None:
+def test_day_and_month_names_are_accepted_in_cron_expressions(text: str) -> None:
     check_cron(text)
 
 
-def test_waking_in_repeated_dst_hour_catches_up_first_occurrence() -> None:
+def test_waking_in_repeated_daylight_saving_hour_catches_up_the_run_missed_in_first_pass() -> None:
     """RUN-1."""
     table = Timetable("30 2 * * *", "Europe/Berlin", "", 60, "core@lab")
     due = local_ms("2026-10-25T02:30", "Europe/Berlin")

@@ -235,7 +235,9 @@ def test_signing_rules_match_specification_table() -> None:
 
 @pytest.mark.parametrize("scope", COVERS)
 @pytest.mark.parametrize("role", ROLES)
-def test_grant_authorizes_only_its_role_within_its_scope(role: str, scope: str) -> None:
+def test_steward_grant_authorizes_only_the_granted_role_within_the_granted_scope(
+    role: str, scope: str
+) -> None:
     """AUTH-4."""
     roles = (Role(role="root", keys=(B.key,)), Role(role=role, scope=scope, keys=(A.key,)))
     root = Root(version=1, at=AT, stewards=STEWARDS, roles=roles)
@@ -252,7 +254,7 @@ def test_grant_authorizes_only_its_role_within_its_scope(role: str, scope: str) 
 
 @settings(max_examples=scaled_examples(60))
 @given(roots())
-def test_root_authority_matches_oracle(root: Root) -> None:
+def test_steward_rights_from_root_document_match_reference_implementation(root: Root) -> None:
     """AUTH-4, AUTH-14, AUTH-15, AUTH-16, ROOT-11."""
     trust = extend_trust(build_root_trust(NETWORK, root, make_digest(root)), (), (), NOW)
     check_against_oracle(trust, build_oracle_state(root, now=NOW), (A, B, C, P))
@@ -266,7 +268,7 @@ def test_root_authority_matches_oracle(root: Root) -> None:
     st.sampled_from((AT, NOW)),
 )
 @pytest.mark.slow
-def test_delegated_and_revoked_authority_matches_oracle(
+def test_steward_rights_after_delegations_and_revocations_match_reference_implementation(
     root: Root, signed: list[SignedDelegation], revoked: list[Revocation], now: int
 ) -> None:
     """AUTH-4, AUTH-14 to AUTH-16, AUTH-18, AUTH-19."""
@@ -281,7 +283,7 @@ def test_delegated_and_revoked_authority_matches_oracle(
     st.lists(revocations(), max_size=4),
     st.randoms(use_true_random=False),
 )
-def test_trust_matches_oracle_in_any_document_order(
+def test_steward_rights_match_reference_implementation_in_any_document_order(
     root: Root, signed: list[SignedDelegation], revoked: list[Revocation], rng: random.Random
 ) -> None:
     """AUTH-18."""
@@ -314,7 +316,7 @@ def test_trust_matches_oracle_in_any_document_order(
     st.lists(st.tuples(st.integers(0, len(BODIES) - 1), st.integers(1, 3)), max_size=20),
     st.randoms(use_true_random=False),
 )
-def test_effective_documents_are_independent_of_order(
+def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_order(
     root: Root,
     signed: list[SignedDelegation],
     revoked: list[Revocation],

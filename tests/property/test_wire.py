@@ -88,7 +88,7 @@ def is_within_limits(whole: Whole) -> bool:
 
 
 @given(valid_wholes)
-def test_dumped_record_round_trips_through_validate_and_trusted(whole: Whole) -> None:
+def test_serialized_record_loads_unchanged_with_and_without_validation(whole: Whole) -> None:
 
     data = encode(dump(whole))
     assert validate(Whole, data, "T-1") == whole
@@ -102,7 +102,9 @@ def test_validation_enforces_exactly_the_declared_limits(whole: Whole) -> None:
 
 
 @given(valid_wholes, st.data())
-def test_corrupted_body_is_rejected_or_within_limits(whole: Whole, data: st.DataObject) -> None:
+def test_corrupted_message_body_is_accepted_only_if_it_still_meets_all_field_limits(
+    whole: Whole, data: st.DataObject
+) -> None:
     body = data.draw(mutated_bytes(encode(dump(whole))))
     parsed, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
     assert rule == "T-1" if parsed is None else is_within_limits(parsed)
@@ -166,7 +168,9 @@ def corrupt_one_field(data: st.DataObject, value: Any) -> Any:
 
 @pytest.mark.parametrize("sample", SAMPLE_RECORDS, ids=lambda sample: type(sample).__name__)
 @given(data=st.data())
-def test_corrupted_record_is_rejected_or_round_trips(sample: Any, data: st.DataObject) -> None:
+def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
+    sample: Any, data: st.DataObject
+) -> None:
 
     record_type = type(sample)
     assert validate(record_type, encode(dump(sample)), "T-1") == sample
@@ -181,7 +185,7 @@ def test_corrupted_record_is_rejected_or_round_trips(sample: Any, data: st.DataO
     [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
     ids=["number", "null", "list", "too long"],
 )
-def test_context_file_with_invalid_text_is_rejected(text: object) -> None:
+def test_task_offer_with_invalid_text_in_an_attached_context_file_is_rejected(text: object) -> None:
     offer = dump(TaskOffer(task="c" * 26, method="agent", text="Fix it."))
     validate(TaskOffer, encode(offer | {"context": {"result": "a"}}), "T-1")
     with pytest.raises(RuleError, match="T-1"):
@@ -189,6 +193,8 @@ def test_context_file_with_invalid_text_is_rejected(text: object) -> None:
 
 
 @given(st.binary() | canonical_values.map(encode))
-def test_arbitrary_bytes_are_rejected_or_within_limits(body: bytes) -> None:
+def test_arbitrary_bytes_are_accepted_as_a_record_only_if_they_meet_all_field_limits(
+    body: bytes,
+) -> None:
     parsed, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
     assert rule == "T-1" if parsed is None else is_within_limits(parsed)

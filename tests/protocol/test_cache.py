@@ -27,7 +27,7 @@ def reset_call_counts() -> None:
     call_counts.clear()
 
 
-def test_nothing_is_cached_by_default() -> None:
+def test_memoized_function_caches_nothing_unless_cache_is_enabled() -> None:
     assert [measure(b"a"), measure(b"a")] == [(1, b"a")] * 2
     assert call_counts[b"a"] == 2
 
@@ -40,13 +40,13 @@ def test_result_is_computed_once_per_arguments() -> None:
         assert call_counts[b"abc"] == 2, "different arguments need a new call"
 
 
-def test_calls_with_keyword_arguments_are_not_cached() -> None:
+def test_calls_with_keyword_arguments_are_not_memoized() -> None:
     with enable_cache(10):
         assert measure(data=b"abc") == measure(data=b"abc")
     assert call_counts[b"abc"] == 2
 
 
-def test_rule_error_is_cached_without_growing_traceback() -> None:
+def test_cached_validation_error_is_raised_again_without_growing_its_traceback() -> None:
     lengths = set()
     errors = set()
     with enable_cache(10):
@@ -60,7 +60,7 @@ def test_rule_error_is_cached_without_growing_traceback() -> None:
     assert len(lengths) == 1
 
 
-def test_other_errors_are_not_cached() -> None:
+def test_memoized_function_does_not_cache_unexpected_exceptions() -> None:
     @memoized
     def fail() -> None:
         call_counts[b"fail"] += 1

@@ -123,7 +123,9 @@ def test_invalid_json_is_rejected_with_violated_rule(data: bytes, rule: str) -> 
         make_nested_arrays(16),
     ],
 )
-def test_boundary_values_are_accepted_unchanged(data: bytes) -> None:
+def test_json_values_at_the_limits_of_the_canonical_format_are_accepted_unchanged(
+    data: bytes,
+) -> None:
     """CANON-1 to CANON-6."""
     assert encode(decode(data)) == data
 
@@ -133,7 +135,7 @@ def test_encode_does_not_normalize_unicode() -> None:
     assert encode("é") != encode("e\u0301")
 
 
-def test_error_names_offset_of_first_non_canonical_byte() -> None:
+def test_json_error_names_offset_of_first_non_canonical_byte() -> None:
     """CANON-6."""
     with pytest.raises(RuleError, match=r"from byte 5\b"):
         decode(b'{"a":  1}'.replace(b"  ", b" "))
@@ -166,13 +168,13 @@ def test_error_names_offset_of_first_non_canonical_byte() -> None:
         [[[object()]]],
     ],
 )
-def test_encoding_unsupported_value_raises_value_error(value: Any) -> None:
+def test_json_encoding_unsupported_value_raises_value_error(value: Any) -> None:
     """CANON-2 to CANON-5: this is a local bug, so it is not reported as a `RuleError`."""
     with pytest.raises(ValueError, match="cannot encode as canonical JSON"):
         encode(value)
 
 
-def test_depth_limit_counts_containers_but_not_scalars() -> None:
+def test_json_nesting_limit_counts_containers_but_not_scalars() -> None:
     """CANON-5."""
     value: Any = 1
     for _ in range(limits.depth_max):

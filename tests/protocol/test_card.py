@@ -30,7 +30,7 @@ def verify_with(**overrides: Any) -> Card:
     )
 
 
-def test_omitted_optional_fields_get_defaults() -> None:
+def test_omitted_optional_fields_of_peer_identity_card_get_defaults() -> None:
     """CARD-1."""
     assert verify_with(capabilities=None).capabilities == ()
 
@@ -57,7 +57,9 @@ def test_omitted_optional_fields_get_defaults() -> None:
     ],
     ids=lambda value: repr(value)[:50],
 )
-def test_malformed_field_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+def test_peer_identity_card_with_malformed_field_is_rejected(
+    overrides: dict[str, Any], rule: str
+) -> None:
     """CARD-1, NAME-1 to NAME-4."""
     with pytest.raises(RuleError) as caught:
         verify_with(**overrides)
@@ -69,7 +71,7 @@ def test_malformed_field_is_rejected(overrides: dict[str, Any], rule: str) -> No
 NEW_CARD = replace(CARD, key=LIBRARIAN.key)
 
 
-def test_succession_links_new_card_to_old_key() -> None:
+def test_key_handover_signed_by_old_key_links_new_identity_card_to_that_key() -> None:
     """CARD-4."""
     card = sign_succession(NEW_CARD, CORE)
     assert find_predecessor_key(card) == CORE.key
@@ -79,7 +81,7 @@ def test_succession_links_new_card_to_old_key() -> None:
 
 
 @pytest.mark.parametrize("field", ["network", "name", "cluster", "key"])
-def test_succession_is_invalid_on_a_different_card(field: str) -> None:
+def test_key_handover_proof_is_invalid_when_copied_to_another_identity_card(field: str) -> None:
     """CARD-4."""
     replacements: dict[str, Any] = {
         "network": OTHER_NETWORK,
@@ -91,7 +93,7 @@ def test_succession_is_invalid_on_a_different_card(field: str) -> None:
     assert find_predecessor_key(replace(card, **{field: replacements[field]})) is None
 
 
-def test_succession_with_bad_signature_is_ignored() -> None:
+def test_key_handover_proof_with_bad_signature_is_ignored() -> None:
     """CARD-4, CANON-7."""
     succession = sign_succession(NEW_CARD, CORE).succeeds
     assert succession is not None
@@ -104,7 +106,7 @@ def test_succession_with_bad_signature_is_ignored() -> None:
         assert find_predecessor_key(replace(NEW_CARD, succeeds=corrupted)) is None
 
 
-def test_succession_is_signed_with_its_own_type() -> None:
+def test_key_handover_signature_is_not_valid_as_an_identity_card_signature() -> None:
     """CARD-4, SIG-1: no other document signed by the old key can be used as a succession."""
     message = b'{"cluster":"%s","key":"%s","name":"core","network":"%s","next":"%s"}' % tuple(
         value.encode() for value in (CLUSTER, CORE.key, NETWORK, LIBRARIAN.key)

@@ -20,7 +20,7 @@ def parse_with(**overrides: Any) -> Charter:
     return wire.validate(Charter, encode({**wire.dump(CHARTER), **overrides}), "AUTH-1")
 
 
-def test_charter_keeps_goal_order_and_unknown_states() -> None:
+def test_parsed_charter_keeps_goals_in_order_even_with_unknown_goal_states() -> None:
     """AUTH-1."""
     assert parse_with() == CHARTER
     charter = parse_with(goals=[GOAL, {**GOAL, "state": "retired"}, {**GOAL, "state": "paused"}])
@@ -49,14 +49,14 @@ def test_charter_keeps_goal_order_and_unknown_states() -> None:
     ],
     ids=lambda overrides: repr(overrides)[:50],
 )
-def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+def test_charter_with_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
     """AUTH-1."""
     with pytest.raises(RuleError) as caught:
         parse_with(**overrides)
     assert caught.value.rule == "AUTH-1"
 
 
-def test_optional_fields_get_defaults_and_narrow_scopes_are_accepted() -> None:
+def test_charter_defaults_optional_fields_and_may_apply_to_one_region_or_peer() -> None:
     """AUTH-1."""
     minimal = {name: value for name, value in wire.dump(CHARTER).items() if name in REQUIRED_FIELDS}
     empty = wire.validate(Charter, encode(minimal), "AUTH-1")

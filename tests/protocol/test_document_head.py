@@ -31,7 +31,7 @@ def get_broken_rule(data: bytes) -> str:
     return caught.value.rule
 
 
-def test_head_identifies_type_scope_and_version() -> None:
+def test_signed_summary_of_steward_document_gives_its_type_scope_and_version() -> None:
     """HEAD-1, HEAD-2."""
     head = verify_head(HEAD_DATA, TRUST)
     assert (head.of, head.scope, head.number) == ("soma/roster/1", CLUSTER, ROSTER.version)
@@ -54,19 +54,21 @@ def test_head_identifies_type_scope_and_version() -> None:
     ],
     ids=repr,
 )
-def test_malformed_head_is_rejected(overrides: dict[str, Any]) -> None:
+def test_malformed_signed_summary_of_steward_document_is_rejected(
+    overrides: dict[str, Any],
+) -> None:
     """HEAD-1: this includes heads of unknown document types."""
     assert get_broken_rule(make_signed_head(ROSTER, **overrides)) == "HEAD-1"
 
 
-def test_head_of_another_network_is_rejected() -> None:
+def test_signed_document_summary_from_another_network_is_rejected() -> None:
     """HEAD-2: a steward may use the same key in two networks."""
     data = make_signed_head(ROSTER, network=OTHER_NETWORK)
     assert get_broken_rule(data) == "HEAD-2"
     assert verify_head(data, replace(TRUST, network=OTHER_NETWORK)).network == OTHER_NETWORK
 
 
-def test_every_signature_of_a_head_must_verify() -> None:
+def test_signed_document_summary_is_rejected_if_any_of_its_signatures_is_invalid() -> None:
     """HEAD-2."""
     value = decode(make_signed_head(HALT))  # Both stewards may sign an order.
     message = pre_auth_encode("soma/head/1", encode(value["signed"]))
@@ -81,7 +83,7 @@ def test_every_signature_of_a_head_must_verify() -> None:
     assert get_broken_rule(encode({**value, "signatures": [forged]})) == "HEAD-2"
 
 
-def test_head_with_extra_field_or_excess_size_is_rejected() -> None:
+def test_signed_document_summary_with_extra_field_or_excess_size_is_rejected() -> None:
     """ENV-1, ENV-3: heads are copied into heartbeats."""
     assert get_broken_rule(encode({**decode(HEAD_DATA), "head": {}})) == "ENV-3"
     assert (

@@ -36,7 +36,7 @@ EFFECTS: list[Effect] = [
 ]
 
 
-def test_every_effect_type_has_a_name() -> None:
+def test_every_type_of_message_handler_effect_has_its_expected_name() -> None:
     """AUTO-1."""
     assert tuple(map(type, EFFECTS)) == get_args(Effect)
     names = [effect.name for effect in EFFECTS]
@@ -46,12 +46,12 @@ def test_every_effect_type_has_a_name() -> None:
     ]
 
 
-def test_effects_are_immutable_hashable_values() -> None:
+def test_message_handler_effects_are_immutable_hashable_values() -> None:
     assert Send(to=RECIPIENT, body=BODIES[0]) == EFFECTS[0] != Send(to=RECIPIENT, body=BODIES[1])
     assert len(set(EFFECTS)) == len(EFFECTS)
     with pytest.raises(FrozenInstanceError):
         EFFECTS[0].to = "core@lab.eu"  # type: ignore[misc]
 
 
-def test_escalation_level_defaults_to_warn() -> None:
+def test_escalation_to_a_human_has_warning_level_by_default() -> None:
     assert Escalate(text="x", remedy="y").level == "warn"

@@ -78,7 +78,7 @@ def compute_effective(*documents: StoredDocument, now: int = AT) -> EffectiveDoc
 # ------------------------------------------------------------------------------------ roots
 
 
-def test_nothing_is_effective_without_pinned_root() -> None:
+def test_no_steward_document_takes_effect_without_the_networks_first_root_document() -> None:
     """ROOT-2."""
     assert compute_effective_documents(NETWORK, [], AT) is None
     assert (
@@ -90,7 +90,7 @@ def test_nothing_is_effective_without_pinned_root() -> None:
     assert compute_effective_documents("f" * 64, [FIRST_ROOT], AT) is None
 
 
-def test_root_chain_stops_at_first_gap() -> None:
+def test_root_document_versions_after_a_missing_version_are_ignored() -> None:
     """ROOT-8."""
     second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
     third = make_stored(make_root(3, "22", KAY), "33", LEE)
@@ -99,7 +99,7 @@ def test_root_chain_stops_at_first_gap() -> None:
     assert compute_effective(third, second, FIRST_ROOT).trust.digest == "33"
 
 
-def test_lower_hash_wins_between_competing_roots() -> None:
+def test_lower_hash_wins_between_two_root_documents_of_the_same_version() -> None:
     """ROOT-12: successors of the losing root are ignored."""
     winner, loser = (
         make_stored(make_root(2, NETWORK, LEE), digest, KAY) for digest in ("2a", "2b")
@@ -111,7 +111,7 @@ def test_lower_hash_wins_between_competing_roots() -> None:
 # ------------------------------------------------------------------------------------ newest
 
 
-def test_newest_document_prefers_currently_authorized_signers() -> None:
+def test_charter_by_current_steward_wins_over_higher_version_by_removed_steward() -> None:
     """AUTH-17: documents of withdrawn keys count only if there is no other."""
     old = make_charter(1, "c1", LEE)
     new = make_charter(2, "c2", LEE)
@@ -132,7 +132,7 @@ def test_newest_document_prefers_currently_authorized_signers() -> None:
     )
 
 
-def test_raised_threshold_prefers_lower_version_with_enough_signers() -> None:
+def test_charter_with_enough_signers_wins_over_higher_version_with_too_few() -> None:
     """AUTH-17, AUTH-16."""
     second = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY, LEE)
     alone = make_charter(9, "c9", KAY)
@@ -141,7 +141,7 @@ def test_raised_threshold_prefers_lower_version_with_enough_signers() -> None:
     assert compute_effective(FIRST_ROOT, second, alone, both).newest[CHARTER] == "c2"
 
 
-def test_effective_delegation_is_newest_authorized_one() -> None:
+def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
     """AUTH-17, AUTH-18."""
 
     def make_delegation(
@@ -174,7 +174,7 @@ def test_effective_delegation_is_newest_authorized_one() -> None:
     assert compute_effective(*documents, make_stored(revoked, "r1", KAY)).newest[type_scope] == "d2"
 
 
-def test_unversioned_documents_have_no_newest_entry() -> None:
+def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions() -> None:
     """HALT-2: orders, revocations and decisions accumulate instead of replacing each other."""
     revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
     approval = Decision(
@@ -192,7 +192,7 @@ def test_unversioned_documents_have_no_newest_entry() -> None:
 # ------------------------------------------------------------------------------------ halts
 
 
-def test_resume_counts_while_one_of_its_signers_is_authorized() -> None:
+def test_resume_order_lifts_halt_as_long_as_one_of_its_signers_is_authorized() -> None:
     """HALT-1."""
     halt = make_order("halt", "h1", KAY)
     pause = make_order("pause", "h2", LEE, scope="eu")
@@ -209,7 +209,7 @@ def test_resume_counts_while_one_of_its_signers_is_authorized() -> None:
     assert compute_effective(FIRST_ROOT, second, halt, both).halts == {}
 
 
-def test_halt_by_withdrawn_key_stays_active_until_resumed() -> None:
+def test_halt_signed_by_since_removed_steward_stays_active_until_resumed() -> None:
     """HALT-1."""
     second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
     halt = make_order("halt", "h1", KAY)
@@ -226,7 +226,9 @@ def test_halt_by_withdrawn_key_stays_active_until_resumed() -> None:
 
 
 @pytest.mark.parametrize("end", ["root", "delegation"])
-def test_recompute_time_is_first_millisecond_after_expiry(end: str) -> None:
+def test_steward_rights_are_due_for_recomputation_one_millisecond_after_a_document_expires(
+    end: str,
+) -> None:
     """ROOT-11, AUTH-18."""
     expires_at = AT + 1_000
     delegation = Delegation(

@@ -181,7 +181,9 @@ class TestKnownAnswers:
 
 
 class TestItems:
-    def test_kind_body_thread_and_files_round_trip_and_stay_secret(self) -> None:
+    def test_encrypted_message_hides_kind_body_thread_and_files_and_decrypts_unchanged(
+        self,
+    ) -> None:
         """SEAL-4."""
         item = make_encrypted(Question(text="where?", topics=("metal",)), (FILE,))
         decrypted = decrypt(item)
@@ -201,7 +203,9 @@ class TestItems:
         st.text(st.characters(exclude_categories=["Cs"]), max_size=200),
         st.binary(min_size=32, max_size=32),
     )
-    def test_any_text_round_trips(self, text: str, seed: bytes) -> None:
+    def test_any_text_is_unchanged_after_encryption_and_decryption(
+        self, text: str, seed: bytes
+    ) -> None:
         """SEAL-2."""
         item, plain = encrypt_item(HEAD, Note(text=text), (), NETWORK, READER, SCOUT.key, seed)
         decrypted = decrypt(item)
@@ -225,7 +229,7 @@ class TestItems:
         assert decrypt(with_fields(item, salt="d" * 26)) is None
         assert decrypt(with_fields(item, at=1)) is not None  # The page signs the rest.
 
-    def test_flipping_any_bit_of_ciphertext_or_ephemeral_key_fails(self) -> None:
+    def test_decryption_fails_if_any_bit_of_ciphertext_or_ephemeral_key_is_flipped(self) -> None:
         """SEAL-2."""
         item = make_encrypted()
         assert isinstance(item.body, Encrypted)
@@ -258,14 +262,16 @@ class TestItems:
         """SEAL-5."""
         assert decrypt(with_fields(make_encrypted(), body=body)) is None
 
-    def test_plain_item_decrypts_to_none(self) -> None:
+    def test_decrypting_an_unencrypted_message_returns_none(self) -> None:
         assert decrypt(build_item(HEAD, Note(text="open"))) is None
 
     @pytest.mark.parametrize(
         "plain",
         [b"no json", b"[]", b'{"kind":7}', b'{"attachments":[{"name":"x"}],"kind":"note"}'],
     )
-    def test_malformed_plaintext_decrypts_to_none(self, plain: bytes) -> None:
+    def test_decryption_returns_none_if_the_decrypted_content_is_malformed(
+        self, plain: bytes
+    ) -> None:
         """SEAL-4, SEAL-5."""
         item = make_encrypted()
         assert isinstance(item.body, Encrypted)
@@ -278,7 +284,9 @@ class TestItems:
         with pytest.raises(RuleError):
             parse_plaintext(item, plain)
 
-    def test_unknown_invalid_or_nested_encrypted_body_is_none(self) -> None:
+    def test_decrypted_message_has_no_body_if_content_is_unknown_invalid_or_encrypted_again(
+        self,
+    ) -> None:
         """SEAL-4, SEAL-5."""
         item = make_encrypted()
         inner = {"ephemeral": KEY, "box": "AAAA"}
@@ -300,7 +308,7 @@ class TestItems:
 
 class TestFiles:
     @pytest.mark.parametrize("size", [0, 1, chunk_bytes - 1, chunk_bytes, chunk_bytes + 1, 300_000])
-    def test_file_round_trips_for_any_size_and_chunking(self, size: int) -> None:
+    def test_file_encryption_round_trips_for_any_size_and_chunking(self, size: int) -> None:
         """SEAL-7."""
         data = bytes(range(251)) * (size // 251 + 1)
         data = data[:size]
@@ -312,7 +320,7 @@ class TestFiles:
             parts = [box[offset : offset + step] for offset in range(0, len(box), step)]
             assert b"".join(decrypt_parts(SEED, parts)) == data
 
-    def test_modified_reordered_or_truncated_file_is_rejected(self) -> None:
+    def test_modified_reordered_or_truncated_encrypted_file_is_rejected(self) -> None:
         """SEAL-7."""
         chunks = list(encrypt_parts(SEED, [bytes(200_000)]))
         assert len(chunks) == 4
@@ -339,7 +347,7 @@ class TestFiles:
             b"".join(decrypt_parts(bytes(32), chunks))
 
 
-def test_derived_secrets_differ_by_purpose() -> None:
+def test_secrets_derived_for_different_purposes_are_different() -> None:
     """SEAL-1: the decryption key reveals nothing about the signing key."""
     signer = Signer(SEED)
     keys = {

@@ -33,7 +33,7 @@ def parse(data: bytes, rest: tuple[str, ...] = ()) -> Envelope:
     return parse_envelope(data, (PAGE, "soma/card/1"), limits.page_bytes_max, rest)
 
 
-def test_signed_document_parses_with_its_signed_bytes() -> None:
+def test_parsed_signature_envelope_exposes_type_content_signed_bytes_and_signers() -> None:
     """ENV-2."""
     envelope = parse(GOOD)
     assert envelope.type == PAGE
@@ -43,7 +43,7 @@ def test_signed_document_parses_with_its_signed_bytes() -> None:
     assert [key for key, _ in envelope.signatures] == [CORE.key]
 
 
-def test_envelope_is_one_line_with_signatures_first() -> None:
+def test_signed_document_is_serialized_as_one_line_with_signatures_first() -> None:
     """ENV-2."""
     signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, parse(GOOD).body)))
     assert GOOD.decode() == (
@@ -52,7 +52,7 @@ def test_envelope_is_one_line_with_signatures_first() -> None:
     )
 
 
-def test_size_limit_is_inclusive_and_checked_before_parsing() -> None:
+def test_oversized_signed_document_is_rejected_before_parsing() -> None:
     """ENV-1."""
     assert parse_envelope(GOOD, (PAGE,), len(GOOD)).type == PAGE
     with pytest.raises(RuleError) as caught:
@@ -132,7 +132,7 @@ def test_envelope_with_64_signatures_is_accepted() -> None:
     assert len(parse(sign_envelope(PAGE, {}, signers)).signatures) == 64
 
 
-def test_unexpected_type_is_rejected() -> None:
+def test_signed_document_of_unexpected_type_is_rejected() -> None:
     """ENV-7."""
     card = sign_envelope("soma/card/1", BODY, [CORE])
     assert parse(card).type == "soma/card/1"
@@ -141,7 +141,7 @@ def test_unexpected_type_is_rejected() -> None:
     assert caught.value.rule == "ENV-7"
 
 
-def test_allowed_extra_fields_are_optional_and_returned() -> None:
+def test_signed_envelope_may_carry_extra_fields_only_if_the_caller_allows_them() -> None:
     """ENV-3."""
     data = sign_envelope(PAGE, BODY, [CORE], {"items": [1, {"a": None}]})
     assert parse(data, ("items",)).rest == {"items": [1, {"a": None}]}
@@ -150,12 +150,12 @@ def test_allowed_extra_fields_are_optional_and_returned() -> None:
         parse(data, ("head",))
 
 
-def test_standard_fields_are_never_returned_as_extra_fields() -> None:
+def test_signed_content_and_signatures_are_never_returned_as_extra_envelope_fields() -> None:
     """ENV-3."""
     assert parse(GOOD, ("signed", "signatures")).rest == {}
 
 
-def test_extra_fields_do_not_affect_digest_or_signatures() -> None:
+def test_unsigned_extra_fields_do_not_change_a_documents_digest_or_signatures() -> None:
     """ENV-9."""
     first = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [1]}), ("items",))
     second = parse(sign_envelope(PAGE, BODY, [CORE], {"items": [2]}), ("items",))
@@ -171,12 +171,12 @@ def test_is_signed_by_is_true_only_for_the_signer() -> None:
     assert not envelope.is_signed_by("")
 
 
-def test_signature_over_other_data_does_not_count() -> None:
+def test_document_whose_signature_covers_other_data_is_not_considered_signed() -> None:
     """ENV-8."""
     assert not parse(make_document()).is_signed_by(CORE.key)
 
 
-def test_signature_is_invalid_for_another_type() -> None:
+def test_signature_for_one_document_type_is_invalid_for_another_type() -> None:
     """ENV-8."""
     signed = {**BODY, "type": "soma/card/1"}
     signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, encode(signed))))
@@ -185,7 +185,7 @@ def test_signature_is_invalid_for_another_type() -> None:
     assert not parse(data).is_signed_by(CORE.key)
 
 
-def test_signatures_are_sorted_by_key() -> None:
+def test_signatures_in_a_document_are_sorted_by_public_key() -> None:
     """ENV-6."""
     data = sign_envelope(PAGE, BODY, [KAY, CORE, LIBRARIAN])
     assert data == sign_envelope(PAGE, BODY, SIGNERS)
@@ -193,7 +193,7 @@ def test_signatures_are_sorted_by_key() -> None:
     assert all(parse(data).is_signed_by(signer.key) for signer in SIGNERS)
 
 
-def test_digest_is_sha256_of_pre_auth_encoding() -> None:
+def test_document_digest_is_sha256_of_the_exact_bytes_that_are_signed() -> None:
     """ENV-9."""
     body = b'{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}'
     expected = hashlib.sha256(b"DSSEv1 11 soma/page/1 %d " % len(body) + body).hexdigest()

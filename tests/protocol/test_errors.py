@@ -57,7 +57,7 @@ def test_error_without_remedy_shows_only_the_problem() -> None:
     assert (str(error), error.remedy) == ("unknown option", "")
 
 
-def test_share_error_reason_omits_a_path_that_contains_a_colon() -> None:
+def test_shared_folder_error_gives_reason_without_path_even_if_path_contains_a_colon() -> None:
     error = errors.SpecialFileError("not a regular file", "remove it", path="peers/a: b")
     assert str(error) == "peers/a: b: not a regular file; remove it"
     assert error.problem == "peers/a: b: not a regular file"

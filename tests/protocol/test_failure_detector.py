@@ -23,7 +23,7 @@ def periods_until_phi(phi: float) -> float:
 
 
 @pytest.mark.parametrize(("phi", "periods"), [(1, 1.32), (3, 1.77), (8, 2.40)])
-def test_thresholds_are_reached_after_expected_number_of_periods(
+def test_failure_suspicion_reaches_each_threshold_after_expected_heartbeat_periods(
     phi: float, periods: float
 ) -> None:
     """HEALTH-1."""
@@ -31,7 +31,7 @@ def test_thresholds_are_reached_after_expected_number_of_periods(
 
 
 @pytest.mark.parametrize("periods", [0.0, 0.5, 1.0, 1.2, 1.5, 1.9])
-def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
+def test_failure_suspicion_score_follows_the_tail_of_a_normal_distribution(periods: float) -> None:
     """HEALTH-1: the mean is one period and σ is a quarter of a period."""
     tail = 1 - NormalDist(1, 0.25).cdf(periods)
     assert 10 ** -compute_phi(int(periods * PERIOD), PERIOD, 0) == pytest.approx(tail, rel=1e-9)
@@ -40,13 +40,15 @@ def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
 @pytest.mark.parametrize(
     ("sigmas", "phi"), [(10, 23.118053), (15, 50.435219), (20, 88.560095), (21, 97.484222)]
 )
-def test_phi_is_accurate_in_far_tail_and_capped(sigmas: int, phi: float) -> None:
+def test_failure_suspicion_score_is_accurate_and_capped_after_long_silence(
+    sigmas: int, phi: float
+) -> None:
     """HEALTH-1: the expected values are −log10 Q(z), computed by its continued fraction."""
     assert compute_phi(PERIOD + sigmas * PERIOD // 4, PERIOD, 0) == pytest.approx(phi, abs=1e-5)
     assert compute_phi(PERIOD + 22 * PERIOD // 4, PERIOD, 0) == PHI_MAX
 
 
-def test_phi_is_log10_of_2_at_announced_time() -> None:
+def test_failure_suspicion_score_is_log10_of_2_when_heartbeat_is_exactly_due() -> None:
     """HEALTH-1."""
     assert compute_phi(PERIOD, PERIOD, 0) == pytest.approx(0.30103, abs=1e-5)
 
@@ -54,12 +56,14 @@ def test_phi_is_log10_of_2_at_announced_time() -> None:
 @pytest.mark.parametrize(
     ("announced", "seen"), [(PERIOD, 1_000), (1_000, PERIOD), (PERIOD, PERIOD)]
 )
-def test_phi_uses_larger_of_announced_and_observed_interval(announced: int, seen: int) -> None:
+def test_failure_detector_uses_larger_of_announced_and_observed_heartbeat_interval(
+    announced: int, seen: int
+) -> None:
     """HEALTH-1."""
     assert compute_phi(150_000, announced, seen) == compute_phi(150_000, PERIOD, PERIOD)
 
 
-def test_extreme_inputs_give_finite_non_negative_phi() -> None:
+def test_failure_suspicion_score_is_finite_and_non_negative_for_extreme_inputs() -> None:
     """HEALTH-1."""
     largest = 2**53 - 1
     assert compute_phi(largest, 0, 0) == compute_phi(largest, 1, 1) == PHI_MAX
@@ -81,12 +85,14 @@ def test_extreme_inputs_give_finite_non_negative_phi() -> None:
         (PHI_MAX, "dead"),
     ],
 )
-def test_threshold_value_belongs_to_worse_state(phi: float, state: str) -> None:
+def test_peer_with_suspicion_score_exactly_at_a_threshold_gets_the_worse_liveness_state(
+    phi: float, state: str
+) -> None:
     """HEALTH-2."""
     assert classify_phi(phi) == state
 
 
-def test_mean_interval_is_moving_average_with_weight_one_quarter() -> None:
+def test_mean_heartbeat_interval_is_moving_average_with_weight_one_quarter() -> None:
     """HEALTH-3."""
     assert update_mean_interval(0, 400) == 400
     assert update_mean_interval(400, 800) == 500
@@ -101,7 +107,7 @@ def test_mean_interval_is_moving_average_with_weight_one_quarter() -> None:
     ("watched", "silent", "is_local"),
     [(4, 3, True), (4, 2, False), (3, 3, False), (5, 3, True), (5, 2, False), (0, 0, False)],
 )
-def test_silent_majority_of_four_or_more_indicates_local_outage(
+def test_silence_of_most_of_four_or_more_watched_peers_is_treated_as_a_local_outage(
     watched: int, silent: int, is_local: bool
 ) -> None:
     """HEALTH-6."""

@@ -53,7 +53,7 @@ def make_state(
         (None, make_state(alerted_ago=None, seen_ago=RESOLVE_AFTER_MS), "resolve"),
     ],
 )
-def test_next_alert_action_follows_severity_and_history(
+def test_health_alert_is_raised_repeated_or_resolved_according_to_severity_and_history(
     severity: Severity | None, before: IssueState | None, action: AlertAction
 ) -> None:
     """CHECK-1, CHECK-2, CHECK-3, CHECK-4: reminders come after a day, resolution after an hour."""
@@ -61,7 +61,9 @@ def test_next_alert_action_follows_severity_and_history(
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(1, 200)), max_size=300))
-def test_flapping_issue_produces_bounded_alerts(observations: list[tuple[int, int]]) -> None:
+def test_health_issue_that_keeps_coming_and_going_raises_a_bounded_number_of_alerts(
+    observations: list[tuple[int, int]],
+) -> None:
     """CHECK-3, CHECK-4."""
     severities: list[Severity | None] = [None, "warn", "critical"]
     now = NOW
@@ -95,7 +97,7 @@ def test_flapping_issue_produces_bounded_alerts(observations: list[tuple[int, in
     assert all(b - a > RESOLVE_AFTER_MS for a, b in pairwise(resolve_times))
 
 
-def test_issue_text_is_sanitized_to_one_short_line() -> None:
+def test_health_issue_text_is_sanitized_to_one_short_line() -> None:
     """CHECK-6."""
     issue = validate_issue(HealthIssue("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
     assert issue.text.startswith("two lines?[31m? xx")
@@ -116,6 +118,6 @@ def test_issue_text_is_sanitized_to_one_short_line() -> None:
         ("a", "warn", " \n"),
     ],
 )
-def test_invalid_issue_is_rejected(key: str, severity: Severity, text: str) -> None:
+def test_invalid_health_issue_is_rejected(key: str, severity: Severity, text: str) -> None:
     with pytest.raises(ValueError, match=r"key|severity|text"):
         validate_issue(HealthIssue(key, severity, text))

@@ -31,7 +31,7 @@ def verify_with(**overrides: Any) -> Heartbeat:
     )
 
 
-def test_omitted_optional_fields_get_defaults() -> None:
+def test_omitted_optional_heartbeat_fields_get_defaults() -> None:
     """HB-1."""
     heartbeat = verify_with(
         earlier_epochs=None, halted=None, software=None, feed=None, mail=None, heads=None
@@ -41,7 +41,7 @@ def test_omitted_optional_fields_get_defaults() -> None:
     assert verify_with(feed={"epoch": LATER_EPOCH, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
 
 
-def test_unknown_lifecycle_is_accepted() -> None:
+def test_heartbeat_with_unknown_lifecycle_state_is_accepted() -> None:
     """HB-1: a peer that runs a newer version must not appear dead."""
     assert verify_with(lifecycle="dreaming").lifecycle == "dreaming"
 
@@ -79,7 +79,7 @@ def test_unknown_lifecycle_is_accepted() -> None:
     ],
     ids=lambda overrides: repr(overrides)[:60],
 )
-def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+def test_heartbeat_with_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
     """HB-1."""
     with pytest.raises(RuleError) as caught:
         verify_with(**overrides)
@@ -95,7 +95,9 @@ def test_heartbeat_with_fields_at_their_size_limits_is_accepted() -> None:
 
 
 @pytest.mark.parametrize(("name", "rule"), [("nul", "NAME-3"), ("all", "NAME-4")])
-def test_reserved_name_in_mail_flags_is_rejected(name: str, rule: str) -> None:
+def test_heartbeat_listing_a_reserved_name_as_mail_recipient_is_rejected(
+    name: str, rule: str
+) -> None:
     """NAME-3, NAME-4."""
     with pytest.raises(RuleError) as caught:
         verify_with(mail=[name])

@@ -8,7 +8,7 @@ from pathlib import Path
 from soma_protocol import limits
 
 
-def test_specification_table_matches_limits_module(root: Path) -> None:
+def test_limits_listed_in_the_specification_match_the_constants_in_the_code(root: Path) -> None:
     text = (root / "SPEC.md").read_text(encoding="utf-8")
     rows = re.findall(r"\| `(\w+)` \| (\d+) (?=\|)", text)
     documented = {name: int(value) for name, value in rows}

@@ -30,7 +30,7 @@ def get_broken_rule(data: bytes, network: str | None = NETWORK) -> str:
     return caught.value.rule
 
 
-def test_marker_round_trips_and_preserves_root_bytes() -> None:
+def test_network_id_file_round_trips_without_changing_the_embedded_root_document() -> None:
     """ROOT-4: the root's hash is the network id, so its bytes must not change."""
     for network in (None, NETWORK):
         cluster, document = verify_marker(build_marker(CLUSTER, ROOT_DATA), network)
@@ -38,7 +38,7 @@ def test_marker_round_trips_and_preserves_root_bytes() -> None:
         assert document.data == ROOT_DATA
 
 
-def test_unknown_fields_are_ignored() -> None:
+def test_unknown_fields_in_network_id_file_are_ignored() -> None:
     """ROOT-4."""
     cluster, document = verify_marker(encode({**MARKER, "bucket": "soma"}), NETWORK)
     assert (cluster, document.digest) == (CLUSTER, NETWORK)
@@ -57,18 +57,20 @@ def test_unknown_fields_are_ignored() -> None:
         ({"root": {**MARKER["root"], "signatures": [FOREIGN]}}, "AUTH-4"),
     ],
 )
-def test_malformed_field_or_root_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+def test_network_id_file_with_malformed_field_or_root_document_is_rejected(
+    overrides: dict[str, Any], rule: str
+) -> None:
     """ROOT-4."""
     assert get_broken_rule(encode({**MARKER, **overrides})) == rule
 
 
 @pytest.mark.parametrize("data", [b"", b"null", b"[]", b"{}", encode({"cluster": CLUSTER})])
-def test_malformed_or_empty_marker_file_is_rejected(data: bytes) -> None:
+def test_malformed_or_empty_network_id_file_is_rejected(data: bytes) -> None:
     """ROOT-4, CANON-1."""
     assert get_broken_rule(data) == ("ROOT-4" if data else "CANON-1")
 
 
-def test_non_canonical_marker_is_rejected() -> None:
+def test_network_id_file_in_non_canonical_json_is_rejected() -> None:
     """ROOT-4."""
     assert get_broken_rule(MARKER_DATA + b"\n") == "CANON-6"
     assert (
@@ -77,6 +79,6 @@ def test_non_canonical_marker_is_rejected() -> None:
     )
 
 
-def test_marker_of_another_network_is_rejected() -> None:
+def test_network_id_file_of_another_network_is_rejected() -> None:
     """ROOT-2."""
     assert get_broken_rule(MARKER_DATA, OTHER_NETWORK) == "ROOT-2"

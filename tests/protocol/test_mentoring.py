@@ -58,7 +58,7 @@ def get_next_state(
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_offer_is_accepted_only_if_requested(state: MentorshipState | None) -> None:
+def test_mentoring_offer_is_accepted_only_if_requested(state: MentorshipState | None) -> None:
     """MENTOR-5: a late offer is still accepted."""
     expected = {"asked": "active", "silent": "active"}
     new_state = get_next_state("offer", "mentor", state, outgoing=False, answers=True)
@@ -69,7 +69,7 @@ def test_offer_is_accepted_only_if_requested(state: MentorshipState | None) -> N
     assert get_next_state("dance", "mentor", state, outgoing=False, answers=False) == state
 
 
-def test_offer_from_second_mentor_is_ignored() -> None:
+def test_mentoring_offer_is_ignored_if_peer_already_has_a_mentor() -> None:
     """MENTOR-5."""
     mentorships = [
         Mentorship(OTHER, "mentor", "asked", 5),
@@ -91,7 +91,7 @@ def test_either_side_can_end_mentorship(role: MentorshipRole, outgoing: bool) ->
         assert new_state == ("refused" if outgoing and step == "decline" else "ended")
 
 
-def test_declining_a_request_changes_only_the_mentee_role() -> None:
+def test_declining_to_mentor_a_peer_does_not_affect_own_request_to_be_mentored_by_it() -> None:
     """MENTOR-7."""
     mentorships = [Mentorship(OTHER, "mentor", "silent", 5)]
     changed = apply_message(
@@ -105,7 +105,7 @@ def test_declining_a_request_changes_only_the_mentee_role() -> None:
     assert [mentorship.state for mentorship in refused] == ["refused"]
 
 
-def test_unanswered_request_and_old_mentorship_time_out() -> None:
+def test_unanswered_mentoring_request_and_old_mentorship_time_out() -> None:
     """MENTOR-6."""
     asked = Mentorship(OTHER, "mentor", "asked", 7)
     active = Mentorship(OTHER, "mentee", "active", 7)
@@ -124,7 +124,7 @@ def test_unanswered_request_and_old_mentorship_time_out() -> None:
         assert apply_timeouts(mentorship, 10 * mentorship_end) == mentorship
 
 
-def test_free_slots_count_only_active_mentees() -> None:
+def test_only_active_mentees_reduce_a_mentors_free_capacity() -> None:
     """MENTOR-4."""
     mentorships = [
         Mentorship(OTHER, "mentee", "active", 0),
@@ -158,7 +158,7 @@ def test_mentor_is_ranked_by_score_then_insights_then_next_heartbeat() -> None:
     assert select_mentor([loud, calm], MAX_COUNTED_INSIGHTS) == "loud@lab.eu"
 
 
-def test_peers_that_started_together_are_not_senior() -> None:
+def test_peer_is_not_senior_enough_to_mentor_one_that_started_at_about_the_same_time() -> None:
     """MENTOR-1."""
     ticks = (1, 3, 4, 9)
     assert [tick_count for tick_count in ticks if is_senior(tick_count, 1)] == [4, 9]

@@ -71,7 +71,7 @@ def get_rule_error(**overrides: Any) -> RuleError:
     return caught.value
 
 
-def test_samples_cover_every_body_kind() -> None:
+def test_sample_messages_include_every_kind_of_message() -> None:
     assert (
         tuple(type(body) for body in BODIES) == get_args(Body) == tuple(BODY_TYPES_BY_KIND.values())
     )
@@ -79,7 +79,7 @@ def test_samples_cover_every_body_kind() -> None:
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
-def test_item_of_every_kind_round_trips(body: Body) -> None:
+def test_message_of_every_kind_is_unchanged_after_encoding_and_parsing(body: Body) -> None:
     """ITEM-2."""
     written = make_item(body, re=EPOCH, thread=SALT, auto=True, depth=3, priority=0, expires=AT + 1)
     read_back = parse_item(decode(written.data))
@@ -88,14 +88,14 @@ def test_item_of_every_kind_round_trips(body: Body) -> None:
     assert (read_back.head.kind, read_back.head.re, read_back.head.depth) == (body.kind, EPOCH, 3)
 
 
-def test_default_values_are_omitted_when_encoding() -> None:
+def test_default_values_are_omitted_when_encoding_a_message() -> None:
     """ITEM-2."""
     assert ITEM.data.decode() == (
         f'{{"at":{AT},"author":"{AUTHOR}","body":{{"text":"hello"}},"kind":"note","salt":"{SALT}"}}'
     )
 
 
-def test_omitted_optional_fields_get_defaults() -> None:
+def test_omitted_optional_message_fields_get_defaults() -> None:
     """ITEM-2."""
     head = parse_with().head
     assert (head.auto, head.depth, head.priority) == (False, 0, 2)
@@ -108,13 +108,13 @@ def test_omitted_optional_fields_get_defaults() -> None:
     assert parse_with(kind="retraction", body={}).body == Retraction(because="")
 
 
-def test_null_is_treated_as_omitted() -> None:
+def test_null_message_field_is_treated_as_omitted() -> None:
     """ITEM-2."""
     value: dict[str, Any] = {**HEAD, "body": BODY, "re": None}
     assert parse_item(value).head.re is None
 
 
-def test_item_id_is_base32_prefix_of_its_hash() -> None:
+def test_message_id_is_base32_prefix_of_its_hash() -> None:
     """ITEM-7."""
     digest = hashlib.sha256(ITEM.data)
     expected = b32encode(digest.digest()).decode().lower()[:26]
@@ -124,7 +124,7 @@ def test_item_id_is_base32_prefix_of_its_hash() -> None:
     assert make_item(salt="d" * 26).id != ITEM.id
 
 
-def test_item_size_limit_is_inclusive() -> None:
+def test_message_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     """ITEM-1."""
     frame = len(encode({**HEAD, "body": {"a": "", "text": ""}}))
     full = {"a": HUGE, "text": "x" * (limits.item_bytes_max - frame - len(HUGE))}
@@ -149,7 +149,7 @@ def test_building_item_with_overlong_text_raises_value_error(body_type: Any) -> 
         make_item(body_type(**{name: "x" * (limits.text_chars_max + 1)}))
 
 
-def test_head_kind_must_match_body_kind() -> None:
+def test_building_message_whose_header_and_body_differ_in_kind_raises_value_error() -> None:
     with pytest.raises(ValueError, match="kind"):
         build_item(ItemHead(author=AUTHOR, kind="alert", salt=SALT, at=AT), Note(text="hello"))
 
@@ -194,7 +194,7 @@ def test_head_kind_must_match_body_kind() -> None:
     ],
     ids=repr,
 )
-def test_malformed_head_field_is_rejected(overrides: dict[str, Any]) -> None:
+def test_message_with_malformed_header_field_is_rejected(overrides: dict[str, Any]) -> None:
     """ITEM-2."""
     error = get_rule_error(**overrides)
     assert error.rule == "ITEM-2"
@@ -202,14 +202,14 @@ def test_malformed_head_field_is_rejected(overrides: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("value", [[], "note", 1, False, [HEAD]], ids=repr)
-def test_non_object_item_is_rejected(value: Any) -> None:
+def test_message_that_is_not_a_json_object_is_rejected(value: Any) -> None:
     """ITEM-2."""
     with pytest.raises(RuleError) as caught:
         parse_item(value)
     assert caught.value.rule == "ITEM-2"
 
 
-def test_item_by_other_author_than_page_is_rejected() -> None:
+def test_message_whose_author_differs_from_author_of_its_signed_page_is_rejected() -> None:
     """ITEM-3."""
     assert get_rule_error(author=RECIPIENT).rule == "ITEM-3"
     assert get_rule_error(author="core@lab.eu.acme").rule == "ITEM-3"
@@ -237,7 +237,9 @@ def test_item_by_other_author_than_page_is_rejected() -> None:
     ],
     ids=lambda overrides: repr(overrides)[:60],
 )
-def test_unknown_kind_or_invalid_body_keeps_head_id_and_bytes(overrides: dict[str, Any]) -> None:
+def test_message_of_unknown_kind_or_with_invalid_body_keeps_its_header_id_and_bytes(
+    overrides: dict[str, Any],
+) -> None:
     """ITEM-4."""
     item = parse_with(**overrides)
     fields = {**HEAD, "body": BODY, **overrides}
@@ -248,7 +250,7 @@ def test_unknown_kind_or_invalid_body_keeps_head_id_and_bytes(overrides: dict[st
     assert (item.data, item.id, item.head.kind) == (data, item_id(data), fields["kind"])
 
 
-def test_unknown_fields_are_ignored_but_kept_in_id() -> None:
+def test_unknown_message_fields_are_ignored_but_still_affect_the_message_id() -> None:
     """ITEM-5."""
     item = parse_with(mood="glad", body={**BODY, "colour": {"deep": [1]}})
     assert item.body == Note(text="hello")
@@ -257,7 +259,7 @@ def test_unknown_fields_are_ignored_but_kept_in_id() -> None:
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
-def test_stored_item_loads_with_or_without_body(body: Body) -> None:
+def test_stored_message_loads_with_or_without_body(body: Body) -> None:
     """ITEM-4."""
     written = make_item(body, re=EPOCH)
     assert load_stored_item(written.data, understood=True) == written
@@ -269,7 +271,7 @@ def test_stored_item_loads_with_or_without_body(body: Body) -> None:
     )
 
 
-def test_unknown_kind_stored_by_newer_version_loads_without_body() -> None:
+def test_message_of_unknown_kind_stored_by_newer_version_loads_without_body() -> None:
     """ITEM-4."""
     dream = parse_with(kind="dream")
     assert load_stored_item(dream.data, understood=True) == dream

@@ -11,7 +11,7 @@ from soma_protocol.names import Address, are_confusable, check_cluster, check_na
 @pytest.mark.parametrize(
     "text", ["a", "7", "core", "a-b", "a--b", "0-0", "a" * 32, "con1", "com", "com10", "alls", "nu"]
 )
-def test_valid_name_is_accepted(text: str) -> None:
+def test_valid_peer_name_is_accepted(text: str) -> None:
     """NAME-1 to NAME-4."""
     assert check_name(text) == text
 
@@ -45,7 +45,7 @@ def test_valid_name_is_accepted(text: str) -> None:
         ("relay", "NAME-4"),
     ],
 )
-def test_invalid_name_is_rejected_alone_and_in_address(text: str, rule: str) -> None:
+def test_invalid_peer_name_is_rejected_alone_and_in_address(text: str, rule: str) -> None:
     """NAME-1 to NAME-4."""
     for call in (lambda: check_name(text), lambda: Address.parse(f"{text}@lab")):
         with pytest.raises(RuleError) as caught:
@@ -55,14 +55,14 @@ def test_invalid_name_is_rejected_alone_and_in_address(text: str, rule: str) -> 
 
 
 @pytest.mark.parametrize("text", ["", "Lab", "-lab", "con", "all", "a" * 33, "la/b"])
-def test_invalid_label_is_rejected_at_any_position_in_cluster(text: str) -> None:
+def test_cluster_name_is_rejected_if_any_dot_separated_label_is_invalid(text: str) -> None:
     """NAME-5."""
     for cluster in (text, f"{text}.eu", f"lab.{text}.eu", f"lab.{text}"):
         with pytest.raises(RuleError, match=r"NAME-[1-4]"):
             check_cluster(cluster)
 
 
-def test_valid_cluster_of_up_to_100_characters_is_accepted() -> None:
+def test_valid_cluster_name_of_up_to_100_characters_is_accepted() -> None:
     """NAME-5."""
     for text in ("lab", "lab.eu", "lab.eu.acme", "1.2.3", ".".join(["a" * 32, "b" * 32, "c" * 32])):
         assert check_cluster(text) == text
@@ -85,7 +85,7 @@ def test_valid_cluster_of_up_to_100_characters_is_accepted() -> None:
         ("con.eu", "NAME-3"),  # Windows reserves device names with any extension.
     ],
 )
-def test_overlong_or_malformed_cluster_is_rejected(text: str, rule: str) -> None:
+def test_overlong_or_malformed_cluster_name_is_rejected(text: str, rule: str) -> None:
     """NAME-5."""
     with pytest.raises(RuleError) as caught:
         check_cluster(text)
@@ -93,7 +93,7 @@ def test_overlong_or_malformed_cluster_is_rejected(text: str, rule: str) -> None
     assert len(str(caught.value)) < 150
 
 
-def test_address_round_trips() -> None:
+def test_peer_address_is_unchanged_after_parsing_and_formatting() -> None:
     """NAME-6."""
     address = Address.parse("core@lab.eu")
     assert address == Address("core", "lab.eu")
@@ -112,14 +112,14 @@ def test_address_round_trips() -> None:
         ("all@lab", "NAME-4"),
     ],
 )
-def test_malformed_address_is_rejected(text: str, rule: str) -> None:
+def test_malformed_peer_address_is_rejected(text: str, rule: str) -> None:
     """NAME-6."""
     with pytest.raises(RuleError) as caught:
         Address.parse(text)
     assert caught.value.rule == rule
 
 
-def test_lookalike_names_are_confusable() -> None:
+def test_peer_names_that_look_alike_are_detected_as_confusable() -> None:
 
     alike = [("core", "c0re"), ("lab-1", "labl"), ("warden", "vvarden"), ("corner", "comer")]
     assert all(are_confusable(name, other) and are_confusable(other, name) for name, other in alike)

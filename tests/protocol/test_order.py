@@ -45,7 +45,9 @@ def get_active_halt_ids(**orders: Order) -> set[str]:
         ("core@lab.eu.acme.org", False),
     ],
 )
-def test_scope_matches_whole_labels_and_names(scope: str, inside: bool) -> None:
+def test_halt_scope_matches_only_whole_cluster_labels_and_peer_names(
+    scope: str, inside: bool
+) -> None:
     """HALT-3."""
     assert is_in_scope("core@lab.eu.acme", scope) is inside
 
@@ -72,7 +74,9 @@ def test_scope_matches_whole_labels_and_names(scope: str, inside: bool) -> None:
         ("any@eu", "eu", False),
     ],
 )
-def test_scope_contains_only_equal_or_narrower_scopes(outer: str, inner: str, inside: bool) -> None:
+def test_halt_scope_contains_only_equal_or_narrower_scopes(
+    outer: str, inner: str, inside: bool
+) -> None:
     """HALT-1."""
     assert scope_contains(outer, inner) is inside
 
@@ -104,7 +108,7 @@ def test_old_resume_does_not_lift_new_halt() -> None:
     assert get_active_halt_ids(**orders) == {"b"}
 
 
-def test_only_resume_lifts_and_only_halts_are_lifted() -> None:
+def test_only_a_resume_order_can_lift_another_order_and_only_halts_can_be_lifted() -> None:
     """HALT-2."""
     assert get_active_halt_ids(h=make_order("halt"), other=make_order("halt", "*", "h")) == {
         "h",

@@ -57,7 +57,7 @@ def get_broken_rule(data: bytes, erased: frozenset[str] = frozenset()) -> str:
     return caught.value.rule
 
 
-def test_built_page_round_trips() -> None:
+def test_built_page_of_messages_is_unchanged_after_verification() -> None:
     """PAGE-1."""
     items = [make_item(body) for body in BODIES]
     built = make_page(tuple(item.data for item in items), seq=3, prev=HASH, floor=2, audience=ALL)
@@ -83,7 +83,7 @@ def test_built_page_is_canonical_json() -> None:
     assert built.data.startswith(b'{"items":[{"at":')
 
 
-def test_page_without_items_verifies() -> None:
+def test_signed_page_without_messages_is_accepted() -> None:
     """PAGE-5."""
     assert verify_page(make_page(()).data, NETWORK).items == ()
 
@@ -120,14 +120,14 @@ def test_page_without_items_verifies() -> None:
     ],
     ids=repr,
 )
-def test_validly_signed_but_invalid_header_is_rejected(
+def test_page_with_validly_signed_but_invalid_header_is_rejected(
     overrides: dict[str, Any], rule: str
 ) -> None:
     """PAGE-1 to PAGE-8."""
     assert get_broken_rule(make_raw_page([ITEM_JSON], **overrides)) == rule
 
 
-def test_unmodified_raw_page_verifies() -> None:
+def test_hand_built_page_is_accepted_unless_modified_after_signing() -> None:
     """This is the control case for the rejections above."""
     assert verify_page(make_raw_page([ITEM_JSON]), NETWORK).items == (ITEM,)
     assert (
@@ -140,7 +140,7 @@ def test_unmodified_raw_page_verifies() -> None:
     assert get_broken_rule(encode(value)) == "PAGE-4"
 
 
-def test_unknown_header_fields_are_ignored_but_signed() -> None:
+def test_unknown_page_header_fields_are_ignored_but_covered_by_the_signature() -> None:
     """ITEM-5."""
     data = make_raw_page([ITEM_JSON], mood="glad")
     assert verify_page(data, NETWORK).items == (ITEM,)
@@ -152,14 +152,14 @@ def test_unknown_header_fields_are_ignored_but_signed() -> None:
     [None, {}, "", 1, {"0": ITEM_JSON}],
     ids=repr,
 )
-def test_non_list_items_field_is_rejected(items: Any) -> None:
+def test_page_whose_items_field_is_not_a_list_is_rejected(items: Any) -> None:
     """PAGE-5."""
     value = decode(make_page(()).data)
     value["items"] = items
     assert get_broken_rule(encode(value)) == "PAGE-5"
 
 
-def test_missing_items_field_is_rejected() -> None:
+def test_page_without_items_field_is_rejected() -> None:
     """PAGE-5."""
     value = decode(make_page(()).data)
     del value["items"]
@@ -177,7 +177,7 @@ def test_page_with_two_valid_signatures_is_rejected() -> None:
     assert get_broken_rule(encode(value)) == "PAGE-4"
 
 
-def test_duplicate_item_is_rejected() -> None:
+def test_page_containing_the_same_message_twice_is_rejected() -> None:
     """PAGE-6."""
     assert get_broken_rule(make_raw_page([ITEM_JSON, ITEM_JSON])) == "PAGE-6"
     with pytest.raises(ValueError, match="invalid page header"):
@@ -192,7 +192,7 @@ def make_page_with_null_item(audience: str) -> tuple[bytes, str]:
     return encode(value), item_hash(second.data)
 
 
-def test_null_item_is_rejected_unless_erased_from_feed() -> None:
+def test_null_in_place_of_a_message_is_rejected_unless_it_is_an_erased_broadcast() -> None:
     """PAGE-7."""
     message, digest = make_page_with_null_item(RECIPIENT)
     feed, _ = make_page_with_null_item(ALL)
@@ -202,28 +202,28 @@ def test_null_item_is_rejected_unless_erased_from_feed() -> None:
     assert verify_page(feed, NETWORK, frozenset((digest,))).items == (ITEM, None)
 
 
-def test_erased_item_that_is_still_present_is_parsed() -> None:
+def test_message_marked_as_erased_is_still_parsed_if_the_page_still_contains_it() -> None:
     """PAGE-7."""
     page = verify_page(make_page(audience=ALL).data, NETWORK, frozenset((item_hash(ITEM.data),)))
     assert page.items == (ITEM,)
 
 
 @pytest.mark.parametrize("change", [{"at": AT + 1}, {"body": {"text": "hallo"}}, {"more": 1}])
-def test_modified_item_is_rejected(change: dict[str, Any]) -> None:
+def test_page_with_message_modified_after_signing_is_rejected(change: dict[str, Any]) -> None:
     """PAGE-8: the signature covers the items through their hashes."""
     value = decode(make_page().data)
     value["items"][0] |= change
     assert get_broken_rule(encode(value)) == "PAGE-8"
 
 
-def test_reordered_items_are_rejected() -> None:
+def test_page_with_messages_reordered_after_signing_is_rejected() -> None:
     """PAGE-8."""
     value = decode(make_page((ITEM.data, make_item(Note(text="second")).data)).data)
     value["items"].reverse()
     assert get_broken_rule(encode(value)) == "PAGE-8"
 
 
-def test_invalid_item_does_not_affect_other_items() -> None:
+def test_invalid_message_does_not_invalidate_other_messages_in_the_same_page() -> None:
     """ITEM-6."""
     foreign = dict(ITEM_JSON, author=RECIPIENT)
     huge = dict(ITEM_JSON, more="x" * limits.item_bytes_max)
@@ -233,7 +233,7 @@ def test_invalid_item_does_not_affect_other_items() -> None:
     assert rules == ["ITEM-3", ITEM, "ITEM-1", "ITEM-2", "ITEM-2"]
 
 
-def test_item_count_limit_is_inclusive() -> None:
+def test_page_may_hold_the_maximum_number_of_messages_but_no_more() -> None:
     """PAGE-1."""
     items = tuple(b"[%d]" % number for number in range(limits.page_items_max))
     assert len(verify_page(make_page(items).data, NETWORK).items) == limits.page_items_max
@@ -245,7 +245,7 @@ def test_item_count_limit_is_inclusive() -> None:
     )
 
 
-def test_page_size_limit_is_inclusive() -> None:
+def test_page_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     """ENV-1."""
     chunk = b'"' + b"x" * 50_000 + b'"'
     items = tuple(chunk[:-1] + b"%d" % number + b'"' for number in range(10))
@@ -275,7 +275,7 @@ def test_building_invalid_page_raises_value_error(changes: dict[str, Any]) -> No
         make_page(**changes)
 
 
-def test_other_document_type_is_rejected() -> None:
+def test_document_of_another_type_is_rejected_as_a_message_page() -> None:
     """ENV-7."""
     assert get_broken_rule(HEARTBEAT_DATA) == "ENV-7"
 
@@ -294,7 +294,7 @@ def without_items(data: bytes) -> bytes:
     return strip_items(verify(data).envelope)
 
 
-def test_stripped_page_keeps_digest_and_signature() -> None:
+def test_page_with_its_messages_removed_keeps_its_digest_and_valid_signature() -> None:
     """PAGE-9."""
     data = without_items(FIRST.data)
     envelope = parse_envelope(data, (TYPE,), limits.page_bytes_max)
@@ -303,7 +303,7 @@ def test_stripped_page_keeps_digest_and_signature() -> None:
     assert envelope.is_signed_by(CORE.key)
 
 
-def test_different_pages_at_same_position_prove_equivocation() -> None:
+def test_two_different_pages_with_same_sequence_number_prove_that_author_equivocated() -> None:
     """PAGE-9."""
     first = without_items(FIRST.data)
     second = without_items(SECOND.data)
@@ -326,7 +326,9 @@ def test_different_pages_at_same_position_prove_equivocation() -> None:
     ],
     ids=["same", "seq", "epoch", "audience", "author", "key"],
 )
-def test_identical_pages_or_different_positions_prove_nothing(other: Any) -> None:
+def test_identical_pages_or_pages_at_different_positions_do_not_prove_equivocation(
+    other: Any,
+) -> None:
     """PAGE-9."""
     first = without_items(FIRST.data)
     second = without_items(other.data)
@@ -336,7 +338,7 @@ def test_identical_pages_or_different_positions_prove_nothing(other: Any) -> Non
         assert caught.value.rule == "PAGE-9"
 
 
-def test_proof_requires_stripped_validly_signed_pages_of_this_network() -> None:
+def test_equivocation_proof_needs_validly_signed_page_headers_of_this_network() -> None:
     """PAGE-9."""
     first = without_items(FIRST.data)
     second = without_items(SECOND.data)
@@ -360,7 +362,7 @@ def test_building_a_page_is_deterministic() -> None:
     assert isinstance(verify(FIRST.data).items[0], Item)
 
 
-def test_erasure_keeps_page_signed_and_applies_only_to_own_feed() -> None:
+def test_erasing_a_message_keeps_page_signature_valid_and_only_affects_own_broadcasts() -> None:
     """PAGE-7, ERASE-2."""
     pair = tuple(make_item(Note(text=text)).data for text in "ab")
     message = make_page(pair)
@@ -377,7 +379,7 @@ def test_erasure_keeps_page_signed_and_applies_only_to_own_feed() -> None:
     assert get_broken_rule(erased_page) == "PAGE-7"
 
 
-def test_erasure_takes_effect_only_in_feed() -> None:
+def test_erasure_request_takes_effect_only_when_broadcast_not_when_sent_to_one_peer() -> None:
     """ERASE-3."""
     items = (make_item(Erasure(items=(HASH,))).data, ITEM.data)
     assert list_erased_hashes(verify_page(make_page(items).data, NETWORK)) == ()

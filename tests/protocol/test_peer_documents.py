@@ -83,7 +83,7 @@ def get_rule_error(kind: Kind, data: bytes, location: tuple[str, ...] | None = N
 
 
 @each_kind
-def test_signed_document_round_trips(kind: Kind) -> None:
+def test_document_signed_by_a_peer_is_unchanged_after_verification(kind: Kind) -> None:
     """HB-1, RCPT-1, CARD-1."""
     assert (
         kind.verify(peer_documents.sign_peer_document(kind.sample, kind.signer), *kind.location)
@@ -92,7 +92,7 @@ def test_signed_document_round_trips(kind: Kind) -> None:
 
 
 @each_kind
-def test_missing_or_mistyped_field_is_rejected(kind: Kind) -> None:
+def test_peer_document_with_missing_or_mistyped_field_is_rejected(kind: Kind) -> None:
     """HB-1, RCPT-1, CARD-1."""
     fields = wire.dump(kind.sample)
     schema = wire.json_schema(type(kind.sample))
@@ -106,7 +106,7 @@ def test_missing_or_mistyped_field_is_rejected(kind: Kind) -> None:
 
 
 @each_kind
-def test_unknown_fields_are_ignored(kind: Kind) -> None:
+def test_unknown_fields_in_a_peer_document_are_ignored(kind: Kind) -> None:
     """ITEM-5."""
     data = encode(sign_with_overrides(kind.sample, kind.signer, mood={"glad": True}))
     assert kind.verify(data, *kind.location) == kind.sample
@@ -121,7 +121,9 @@ def test_document_for_another_network_or_peer_is_rejected(kind: Kind) -> None:
 
 
 @each_kind
-def test_document_needs_exactly_one_valid_signature_by_its_key(kind: Kind) -> None:
+def test_peer_document_needs_exactly_one_valid_signature_by_the_key_that_it_names(
+    kind: Kind,
+) -> None:
     """HB-3, RCPT-3, CARD-3."""
     assert (
         get_rule_error(kind, peer_documents.sign_peer_document(kind.sample, STRANGER)).rule
@@ -148,7 +150,7 @@ def test_document_needs_exactly_one_valid_signature_by_its_key(kind: Kind) -> No
 
 
 @each_kind
-def test_unsigned_extra_field_is_rejected(kind: Kind) -> None:
+def test_peer_document_with_unsigned_extra_field_is_rejected(kind: Kind) -> None:
     """ENV-3."""
     value = decode(peer_documents.sign_peer_document(kind.sample, kind.signer))
     assert get_rule_error(kind, encode({**value, "head": {}})).rule == "ENV-3"
@@ -156,7 +158,7 @@ def test_unsigned_extra_field_is_rejected(kind: Kind) -> None:
 
 @pytest.mark.parametrize("name", DOCUMENTS)
 @each_kind
-def test_document_of_another_type_is_rejected(kind: Kind, name: str) -> None:
+def test_peer_document_of_unexpected_type_is_rejected(kind: Kind, name: str) -> None:
     """ENV-7."""
     if DOCUMENTS[name] != peer_documents.sign_peer_document(kind.sample, kind.signer):
         expected = {"item": "ENV-2", "network": "ENV-2", "page": "ENV-3"}
@@ -165,7 +167,7 @@ def test_document_of_another_type_is_rejected(kind: Kind, name: str) -> None:
 
 
 @each_kind
-def test_signature_is_invalid_for_another_type(kind: Kind) -> None:
+def test_signature_on_a_peer_document_is_invalid_for_another_document_type(kind: Kind) -> None:
     """ENV-8."""
     for other in KINDS:
         if other.rule_prefix != kind.rule_prefix:
@@ -185,7 +187,7 @@ def test_signing_oversized_document_raises_value_error() -> None:
         peer_documents.sign_peer_document(replace(HEARTBEAT, heads=grown), CORE)
 
 
-def test_document_size_limit_is_inclusive() -> None:
+def test_peer_document_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     """ENV-1."""
     spare = limits.document_bytes_max - len(
         peer_documents.sign_peer_document(replace(HEARTBEAT, heads=({},)), CORE)

@@ -44,7 +44,7 @@ def get_broken_rule(*streams: Any, **overrides: Any) -> str:
     return caught.value.rule
 
 
-def test_omitted_optional_fields_get_defaults() -> None:
+def test_omitted_optional_receipt_fields_get_defaults() -> None:
     """RCPT-1."""
     (stream,) = verify_with(STREAM).streams
     assert (stream.head, stream.have, stream.refused, stream.damaged) == (None, (), (), ())
@@ -65,7 +65,7 @@ def test_omitted_optional_fields_get_defaults() -> None:
     ],
     ids=lambda overrides: repr(overrides)[:50],
 )
-def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
+def test_receipt_with_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
     """RCPT-1."""
     assert get_broken_rule(**overrides) == "RCPT-1"
 
@@ -99,14 +99,16 @@ def test_malformed_field_is_rejected(overrides: dict[str, Any]) -> None:
     ],
     ids=lambda overrides: repr(overrides)[:50],
 )
-def test_malformed_stream_field_is_rejected(overrides: dict[str, Any]) -> None:
+def test_receipt_with_malformed_field_in_a_message_stream_entry_is_rejected(
+    overrides: dict[str, Any],
+) -> None:
     """RCPT-1."""
     verify_with(STREAM)
     assert get_broken_rule({**STREAM, **overrides}) == "RCPT-1"
 
 
 @pytest.mark.parametrize("field", STREAM)
-def test_missing_stream_field_is_rejected(field: str) -> None:
+def test_receipt_with_missing_field_in_a_message_stream_entry_is_rejected(field: str) -> None:
     """RCPT-1."""
     assert (
         get_broken_rule({name: value for name, value in STREAM.items() if name != field})
@@ -129,13 +131,15 @@ def test_missing_stream_field_is_rejected(field: str) -> None:
     ],
     ids=repr,
 )
-def test_inconsistent_numbers_are_rejected_in_any_stream(overrides: dict[str, Any]) -> None:
+def test_receipt_with_inconsistent_sequence_numbers_in_any_entry_is_rejected(
+    overrides: dict[str, Any],
+) -> None:
     """RCPT-14."""
     assert get_broken_rule({**STREAM, **overrides}) == "RCPT-14"
     assert get_broken_rule(STREAM, {**STREAM, **overrides}) == "RCPT-14"
 
 
-def test_ranges_separated_by_one_page_are_accepted() -> None:
+def test_receipt_may_acknowledge_two_page_ranges_with_a_gap_of_one_page() -> None:
     """RCPT-14."""
     (stream,) = verify_with({**STREAM, "processed": 3, "have": [[5, 5], [7, 9]]}).streams
     assert stream.have == ((5, 5), (7, 9))
@@ -146,14 +150,14 @@ def make_stream_receipt(**overrides: Any) -> StreamReceipt:
     return StreamReceipt(**fields)
 
 
-def test_receipt_covers_received_prefix_and_inclusive_ranges() -> None:
+def test_receipt_acknowledges_pages_up_to_its_counter_and_in_its_listed_ranges() -> None:
     """RCPT-6."""
     stream = make_stream_receipt(received=3, have=((5, 5), (8, 10)))
     assert [seq for seq in range(1, 13) if stream.covers(seq)] == [1, 2, 3, 5, 8, 9, 10]
     assert not make_stream_receipt(received=0, processed=0).covers(1)
 
 
-def test_refused_page_counts_as_covered() -> None:
+def test_page_refused_in_a_receipt_counts_as_acknowledged() -> None:
     """RCPT-11: the sender must not offer it again."""
     assert make_stream_receipt(received=3, refused=(RefusedPage(seq=2, rule="STREAM-2"),)).covers(2)
 
@@ -167,14 +171,14 @@ def test_refused_page_counts_as_covered() -> None:
         ([2, 4, 5, 9], ((2, 2), (4, 5), (9, 9))),
     ],
 )
-def test_ascending_numbers_become_inclusive_ranges(
+def test_ascending_page_numbers_are_compressed_into_inclusive_ranges(
     numbers: list[int], expected: tuple[tuple[int, int], ...]
 ) -> None:
     """RCPT-6."""
     assert to_ranges(numbers) == expected
 
 
-def test_ranges_are_limited_to_the_lowest() -> None:
+def test_receipt_with_too_many_page_ranges_keeps_only_the_lowest() -> None:
     """RCPT-1: omitted pages are offered again, which is harmless."""
     scattered = range(1, 4 * limits.receipt_ranges_max, 2)
     ranges = to_ranges(scattered)
@@ -184,7 +188,7 @@ def test_ranges_are_limited_to_the_lowest() -> None:
     assert to_ranges([1, 2, 4, 5], 1) == ((1, 2),)
 
 
-def test_to_ranges_stops_reading_at_the_limit() -> None:
+def test_compressing_numbers_into_ranges_stops_reading_input_at_the_maximum_range_count() -> None:
     """RCPT-1."""
 
     def holes() -> Any:

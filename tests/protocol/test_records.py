@@ -75,7 +75,9 @@ TREE_ARGUMENTS: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("kwargs", TREE_ARGUMENTS)
-def test_repr_equality_and_replace_match_dataclass(kwargs: dict[str, Any]) -> None:
+def test_record_class_matches_dataclass_in_repr_equality_and_replace(
+    kwargs: dict[str, Any],
+) -> None:
     tree = Tree(**kwargs)
     reference = Reference(**kwargs)
     assert repr(tree) == repr(reference).replace("Reference", "Tree")
@@ -101,14 +103,14 @@ def test_equal_frozen_records_have_equal_hashes() -> None:
         hash(Basket(1))
 
 
-def test_default_factory_is_called_per_instance() -> None:
+def test_record_field_default_factory_is_called_per_instance() -> None:
     first = Tree(name="ash")
     second = Tree(name="ash")
     first.leaves.append(Leaf("red"))
     assert (first.first, second.leaves) == (Leaf("red"), [])
 
 
-def test_records_are_frozen_by_default_and_have_slots() -> None:
+def test_record_classes_are_immutable_by_default_and_use_python_slots() -> None:
     leaf: Any = Leaf("red")
     for name in ("colour", "weight"):
         with pytest.raises(FrozenInstanceError):
@@ -131,7 +133,7 @@ def test_record_supports_match_copy_and_pickle() -> None:
     assert copy.deepcopy(tree).leaves is not tree.leaves
 
 
-def test_subclass_appends_fields() -> None:
+def test_record_subclass_adds_its_fields_after_the_inherited_ones() -> None:
     oak = Oak(name="oak", rings=3)
     assert (oak.name, oak.rings, oak.kind) == ("oak", 3, "tree")
     assert field_names(Oak) == (*field_names(Tree), "rings")
@@ -148,7 +150,9 @@ def test_subclass_appends_fields() -> None:
         lambda made: made(size=1),
     ],
 )
-def test_invalid_arguments_raise_type_error_like_dataclass(make: Callable[[Any], object]) -> None:
+def test_invalid_record_arguments_raise_type_error_like_dataclass(
+    make: Callable[[Any], object],
+) -> None:
     @dataclass(frozen=True)
     class Reference:
         colour: str
@@ -159,7 +163,7 @@ def test_invalid_arguments_raise_type_error_like_dataclass(make: Callable[[Any],
             make(cls)
 
 
-def test_field_names_rejects_non_records() -> None:
+def test_listing_field_names_of_a_class_that_is_not_a_record_raises() -> None:
     with pytest.raises(TypeError):
         field_names(b"x")
 
@@ -170,7 +174,7 @@ def test_kw_only_record_rejects_positional_arguments() -> None:
         untyped_tree("ash")
 
 
-def test_generated_init_behaves_like_generic_init() -> None:
+def test_record_constructor_behaves_the_same_after_being_optimized_for_frequent_use() -> None:
     """A class gets a generated `__init__` once it has created many instances."""
 
     @record(kw_only=True)
@@ -197,7 +201,7 @@ def test_generated_init_behaves_like_generic_init() -> None:
     assert len([Empty() for _ in range(200)]) == 200
 
 
-def test_generated_init_works_after_dataclass_introspection() -> None:
+def test_optimized_record_constructor_works_after_dataclass_introspection() -> None:
     @record
     class Fruit:
         name: str

@@ -262,7 +262,9 @@ NON_ROOT_CASES = {
 
 
 @pytest.mark.parametrize("versions", ROOT_CASES.values(), ids=ROOT_CASES)
-def test_root_rotation_needs_old_and_new_thresholds(versions: list[Version]) -> None:
+def test_changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys(
+    versions: list[Version],
+) -> None:
     """ROOT-9, ROOT-10, AUTH-4."""
     trust: Trust | None = None
     for version in versions:
@@ -281,7 +283,9 @@ def test_root_rotation_needs_old_and_new_thresholds(versions: list[Version]) -> 
 
 
 @pytest.mark.parametrize("version", NON_ROOT_CASES.values(), ids=NON_ROOT_CASES)
-def test_rotated_role_needs_threshold_of_its_new_keys(version: Version) -> None:
+def test_after_key_rotation_a_charter_needs_enough_signatures_from_the_new_keys(
+    version: Version,
+) -> None:
     """AUTH-4, AUTH-16."""
     old = make_first_trust()
     body = make_next_root(
@@ -298,7 +302,7 @@ def test_rotated_role_needs_threshold_of_its_new_keys(version: Version) -> None:
 
 
 @pytest.mark.parametrize("number", [1, 2, 4, 2**53 - 1])
-def test_root_with_wrong_version_is_rejected(number: int) -> None:
+def test_root_document_with_wrong_version_is_rejected(number: int) -> None:
     """ROOT-7: only version 3 may follow version 2."""
     first_trust = make_first_trust()
     second_trust = trust_root(
@@ -322,7 +326,7 @@ def test_root_with_wrong_version_is_rejected(number: int) -> None:
 
 
 @pytest.mark.parametrize("prev", [None, HASH, "first"])
-def test_root_with_wrong_prev_is_rejected(prev: str | None) -> None:
+def test_root_document_with_wrong_hash_of_its_predecessor_is_rejected(prev: str | None) -> None:
     """ROOT-8."""
     first_trust = make_first_trust()
     second_trust = trust_root(
@@ -343,7 +347,7 @@ def test_root_with_wrong_prev_is_rejected(prev: str | None) -> None:
     )
 
 
-def test_long_root_chain_verifies_only_in_order() -> None:
+def test_long_chain_of_root_document_versions_verifies_only_in_order() -> None:
     """ROOT-7 to ROOT-10."""
     trust = make_first_trust((0,))
     documents = []
@@ -410,20 +414,22 @@ def compute_effective(
 NETWORK_CHARTER = ("soma/charter/1", "*")
 
 
-def test_older_version_never_replaces_newer() -> None:
+def test_older_steward_document_version_never_replaces_newer() -> None:
     """AUTH-17, AUTH-7."""
     assert compute_effective(1, (), (1, "aa", 1), (2, "bb", 1)).newest[NETWORK_CHARTER] == "bb"
     assert compute_effective(1, (), (2, "bb", 1), (1, "aa", 1)).newest[NETWORK_CHARTER] == "bb"
 
 
-def test_lower_hash_wins_between_equal_versions() -> None:
+def test_lower_hash_wins_between_steward_documents_of_the_same_version() -> None:
     """AUTH-10, AUTH-17."""
     assert compute_effective(1, (), (2, "cc", 1), (2, "bb", 1)).newest[NETWORK_CHARTER] == "bb"
     assert compute_effective(1, (), (2, "bb", 1), (2, "cc", 1)).newest[NETWORK_CHARTER] == "bb"
 
 
 @pytest.mark.parametrize("number", [100, limits.int_abs_max])
-def test_key_rotation_recovers_from_fast_forward_attack(number: int) -> None:
+def test_key_rotation_overrides_charter_with_inflated_version_signed_by_stolen_key(
+    number: int,
+) -> None:
     """AUTH-17: versions signed by a withdrawn key stop counting once a new key signs."""
     stolen = (number, "ff", 1)
     assert compute_effective(1, (), (1, "aa", 1), stolen).newest[NETWORK_CHARTER] == "ff"
@@ -438,7 +444,7 @@ def test_key_rotation_recovers_from_fast_forward_attack(number: int) -> None:
 # Signatures and heads
 
 
-def test_duplicate_signature_is_rejected() -> None:
+def test_steward_document_with_duplicate_signature_is_rejected() -> None:
     """ENV-6."""
     trust = make_first_trust((1, 2), 2)
     whole = decode(sign_document(make_charter(trust), trust.network, KEYS[1]))
@@ -453,7 +459,7 @@ def test_duplicate_signature_is_rejected() -> None:
 
 
 @pytest.mark.parametrize("part", ["document", "head"])
-def test_unsorted_signatures_are_rejected(part: str) -> None:
+def test_steward_document_with_unsorted_signatures_is_rejected(part: str) -> None:
     """ENV-6."""
     trust = make_first_trust((1, 2), 2)
     value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))
@@ -463,7 +469,7 @@ def test_unsorted_signatures_are_rejected(part: str) -> None:
     assert get_document_violation(encode(value), trust) == "ENV-6"
 
 
-def test_one_invalid_signature_rejects_document_despite_threshold() -> None:
+def test_one_invalid_signature_rejects_document_even_with_enough_valid_ones() -> None:
     """AUTH-5."""
     trust = make_first_trust((1, 2, 3), 1)
     value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))
@@ -473,7 +479,7 @@ def test_one_invalid_signature_rejects_document_despite_threshold() -> None:
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-def test_unsigned_root_is_rejected(is_first: bool) -> None:
+def test_unsigned_root_document_is_rejected(is_first: bool) -> None:
     """ENV-4, AUTH-5."""
     trust = make_first_trust()
     body = trust.root if is_first else make_next_root(trust, make_role("root", [1]))
@@ -488,7 +494,7 @@ def test_unsigned_root_is_rejected(is_first: bool) -> None:
 
 
 @pytest.mark.parametrize("field", ["version", "at", "stewards", "roles"])
-def test_invalid_first_root_is_rejected(field: str) -> None:
+def test_invalid_first_root_document_of_a_network_is_rejected(field: str) -> None:
     """ROOT-1, ROOT-3."""
     value = {k: v for k, v in wire.dump(make_first_trust().root).items() if k != field}
     with pytest.raises(RuleError) as caught:
@@ -500,7 +506,7 @@ def test_invalid_first_root_is_rejected(field: str) -> None:
     assert caught.value.rule == "ROOT-3"
 
 
-def test_unknown_fields_are_signed_and_ignored() -> None:
+def test_unknown_fields_in_steward_document_are_covered_by_signature_but_ignored() -> None:
     """ROOT-1."""
     trust = make_first_trust()
     value = wire.dump(make_next_root(trust, make_role("root", [1])))
@@ -524,7 +530,9 @@ def sign_raw(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> by
 @pytest.mark.parametrize(
     "overrides", [{"number": 2}, {"hash": HASH}, {"scope": "eu"}, {"of": "soma/roster/1"}]
 )
-def test_head_that_mismatches_its_document_is_rejected(overrides: dict[str, Any]) -> None:
+def test_steward_document_that_contradicts_its_signed_summary_is_rejected(
+    overrides: dict[str, Any],
+) -> None:
     """AUTH-6."""
     trust = make_first_trust()
     value = wire.dump(make_charter(trust))
@@ -535,7 +543,7 @@ def test_head_that_mismatches_its_document_is_rejected(overrides: dict[str, Any]
     )
 
 
-def test_scope_must_be_granted_and_cannot_be_changed_after_signing() -> None:
+def test_charter_scope_must_be_granted_to_its_signer_and_cannot_change_after_signing() -> None:
     """AUTH-4."""
     trust = make_first_trust()
     eu = replace(make_role("charter", [2]), scope="eu")
@@ -561,7 +569,7 @@ def test_scope_must_be_granted_and_cannot_be_changed_after_signing() -> None:
 @pytest.mark.parametrize(
     "bad", ["../eu", "?", "#", "/eu", "EU", "eu.", ".eu", "a@b@c", "", "**", "eu\n"]
 )
-def test_malformed_scope_is_rejected(bad: str) -> None:
+def test_steward_document_with_malformed_scope_is_rejected(bad: str) -> None:
     """AUTH-1, ROOT-1."""
     trust = make_first_trust()
     value = wire.dump(make_charter(trust)) | {"scope": bad}
@@ -575,7 +583,7 @@ def test_malformed_scope_is_rejected(bad: str) -> None:
     ) == ("AUTH-1", "ROOT-1")
 
 
-def test_document_of_wrong_type_is_rejected() -> None:
+def test_steward_document_of_wrong_type_is_rejected() -> None:
     """ENV-7."""
     trust = make_first_trust()
     body: StewardBody = make_charter(trust)
@@ -589,7 +597,7 @@ def test_document_of_wrong_type_is_rejected() -> None:
     assert get_root_violation(unknown, trust) == "ENV-7"
 
 
-def test_signature_is_invalid_for_another_type() -> None:
+def test_stewards_signature_cannot_be_reused_for_another_document_type() -> None:
     """AUTH-5."""
     trust = make_first_trust()
     roster = Grant("roster", "*", frozenset((KEYS[1].key,)))
@@ -599,7 +607,7 @@ def test_signature_is_invalid_for_another_type() -> None:
     assert get_document_violation(encode(value), trust) == "AUTH-5"
 
 
-def test_oversized_root_is_rejected_before_parsing() -> None:
+def test_oversized_root_document_is_rejected_before_parsing() -> None:
     """ENV-1."""
     trust = make_first_trust()
     assert get_root_violation(b" " * (limits.steward_bytes_max + 1), trust) == "ENV-1"
@@ -611,7 +619,7 @@ def test_oversized_root_is_rejected_before_parsing() -> None:
     assert get_root_violation(encode(huge), trust) == "ENV-1"
 
 
-def test_root_of_another_network_is_rejected() -> None:
+def test_root_document_of_another_network_is_rejected() -> None:
     """AUTH-2, ROOT-2."""
     trust = make_first_trust()
     other = replace(trust, network=OTHER_NETWORK)
@@ -625,7 +633,7 @@ def test_root_of_another_network_is_rejected() -> None:
 # Unusable and expired roots
 
 
-def test_keys_of_another_role_do_not_count() -> None:
+def test_signatures_by_keys_of_another_role_do_not_count_toward_required_number() -> None:
     """AUTH-4, AUTH-16."""
     trust = make_first_trust((1, 2, 3), 2)
     body = make_next_root(trust, make_role("root", [1, 2, 3], 2), make_role("charter", [4, 5], 2))
@@ -641,7 +649,7 @@ def test_keys_of_another_role_do_not_count() -> None:
         assert (get_document_violation(signed, successor) or "") == rule
 
 
-def test_unreachable_threshold_is_rejected() -> None:
+def test_role_that_requires_more_signatures_than_it_has_keys_is_rejected() -> None:
     """ROOT-6."""
     trust = make_first_trust()
     for name in ("root", "charter", "mayor"):
@@ -650,7 +658,7 @@ def test_unreachable_threshold_is_rejected() -> None:
         assert get_root_violation(sign_document(bad, trust.network, KEYS[1]), trust) == "ROOT-6"
 
 
-def test_root_with_duplicate_key_is_rejected() -> None:
+def test_root_document_with_duplicate_key_is_rejected() -> None:
     """ROOT-6: otherwise one key could satisfy a threshold of two."""
     trust = make_first_trust()
     twice = Role(role="root", keys=(KEYS[1].key, KEYS[1].key), threshold=2)
@@ -666,7 +674,7 @@ def test_root_with_duplicate_key_is_rejected() -> None:
     assert caught.value.rule == "ROOT-6"
 
 
-def test_root_without_usable_root_role_is_rejected() -> None:
+def test_root_document_without_usable_keys_for_signing_its_successor_is_rejected() -> None:
     """ROOT-6."""
     trust = make_first_trust()
     stranger = Role(role="root", keys=(Signer(b"?" * 32).key,))
@@ -683,7 +691,7 @@ def test_root_without_usable_root_role_is_rejected() -> None:
         )
 
 
-def test_expired_root_blocks_charters_until_renewed() -> None:
+def test_expired_root_document_blocks_charters_until_renewed() -> None:
     """ROOT-11: from 48 hours after expiry, only halts and the next root are accepted.
 
     The next root is accepted even if it has expired too, since it names the signers of its
@@ -704,7 +712,7 @@ def test_expired_root_blocks_charters_until_renewed() -> None:
         assert get_document_violation(data, renewed) == ("ROOT-11" if until else None)
 
 
-def test_oversized_head_is_rejected() -> None:
+def test_oversized_signed_summary_of_steward_document_is_rejected() -> None:
     """AUTH-6, ENV-1: heads must fit into heartbeats."""
     trust = make_first_trust()
     value = decode(sign_document(make_charter(trust), trust.network, KEYS[1]))

@@ -23,7 +23,7 @@ ROTATED_MEMBER = Member(
 )
 
 
-def test_get_member_finds_only_exact_names() -> None:
+def test_roster_lookup_finds_members_only_by_exact_name() -> None:
     """PAGE-11."""
     core = ROSTER.get_member("core")
     assert core is not None
@@ -32,7 +32,7 @@ def test_get_member_finds_only_exact_names() -> None:
     assert ROSTER.get_member("scout") is None
 
 
-def test_key_state_is_none_for_unlisted_key() -> None:
+def test_roster_gives_no_state_for_a_key_that_it_does_not_list() -> None:
     """PAGE-11, PAGE-12."""
     assert ROTATED_MEMBER.get_key_state(CORE.key) == "active"
     assert ROTATED_MEMBER.get_key_state(LIBRARIAN.key) == "retired"
@@ -62,7 +62,7 @@ def make_member(name: str, *keys: str) -> Member:
         ((make_member("a", CORE.key, CORE.key),), False),
     ],
 )
-def test_unsorted_names_and_duplicate_names_or_keys_are_inconsistent(
+def test_roster_with_unsorted_names_or_duplicate_names_or_keys_is_inconsistent(
     members: tuple[Member, ...], consistent: bool
 ) -> None:
     """AUTH-12."""
@@ -94,14 +94,16 @@ def parse_with(**overrides: Any) -> Roster:
     ],
     ids=lambda value: repr(value)[:60],
 )
-def test_malformed_field_or_reserved_name_is_rejected(overrides: dict[str, Any], rule: str) -> None:
+def test_roster_with_malformed_field_or_reserved_name_is_rejected(
+    overrides: dict[str, Any], rule: str
+) -> None:
     """AUTH-1."""
     with pytest.raises(RuleError) as caught:
         parse_with(**overrides)
     assert caught.value.rule == rule
 
 
-def test_omitted_optional_fields_get_defaults() -> None:
+def test_omitted_optional_roster_fields_get_defaults() -> None:
     """AUTH-1."""
     (core,) = parse_with(members=[{"name": "core", "keys": [{"key": CORE.key}]}]).members
     assert (core.roles, core.reused, core.keys[0].state) == ((), 0, "active")

@@ -132,7 +132,7 @@ def resolve_ref(ref: str, root_schema: Schema) -> Schema:
     return definition
 
 
-def test_schemas_and_samples_cover_same_documents() -> None:
+def test_every_json_schema_has_a_sample_document_and_every_sample_a_schema() -> None:
     assert SCHEMAS.keys() == DATA.keys()
 
 
@@ -173,14 +173,14 @@ def corrupt_each_leaf(value: Any) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("name", SCHEMAS)
-def test_schema_constrains_every_field_of_sample(name: str) -> None:
+def test_json_schema_rejects_sample_document_with_any_one_field_corrupted(name: str) -> None:
 
     schema = SCHEMAS[name]
     for corrupted in corrupt_each_leaf(DATA[name]):
         assert list(find_violations(corrupted, schema, schema)), corrupted
 
 
-def test_item_schema_checks_known_kinds_and_allows_unknown_kinds() -> None:
+def test_message_schema_validates_known_message_kinds_and_allows_unknown_ones() -> None:
     """ITEM-4."""
     schema = SCHEMAS["item"]
     assert list(find_violations(DATA["item"] | {"body": {}}, schema, schema))
@@ -203,7 +203,7 @@ def test_write_schemas_removes_only_stale_json_files(tmp_path: Path) -> None:
     assert (tmp_path / "page.json").read_bytes() == render_schema(SCHEMAS["page"])
 
 
-def test_write_schemas_runs_as_module(tmp_path: Path) -> None:
+def test_json_schema_generator_can_be_run_as_a_python_module(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "tests.support.write_schemas", str(tmp_path)]
     process = subprocess.run(command, capture_output=True, text=True)
     assert process.stdout.startswith(f"{len(SCHEMAS)} schemas: ballot.json, "), process.stderr
@@ -211,7 +211,7 @@ def test_write_schemas_runs_as_module(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", SCHEMAS)
-def test_schema_is_self_contained(name: str) -> None:
+def test_json_schemas_have_no_external_references(name: str) -> None:
     schema = SCHEMAS[name]
     assert schema["$schema"] == DIALECT
     assert schema["$id"] == f"urn:soma:{name}:1"

@@ -160,14 +160,14 @@ def test_signing_and_verifying_match_all_reference_vectors() -> None:
     assert len(lines) == 1024
 
 
-def test_pre_auth_encoding_matches_dsse() -> None:
+def test_bytes_to_be_signed_are_encoded_as_the_dsse_standard_specifies() -> None:
     """SIG-1: lengths are counted in bytes."""
     example = b"DSSEv1 29 http://example.com/HelloWorld 11 hello world"
     assert pre_auth_encode("http://example.com/HelloWorld", b"hello world") == example
     assert pre_auth_encode("é", b"") == b"DSSEv1 2 \xc3\xa9 0 "
 
 
-def test_signature_is_invalid_for_another_type() -> None:
+def test_signature_made_for_one_payload_type_does_not_verify_for_another() -> None:
     """SIG-1."""
     signature = SIGNER.sign(pre_auth_encode("soma/page/1", b"{}"))
     assert verify_signature(SIGNER.public, pre_auth_encode("soma/page/1", b"{}"), signature)
@@ -177,7 +177,7 @@ def test_signature_is_invalid_for_another_type() -> None:
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("length", [0, 1, 31, 33, 64])
-def test_key_of_wrong_length_is_rejected(length: int) -> None:
+def test_public_key_of_wrong_length_is_rejected(length: int) -> None:
     """SIG-2."""
     assert verify_signature(SIGNER.public, b"hello", GOOD)
     assert not verify_signature((SIGNER.public * 2)[:length], b"hello", GOOD)
@@ -192,7 +192,9 @@ def test_signature_of_wrong_length_is_rejected(length: int) -> None:
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("encoding", UNREDUCED, ids=bytes.hex)
-def test_unreduced_point_is_rejected_in_key_and_r(encoding: bytes) -> None:
+def test_non_canonical_ed25519_point_is_rejected_in_public_key_and_signature(
+    encoding: bytes,
+) -> None:
     """SIG-3."""
     assert not verify_signature(encoding, b"hello", GOOD)
     assert not verify_signature(SIGNER.public, b"hello", encoding + GOOD[32:])
@@ -200,14 +202,16 @@ def test_unreduced_point_is_rejected_in_key_and_r(encoding: bytes) -> None:
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("encoding", SMALL_ENCODINGS, ids=bytes.hex)
-def test_small_order_point_is_rejected_in_key_and_r(encoding: bytes) -> None:
+def test_weak_small_order_ed25519_point_is_rejected_in_public_key_and_signature(
+    encoding: bytes,
+) -> None:
     """SIG-4."""
     assert not verify_signature(encoding, b"hello", GOOD)
     assert not verify_signature(SIGNER.public, b"hello", encoding + GOOD[32:])
 
 
 @pytest.mark.usefixtures("gullible")
-def test_valid_points_next_to_rejected_encodings_are_passed_to_the_crypto_backend() -> None:
+def test_valid_ed25519_points_adjacent_to_banned_ones_reach_the_crypto_library() -> None:
     """SIG-3, SIG-4."""
     for y in (2, P - 2, P - 19, 2**254, 2**254 - 1):
         for sign in (0, 1):
@@ -215,7 +219,7 @@ def test_valid_points_next_to_rejected_encodings_are_passed_to_the_crypto_backen
             assert verify_signature(encoding, b"hello", encoding + GOOD[32:])
 
 
-def test_table_has_all_small_order_and_unreduced_encodings() -> None:
+def test_reference_table_lists_all_weak_and_non_canonical_ed25519_point_encodings() -> None:
 
     assert len(set(SMALL)) == 8
     assert {encode_point(point) for point in SMALL} <= set(SMALL_ENCODINGS)
@@ -224,7 +228,9 @@ def test_table_has_all_small_order_and_unreduced_encodings() -> None:
 
 
 @pytest.mark.parametrize("point", SMALL, ids=str)
-def test_forgery_under_small_order_key_fools_backend_but_is_rejected(point: Point) -> None:
+def test_forgery_with_weak_ed25519_key_passes_crypto_library_but_is_still_rejected(
+    point: Point,
+) -> None:
     """SIG-4."""
     key = encode_point(point)
     r = encode_point(multiply_point(5, BASE))
@@ -237,7 +243,9 @@ def test_forgery_under_small_order_key_fools_backend_but_is_rejected(point: Poin
 
 
 @pytest.mark.parametrize("point", SMALL, ids=str)
-def test_small_order_r_under_mixed_key_fools_backend_but_is_rejected(point: Point) -> None:
+def test_signature_with_weak_ed25519_point_passes_crypto_library_but_is_still_rejected(
+    point: Point,
+) -> None:
     """SIG-4."""
     scalar = derive_scalar(SEED)
     key = encode_point(add_points(multiply_point(scalar, BASE), EIGHT))
@@ -251,7 +259,7 @@ def test_small_order_r_under_mixed_key_fools_backend_but_is_rejected(point: Poin
     assert fooled
 
 
-def test_adding_group_order_to_s_is_rejected() -> None:
+def test_signature_altered_by_adding_ed25519_group_order_is_rejected() -> None:
     """SIG-5."""
     s = int.from_bytes(GOOD[32:], "little")
     assert verify_signature(SIGNER.public, b"hello", GOOD)
@@ -262,20 +270,20 @@ def test_adding_group_order_to_s_is_rejected() -> None:
 
 
 @pytest.mark.usefixtures("gullible")
-def test_s_at_or_above_group_order_is_rejected_before_backend() -> None:
+def test_signature_with_out_of_range_scalar_is_rejected_before_calling_crypto_library() -> None:
     """SIG-5."""
     for s, expected in ((0, True), (L - 1, True), (L, False), (L + 1, False), (2**256 - 1, False)):
         is_valid = verify_signature(SIGNER.public, b"hello", GOOD[:32] + s.to_bytes(32, "little"))
         assert is_valid is expected
 
 
-def test_key_off_the_curve_fails_without_raising() -> None:
+def test_public_key_that_is_not_a_curve_point_fails_verification_without_raising() -> None:
     """SIG-5."""
     off = next(y for y in range(2, 100) if recover_point(y) is None)
     assert not verify_signature(off.to_bytes(32, "little"), b"hello", GOOD)
 
 
-def test_backend_error_when_loading_key_fails_without_raising(
+def test_crypto_library_error_on_loading_a_key_fails_verification_without_raising(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SIG-5."""
@@ -291,7 +299,7 @@ def test_backend_error_when_loading_key_fails_without_raising(
     signing._load_public_key.cache_clear()
 
 
-def test_public_keys_are_cached_with_a_bound() -> None:
+def test_cache_of_loaded_public_keys_is_bounded() -> None:
 
     signing._load_public_key.cache_clear()
     for _ in range(3):
@@ -300,12 +308,12 @@ def test_public_keys_are_cached_with_a_bound() -> None:
     assert (info.hits, info.misses, info.maxsize) == (2, 1, 4096)
 
 
-def test_seed_of_wrong_length_raises_value_error() -> None:
+def test_private_key_seed_of_wrong_length_raises_value_error() -> None:
     with pytest.raises(ValueError, match="32"):
         Signer(b"short")
 
 
-def test_signer_repr_hides_seed() -> None:
+def test_signer_repr_hides_private_key_seed() -> None:
     """Logs and tracebacks include the repr of objects."""
     assert SEED.hex() not in repr(SIGNER)
     assert not hasattr(SIGNER, "__dict__")
@@ -319,7 +327,7 @@ def test_fingerprint_is_base32_prefix_of_key_hash() -> None:
     assert compute_fingerprint(SIGNER.public) == expected
 
 
-def test_fingerprint_is_formatted_in_groups() -> None:
+def test_key_fingerprint_is_displayed_in_dash_separated_groups() -> None:
     """SIG-6."""
     assert format_fingerprint("abcdefghijklmnopqrstuvwxyz") == "abcde-fghi-jklm-nopqr-stuv-wxyz"
 

@@ -37,7 +37,9 @@ def to_canonical(text: str) -> bytes:
     return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def test_example_matches_independent_computation(example: dict[str, str]) -> None:
+def test_worked_example_in_specification_matches_independent_computation(
+    example: dict[str, str],
+) -> None:
     """CANON-6, SIG-1, SIG-6, ENV-9, ITEM-7, PAGE-8."""
     private = Ed25519PrivateKey.from_private_bytes(SEED)
     public = private.public_key().public_bytes_raw()
@@ -61,7 +63,7 @@ def test_example_matches_independent_computation(example: dict[str, str]) -> Non
     assert urlsafe_b64decode(entry["sig"] + "==") == private.sign(message)
 
 
-def test_example_page_verifies(example: dict[str, str]) -> None:
+def test_example_page_in_specification_passes_verification(example: dict[str, str]) -> None:
     """PAGE-1 to PAGE-8."""
     page = verify_page(example["page"].encode(), "0" * 64)
     (item,) = page.items

@@ -8,7 +8,7 @@ from soma_protocol import tasks
 from soma_protocol.tasks import FINISHED_STATES, TRANSITIONS
 
 
-def test_every_state_can_finish_and_only_retry_cancel_or_reassign_leaves_finished_states() -> None:
+def test_every_task_state_can_finish_and_only_retry_cancel_or_reassign_applies_afterwards() -> None:
     reached = set(FINISHED_STATES)
     for _ in TRANSITIONS:
         reached |= {state for (state, _), target in TRANSITIONS.items() if target in reached}
@@ -32,14 +32,14 @@ def test_every_state_can_finish_and_only_retry_cancel_or_reassign_leaves_finishe
         ("Find out why we sleep 5 seconds", "agent", None),
     ],
 )
-def test_builtin_method_is_inferred_only_if_the_whole_text_matches(
+def test_task_text_selects_a_builtin_method_only_if_the_whole_text_matches(
     text: str, method: str, seconds: int | None
 ) -> None:
     assert tasks.infer_method(text) == method
     assert tasks.parse_sleep_seconds(text) == seconds
 
 
-def test_each_failure_increases_backoff_and_escalates_level() -> None:
+def test_task_failures_increase_retry_delay_and_difficulty_level_up_to_a_cap() -> None:
     backoffs = [tasks.retry_backoff_ms(failures) for failures in (1, 2, 3, 4)]
     assert backoffs == [60_000, 300_000, 1_500_000, 1_500_000]
     assert [tasks.escalate_level("light", failures) for failures in range(4)] == [

@@ -129,7 +129,7 @@ LIMITED_DELEGATION = make_delegation(
     ],
 )
 @pytest.mark.parametrize("scope", ["lab.eu", "core@lab.eu", "eu", "us", "*"])
-def test_delegation_cannot_exceed_its_signers_rights(
+def test_steward_cannot_delegate_more_rights_than_it_has(
     scope: str, overrides: dict[str, Any], within_limits: bool
 ) -> None:
     """AUTH-15: roles, `members_max`, `until` and scope are each checked."""
@@ -155,7 +155,7 @@ def test_delegation_cannot_exceed_its_signers_rights(
         )
 
 
-def test_delegation_threshold_is_enforced_and_must_be_reachable() -> None:
+def test_delegation_can_require_several_signers_but_not_more_than_it_names() -> None:
     """AUTH-15, AUTH-12."""
     two_of_two = build_trust(make_delegation("eu", EVE, FAY, threshold=2))
     halt = Order(network=NETWORK, order="halt", scope="lab.eu", salt=SALT, at=AT)
@@ -169,7 +169,7 @@ def test_delegation_threshold_is_enforced_and_must_be_reachable() -> None:
     assert get_broken_rule(BASE, unreachable.delegation, KAY) == "AUTH-12"
 
 
-def test_rights_of_two_grants_cannot_be_combined() -> None:
+def test_steward_cannot_combine_limits_of_two_separate_grants_when_delegating() -> None:
     """AUTH-15: one grant allows many members briefly, and the other a few members forever."""
     both = replace(
         BASE,
@@ -202,7 +202,7 @@ def test_delegate_cannot_extend_own_delegation() -> None:
     assert is_allowed(trust, EVE, "eu", "roster")
 
 
-def test_wider_grant_still_applies_beside_narrower_grant() -> None:
+def test_steward_with_two_grants_can_use_the_wider_scoped_one_despite_the_narrower() -> None:
     """AUTH-15."""
     few = make_delegation("eu", EVE, members_max=10)
     many = make_delegation("lab.eu", EVE, members_max=100)
@@ -211,7 +211,7 @@ def test_wider_grant_still_applies_beside_narrower_grant() -> None:
     assert is_allowed(build_trust(few, many, next_), FAY, "lab.eu")
 
 
-def test_active_roster_members_are_limited_by_signers_grant() -> None:
+def test_roster_with_more_active_members_than_its_signer_may_admit_is_rejected() -> None:
     """AUTH-14."""
     trust = build_trust(make_delegation("eu", EVE, members_max=2))
     assert [get_broken_rule(trust, make_roster("lab.eu", n), EVE) for n in (2, 3)] == [
@@ -244,7 +244,7 @@ def make_chain(length: int) -> list[SignedDelegation]:
     return delegations
 
 
-def test_delegation_depth_is_limited_to_eight() -> None:
+def test_steward_rights_can_be_delegated_at_most_eight_levels_deep() -> None:
     """AUTH-18."""
     signed = make_chain(10)
     trust = build_trust(*signed)
@@ -282,7 +282,7 @@ def test_ending_a_delegation_ends_its_subdelegations(cut: int) -> None:
         assert is_allowed(trust, KAY, "*"), how
 
 
-def test_delegation_expires_after_48_hour_grace() -> None:
+def test_delegated_steward_rights_end_48_hours_after_their_expiry_time() -> None:
     """AUTH-18."""
     delegation = make_delegation("eu", EVE, until=AT)
     assert is_allowed(build_trust(delegation, now=AT + 48 * 3_600_000), EVE, "eu")
@@ -300,7 +300,7 @@ def test_expired_delegation_does_not_restore_previous_version() -> None:
     assert not is_allowed(trust, FAY, "eu")
 
 
-def test_later_version_by_delegated_steward_takes_effect() -> None:
+def test_later_document_version_by_delegated_steward_takes_effect() -> None:
     """AUTH-17, AUTH-18."""
     region = make_delegation("eu", EVE)
     first = make_delegation("lab.eu", FAY)
@@ -312,7 +312,7 @@ def test_later_version_by_delegated_steward_takes_effect() -> None:
     assert is_allowed(trust, GUS, "lab.eu")
 
 
-def test_later_version_by_unauthorized_key_is_ignored() -> None:
+def test_later_document_version_by_unauthorized_key_is_ignored() -> None:
     """AUTH-17."""
     for version in (2, limits.int_abs_max):
         trust = build_trust(
@@ -335,7 +335,9 @@ def test_later_version_by_unauthorized_key_is_ignored() -> None:
         ("us", {"eu", "x.eu", "lab.eu", "core@lab.eu"}),
     ],
 )
-def test_revocation_removes_rights_only_within_its_scope(scope: str, remaining: set[str]) -> None:
+def test_key_revocation_removes_rights_only_within_its_scope(
+    scope: str, remaining: set[str]
+) -> None:
     """AUTH-19."""
     trust = build_trust(make_delegation("eu", EVE), revoked=(make_revocation(EVE, scope),))
     assert {
@@ -347,7 +349,7 @@ def test_revocation_removes_rights_only_within_its_scope(scope: str, remaining: 
         assert trust.may_sign("halt", target, EVE.key) == (target in remaining)
 
 
-def test_revoked_key_does_not_count_toward_threshold() -> None:
+def test_revoked_key_does_not_count_toward_required_number_of_signatures() -> None:
     """AUTH-19, AUTH-16."""
     three = make_delegation("eu", EVE, FAY, GUS, threshold=2)
     trust = build_trust(three, revoked=(make_revocation(GUS, "eu"),))
@@ -359,7 +361,7 @@ def test_revoked_key_does_not_count_toward_threshold() -> None:
     assert find_missing_signatures(part, trust).needed == 1
 
 
-def test_revocation_removes_delegated_but_not_root_grants() -> None:
+def test_revoking_a_key_removes_delegated_rights_but_not_those_from_the_root_document() -> None:
     """AUTH-19: only a new root can remove a root steward."""
     trust = build_trust(make_delegation("eu", KAY), revoked=(make_revocation(KAY, "*"),))
     assert is_allowed(trust, KAY, "eu")
@@ -381,6 +383,6 @@ def test_revocation_removes_delegated_but_not_root_grants() -> None:
         Decision(network=NETWORK, decision="deny", scope="eu", of=HASH, salt=SALT, at=AT, until=AT),
     ],
 )
-def test_inconsistent_document_is_rejected(body: Any) -> None:
+def test_inconsistent_steward_document_is_rejected(body: Any) -> None:
     """AUTH-12."""
     assert get_broken_rule(BASE, body, KAY) == "AUTH-12"

@@ -104,7 +104,7 @@ def sign_raw(
 
 
 @pytest.mark.parametrize("body", [CHARTER, ROSTER, HALT], ids=lambda body: body.type)
-def test_signed_document_verifies_with_its_metadata(body: StewardBody) -> None:
+def test_signed_steward_document_verifies_and_exposes_its_metadata(body: StewardBody) -> None:
     """AUTH-1 to AUTH-6."""
     data = sign_document(body, NETWORK, STEWARD)
     document = verify(data)
@@ -121,7 +121,7 @@ def test_signed_document_verifies_with_its_metadata(body: StewardBody) -> None:
     assert head.hash == document.digest
 
 
-def test_first_root_verifies_and_its_digest_is_the_network_id() -> None:
+def test_first_root_document_verifies_and_its_digest_is_the_network_id() -> None:
     """ROOT-1, ROOT-3."""
     for network in (None, NETWORK):
         document = verify_first_root(ROOT_DATA, network)
@@ -130,14 +130,16 @@ def test_first_root_verifies_and_its_digest_is_the_network_id() -> None:
         assert verify_head(encode(document.head), TRUST).hash == NETWORK
 
 
-def test_tables_cover_every_document_type() -> None:
+def test_every_steward_document_type_has_a_body_class_signing_rule_and_test_sample() -> None:
     assert BODY_TYPES.keys() == ALLOWED_SIGNERS.keys() == BODIES.keys()
     assert {document_type_for_action(action) for action in SIGNING_RULES} == BODY_TYPES.keys()
 
 
 @pytest.mark.parametrize("signer_name", SIGNERS)
 @pytest.mark.parametrize("type_", ALLOWED_SIGNERS)
-def test_each_document_type_is_accepted_only_from_its_role(type_: str, signer_name: str) -> None:
+def test_each_document_type_is_accepted_only_from_keys_with_the_required_role(
+    type_: str, signer_name: str
+) -> None:
     """AUTH-4, HEAD-2."""
     data = sign_document(
         BODIES[type_], "" if BODIES[type_] is ROOT else NETWORK, SIGNERS[signer_name]
@@ -196,7 +198,7 @@ def test_document_outside_signers_scope_is_rejected(body: StewardBody, allowed: 
         assert caught.value.rule == "HEAD-2"
 
 
-def test_unknown_role_is_parsed_but_grants_nothing() -> None:
+def test_unknown_steward_role_is_parsed_but_grants_nothing() -> None:
     """AUTH-4."""
     dreamers = replace(ROOT, roles=(Role(role="dreams", keys=(STEWARD.key,)),))
     assert wire.validate(Root, encode(wire.dump(dreamers)), "ROOT-1") == dreamers
@@ -204,7 +206,7 @@ def test_unknown_role_is_parsed_but_grants_nothing() -> None:
         assert get_broken_rule(data, dreamers) == "AUTH-4"
 
 
-def test_role_without_keys_authorizes_no_key() -> None:
+def test_steward_role_without_keys_authorizes_no_key() -> None:
     """AUTH-4."""
     empty = replace(ROOT, roles=(Role(role="charter", keys=()),))
     assert get_broken_rule(CHARTER_DATA, empty) == "AUTH-4"
@@ -245,7 +247,7 @@ def test_validly_signed_but_invalid_document_is_rejected(
     assert get_broken_rule(sign_raw(body, **overrides)) == rule
 
 
-def test_later_version_with_prev_is_accepted() -> None:
+def test_later_document_version_that_names_its_predecessors_hash_is_accepted() -> None:
     """AUTH-3."""
     assert verify(sign_raw(CHARTER)).number == 1
     assert verify(sign_raw(CHARTER, version=2, prev=HASH)).number == 2
@@ -263,7 +265,7 @@ def test_unsorted_roster_is_rejected() -> None:
     assert verify(sign_document(sorted_roster, NETWORK, STEWARD)).body == sorted_roster
 
 
-def test_extra_signatures_must_be_authorized_and_also_sign_head() -> None:
+def test_every_cosigner_of_a_document_must_be_authorized_and_also_sign_its_summary() -> None:
     """AUTH-4, AUTH-6."""
     both = sign_document(HALT, NETWORK, DEPUTY, STEWARD)
     assert verify(both).keys == {DEPUTY.key, STEWARD.key}
@@ -272,7 +274,7 @@ def test_extra_signatures_must_be_authorized_and_also_sign_head() -> None:
     assert get_broken_rule(encode(value)) == "AUTH-6"
 
 
-def test_signature_by_other_key_under_stewards_key_is_rejected() -> None:
+def test_signature_attributed_to_a_steward_but_made_with_another_key_is_rejected() -> None:
     """AUTH-5."""
     value = decode(CHARTER_DATA)
     message = pre_auth_encode("soma/charter/1", encode(value["signed"]))
@@ -308,13 +310,13 @@ def make_mismatched_heads() -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("case", make_mismatched_heads())
-def test_mismatched_head_is_rejected(case: str) -> None:
+def test_steward_document_with_mismatched_signed_summary_is_rejected(case: str) -> None:
     """AUTH-6."""
     head, rule = make_mismatched_heads()[case]
     assert get_broken_rule(sign_raw(CHARTER, head=head)) == rule
 
 
-def test_document_without_head_is_rejected() -> None:
+def test_steward_document_without_signed_summary_is_rejected() -> None:
     """AUTH-6: peers need the head to detect that a document is being withheld."""
     value = decode(CHARTER_DATA)
     del value["head"]
@@ -322,7 +324,7 @@ def test_document_without_head_is_rejected() -> None:
     assert get_broken_rule(encode({**decode(CHARTER_DATA), "head": None})) == "ENV-2"
 
 
-def test_head_and_document_must_have_same_signers() -> None:
+def test_steward_document_and_its_signed_summary_must_have_the_same_signers() -> None:
     """AUTH-6: each signed document therefore has only one valid encoding."""
     assert verify(sign_raw(HALT, DEPUTY)).keys == {DEPUTY.key}
     assert (
@@ -331,7 +333,7 @@ def test_head_and_document_must_have_same_signers() -> None:
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
-def test_other_document_types_are_rejected(name: str) -> None:
+def test_steward_document_verification_rejects_other_document_types(name: str) -> None:
     """ENV-7."""
     if DOCUMENTS[name] == ROOT_DATA or f"soma/{name}/1" not in BODY_TYPES:
         expected = {"page": "ENV-3", "item": "ENV-2", "network": "ENV-2"}
@@ -339,7 +341,7 @@ def test_other_document_types_are_rejected(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["charter", "roster", "order"])
-def test_signature_is_invalid_for_another_type(name: str) -> None:
+def test_signature_on_a_steward_document_is_invalid_for_another_document_type(name: str) -> None:
     """ENV-8."""
     for other in BODY_TYPES:
         value = decode(DOCUMENTS[name])
@@ -402,7 +404,7 @@ def sign_modified_root(**overrides: Any) -> bytes:
     ],
     ids=lambda overrides: repr(overrides)[:50],
 )
-def test_malformed_root_is_rejected(overrides: dict[str, Any]) -> None:
+def test_malformed_root_document_is_rejected(overrides: dict[str, Any]) -> None:
     """ROOT-1."""
     assert get_root_violation(sign_modified_root(**overrides)) == "ROOT-1"
 
@@ -423,12 +425,12 @@ ROOT_ROLE = {"role": "root", "keys": [STEWARD.key]}
     ],
     ids=lambda roles: repr(roles)[:50],
 )
-def test_root_with_unusable_roles_is_rejected(roles: list[dict[str, Any]]) -> None:
+def test_root_document_with_unusable_signing_roles_is_rejected(roles: list[dict[str, Any]]) -> None:
     """ROOT-6: such a root would lock out its stewards or count a key twice."""
     assert get_root_violation(sign_modified_root(roles=roles)) == "ROOT-6"
 
 
-def test_root_other_than_pinned_is_rejected() -> None:
+def test_first_root_document_whose_hash_is_not_the_known_network_id_is_rejected() -> None:
     """ROOT-2."""
     other = sign_modified_root(at=0)
     assert verify_first_root(other).digest != NETWORK
@@ -439,12 +441,14 @@ def test_root_other_than_pinned_is_rejected() -> None:
     "overrides",
     [{"version": 2}, {"network": NETWORK}, {"prev": HASH}, {"version": 2, "prev": HASH}],
 )
-def test_first_root_with_history_fields_is_rejected(overrides: dict[str, Any]) -> None:
+def test_first_root_document_that_claims_an_earlier_history_is_rejected(
+    overrides: dict[str, Any],
+) -> None:
     """ROOT-3."""
     assert get_root_violation(sign_modified_root(**overrides)) == "ROOT-3"
 
 
-def test_root_must_be_signed_by_its_own_root_role() -> None:
+def test_first_root_document_must_be_signed_by_a_root_key_that_it_lists() -> None:
     """AUTH-4, AUTH-5."""
     assert get_root_violation(sign_document(ROOT, "", DEPUTY)) == "AUTH-4"
     others = replace(ROOT, roles=(replace(ROOT.roles[0], keys=(DEPUTY.key,)), *ROOT.roles[1:]))
@@ -456,13 +460,13 @@ def test_root_must_be_signed_by_its_own_root_role() -> None:
     assert get_root_violation(encode(value)) == "AUTH-5"
 
 
-def test_first_roots_head_must_name_the_root_digest_as_network() -> None:
+def test_first_root_document_is_rejected_if_its_signed_summary_names_another_network() -> None:
     """HEAD-2, AUTH-6."""
     assert get_root_violation(sign_document(ROOT, OTHER_NETWORK, STEWARD)) == "AUTH-6"
     assert verify_first_root(sign_modified_root()).digest == NETWORK
 
 
-def test_other_document_types_are_rejected_as_root() -> None:
+def test_document_of_another_type_is_rejected_as_root_document() -> None:
     """ENV-7."""
     for name, data in DOCUMENTS.items():
         if name not in ("root", "network", "item", "page"):
@@ -480,7 +484,7 @@ def test_steward_name_is_looked_up_by_key() -> None:
 # Size limit and unknown fields
 
 
-def test_document_size_limit_is_inclusive() -> None:
+def test_steward_document_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     """ENV-1."""
     long_text = "x" * limits.text_chars_max
     many = replace(CHARTER, goals=tuple(Goal(id=f"g{n:02}", text=long_text) for n in range(17)))
@@ -496,7 +500,7 @@ def test_document_size_limit_is_inclusive() -> None:
     assert get_broken_rule(data + b" ") == "ENV-1"
 
 
-def test_unknown_fields_are_detected_at_any_depth() -> None:
+def test_unknown_fields_in_steward_document_are_detected_at_any_depth() -> None:
     """ITEM-5: a steward must not sign a successor that silently drops them."""
     for body in (CHARTER, ROSTER, HALT):
         assert not has_unknown_fields(verify(sign_document(body, NETWORK, STEWARD)))
@@ -509,7 +513,7 @@ def test_unknown_fields_are_detected_at_any_depth() -> None:
     assert has_unknown_fields(verify(sign_raw(ROSTER, members=members)))
 
 
-def test_omitted_defaults_and_nulls_are_not_unknown_fields() -> None:
+def test_omitted_or_null_optional_document_fields_are_not_reported_as_unknown() -> None:
     """ITEM-5."""
     required = {"cluster", "network", "version", "at", "type"}
     omitted: dict[str, Any] = {name: None for name in wire.dump(ROSTER) if name not in required}
@@ -522,7 +526,7 @@ def test_omitted_defaults_and_nulls_are_not_unknown_fields() -> None:
     assert not has_unknown_fields(document)
 
 
-def test_document_scope_depends_on_document_type() -> None:
+def test_root_applies_to_whole_network_roster_to_its_cluster_and_others_to_stated_scope() -> None:
     """AUTH-4."""
     assert get_document_scope(ROOT) == "*"
     assert get_document_scope(ROSTER) == CLUSTER

@@ -125,7 +125,7 @@ class TestBallots:
             {"sig": "A" * 86},
         ],
     )
-    def test_changing_any_field_invalidates_signature(self, change: dict[str, Any]) -> None:
+    def test_changing_any_ballot_field_invalidates_signature(self, change: dict[str, Any]) -> None:
         """VOTE-3."""
         vote = replace(cast_vote(SLOT, SLOW, True, NETWORK, get_signer(1)), **change)
         with pytest.raises(RuleError, match="VOTE-3"):
@@ -144,7 +144,7 @@ class TestBallots:
         with pytest.raises(RuleError, match="ENV-7"):
             verify_ballot(other, NETWORK)
 
-    def test_vote_round_trips_as_item_body(self) -> None:
+    def test_vote_is_unchanged_after_being_encoded_in_a_message_and_parsed(self) -> None:
         """ITEM-4, VOTE-3."""
         vote = cast_vote(SLOT, SLOW, True, NETWORK, get_signer(1))
         assert parse_body("vote", wire.dump(vote)) == vote
@@ -153,7 +153,7 @@ class TestBallots:
 
 
 class TestCounting:
-    def test_electorate_has_active_members_except_steward_mailboxes(self) -> None:
+    def test_eligible_voters_are_the_active_members_except_the_stewards_own_peers(self) -> None:
         """VOTE-9."""
         electorate = build_electorate(
             make_roster(
@@ -191,7 +191,7 @@ class TestCounting:
             assert Electorate(3, DIGEST, ("x",) * count, (), {}).quorum == needed
             assert 3 * (2 * needed - count) >= count
 
-    def test_ballots_of_other_slots_and_non_members_are_ignored(self) -> None:
+    def test_ballots_from_non_members_or_for_another_vote_are_not_counted(self) -> None:
         """VOTE-9."""
         electorate = make_electorate(5)
         for slot in (
@@ -229,7 +229,7 @@ class TestCounting:
         assert tally.yes == {SLOW: frozenset({"p000"})}
         assert tally.no == {FAST: frozenset({"p000"})}
 
-    def test_compromised_key_casts_no_vote_but_still_disqualifies(self) -> None:
+    def test_ballot_by_compromised_key_is_not_counted_but_still_exposes_double_voting(self) -> None:
         """VOTE-19."""
         member = Member(
             name="d", keys=(MemberKey(key=get_signer(1).key), MemberKey(key=get_signer(2).key))
@@ -271,7 +271,7 @@ class TestCounting:
 
 
 class TestCertificates:
-    def test_certificate_holds_exactly_a_quorum_in_name_order(self) -> None:
+    def test_vote_certificate_holds_exactly_a_quorum_of_ballots_in_voter_name_order(self) -> None:
         """VOTE-7, VOTE-9."""
         electorate = make_electorate(5)
         assert build_certificate(electorate, SLOT, make_ballots(range(3))) is None
@@ -287,7 +287,7 @@ class TestCertificates:
             is None
         )
 
-    def test_new_certificate_omits_compromised_keys(self) -> None:
+    def test_new_vote_certificate_omits_ballots_signed_with_compromised_keys(self) -> None:
         """VOTE-19."""
         electorate = make_electorate(5)
         compromised = {get_signer(1).key}
@@ -309,7 +309,7 @@ class TestCertificates:
             ballot.voter for ballot in verify_certificate(single_certificate, NETWORK, single_voter)
         ] == [get_signer(2).key]
 
-    def test_certificate_with_wrong_roster_voters_or_signatures_is_rejected(self) -> None:
+    def test_vote_certificate_with_wrong_roster_voters_or_signatures_is_rejected(self) -> None:
         """VOTE-5 to VOTE-8."""
         electorate = make_electorate(5)
         certificate = build_certificate(electorate, SLOT, make_ballots(range(4)))
@@ -361,7 +361,7 @@ class TestCertificates:
             "CANON-7", replace(certificate, sigs=certificate.sigs[:-2]), NETWORK, electorate
         )
 
-    def test_certificate_of_no_ballots_is_rejected(self) -> None:
+    def test_vote_certificate_made_of_votes_against_the_proposal_is_rejected(self) -> None:
         """VOTE-8."""
         electorate = make_electorate(5)
         certificate = build_certificate(electorate, SLOT, make_ballots(range(4)))
@@ -373,7 +373,7 @@ class TestCertificates:
             "VOTE-8", replace(certificate, sigs=canonical.encode_base64(raw)), NETWORK, electorate
         )
 
-    def test_any_active_key_of_a_member_can_sign(self) -> None:
+    def test_any_active_key_of_a_member_can_sign_its_ballot(self) -> None:
         """VOTE-8."""
         keys = tuple(MemberKey(key=get_signer(n).key) for n in (8, 9))
         electorate = build_electorate(make_roster([Member(name="a", keys=keys)]), DIGEST)
@@ -382,7 +382,7 @@ class TestCertificates:
             assert certificate is not None
             assert verify_certificate(certificate, NETWORK, electorate) == (make_ballot(number),)
 
-    def test_certificate_of_largest_roster_fits_into_an_item(self) -> None:
+    def test_vote_certificate_for_largest_allowed_roster_fits_into_one_message(self) -> None:
         """ITEM-1, VOTE-9."""
         electorate = make_electorate(limits.members_max)
         choice = Choice(HASH, "\U0001f600" * limits.line_chars_max)
@@ -399,7 +399,7 @@ class TestCertificates:
         assert isinstance(body, Certificate)
         assert len(verify_certificate(body, NETWORK, electorate)) == 667
 
-    def test_empty_electorate_has_no_certificate(self) -> None:
+    def test_vote_cannot_be_certified_without_eligible_voters(self) -> None:
         """VOTE-7."""
         empty = make_electorate(0)
         assert build_certificate(empty, SLOT, make_ballots([0])) is None
@@ -408,7 +408,7 @@ class TestCertificates:
 
 
 class TestDecisions:
-    def test_newest_valid_decision_is_effective(self) -> None:
+    def test_newest_valid_vote_result_for_a_setting_takes_effect(self) -> None:
         """VOTE-11, VOTE-14, VOTE-16: decisions under the current roster take precedence."""
         second = SLOT._replace(version=2)
         certified = [(SLOT, SLOW), (second, FAST)]
@@ -437,7 +437,7 @@ class TestDecisions:
         assert find_effective_decision(resolve_decisions(newer, ()), "pace", 3) == (second, FAST)
         assert find_effective_decision(resolve_decisions(newer, ()), "pace", 5) == (later, SLOW)
 
-    def test_next_version_skips_certified_and_closed_versions(self) -> None:
+    def test_next_voting_round_number_skips_decided_and_closed_rounds(self) -> None:
         """VOTE-11, VOTE-14."""
         electorate = make_electorate(5)
         second = SLOT._replace(version=2)

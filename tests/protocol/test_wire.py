@@ -86,12 +86,12 @@ OAK = Tree(
 )
 
 
-def test_every_kind_of_field_is_validated() -> None:
+def test_wire_format_validation_supports_every_field_type() -> None:
     assert validate(Tree, encode(FULL), "T-1") == OAK
     assert validate(Tree, b'{"name":"oak"}', "T-1") == Tree(name="oak")
 
 
-def test_unknown_fields_are_ignored() -> None:
+def test_unknown_json_fields_are_ignored_when_validating_a_record() -> None:
     """Peers are upgraded one at a time, so newer peers may send more fields."""
     newer = {**FULL, "new": 1, "crown": {"colour": "red", "size": 0, "new": [[]]}}
     assert validate(Tree, encode(newer), "T-1") == OAK
@@ -127,7 +127,7 @@ def test_unknown_fields_are_ignored() -> None:
         ({"tall": "yes"}, "tall"),
     ],
 )
-def test_invalid_field_is_rejected_with_callers_rule_and_field_path(
+def test_invalid_field_error_gives_the_field_path_and_the_callers_rule_id(
     change: dict[str, Any], field_path: str
 ) -> None:
 
@@ -141,24 +141,24 @@ def test_invalid_field_is_rejected_with_callers_rule_and_field_path(
 @pytest.mark.parametrize(
     "body", [b"", b"[]", b"null", b"{", b"\xff", b"[" * 5000, b'{"name":"\xff']
 )
-def test_non_object_bytes_are_rejected(body: bytes) -> None:
+def test_record_validation_rejects_input_that_is_not_a_json_object(body: bytes) -> None:
     with pytest.raises(RuleError) as caught:
         validate(Tree, body, "T-1")
     assert caught.value.rule == "T-1"
     assert str(caught.value).isprintable()
 
 
-def test_error_names_missing_field() -> None:
+def test_validation_error_names_missing_field() -> None:
     with pytest.raises(RuleError, match=r"^T-1: name: Field required$"):
         validate(Tree, b"{}", "T-1")
 
 
-def test_length_limit_counts_code_points_like_json_schema() -> None:
+def test_string_length_limit_counts_code_points_like_json_schema() -> None:
 
     assert validate(Tree, encode({"name": "oak", "note": "\U0001f600" * 3}), "T-1").note
 
 
-def test_custom_check_raises_its_own_rule() -> None:
+def test_custom_field_validator_reports_its_own_rule_id_instead_of_the_callers() -> None:
     """NAME-3, NAME-4."""
     with pytest.raises(RuleError, match=r"^NAME-3: "):
         validate(Tree, b'{"name":"con"}', "T-1")
@@ -166,7 +166,7 @@ def test_custom_check_raises_its_own_rule() -> None:
         validate(Tree, b'{"name":"all"}', "T-1")
 
 
-def test_dump_omits_none_fields() -> None:
+def test_serializing_a_record_omits_fields_that_are_none() -> None:
     assert dump(OAK) == FULL
     assert dump(Tree(name="oak")) == {
         "kind": "tree",
@@ -177,7 +177,7 @@ def test_dump_omits_none_fields() -> None:
     }
 
 
-def test_trusted_loader_builds_same_record_as_validation() -> None:
+def test_fast_loader_for_trusted_json_builds_the_same_record_as_full_validation() -> None:
 
     assert trusted(Tree, FULL) == OAK
     assert trusted(Tree, {"name": "oak", "new": 1}) == Tree(name="oak")
@@ -186,12 +186,12 @@ def test_trusted_loader_builds_same_record_as_validation() -> None:
     assert isinstance(trusted(Tree, FULL).numbers[0], tuple)
 
 
-def test_trusted_loader_skips_validation() -> None:
+def test_fast_loader_for_trusted_json_skips_validation() -> None:
     """This makes it fast, and safe only for JSON that this peer wrote or already validated."""
     assert trusted(Leaf, {"colour": "blue"}) == Leaf(colour="blue")
 
 
-def test_trusted_loader_rejects_ambiguous_union() -> None:
+def test_fast_loader_for_trusted_json_rejects_ambiguous_union_types() -> None:
     with pytest.raises(TypeError, match="only supported union"):
         trusted(Muddle, {"either": {"colour": "red"}})
 

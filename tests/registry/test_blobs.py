@@ -27,7 +27,7 @@ def test_published_blob_is_listed_with_size_until_removed(share: MemoryShare) ->
     assert blobs.scan_own_blobs(share, "core") == {B: 0}
 
 
-def test_owner_removes_obstacles_to_its_blobs(share: MemoryShare) -> None:
+def test_peer_removes_files_and_folders_that_block_its_own_blob_storage(share: MemoryShare) -> None:
     """LAYOUT-7."""
     share.write("peers/core/blobs", b"in the way")
     assert blobs.get_blob_sizes(share, "core", {A}) == {}
@@ -39,7 +39,7 @@ def test_owner_removes_obstacles_to_its_blobs(share: MemoryShare) -> None:
     assert blobs.scan_own_blobs(share, "core") == {A: 4}
 
 
-def test_scan_removes_files_that_are_not_blobs(share: MemoryShare) -> None:
+def test_scanning_own_blob_folder_removes_files_that_are_not_blobs(share: MemoryShare) -> None:
     """ATT-8."""
     share.make_folder("peers/core/blobs")
     for name in ("README", "A" * 64, "a" * 63, f"{A}.part"):

@@ -16,7 +16,7 @@ TEN = PageName("core", "abcdefg2", 10)
 OTHER = PageName("ada", "zzzzzzz7", 3)
 
 
-def test_delivery_is_idempotent_and_page_can_be_read(share: MemoryShare) -> None:
+def test_delivering_a_page_twice_leaves_one_readable_copy_in_the_inbox(share: MemoryShare) -> None:
     """LAYOUT-1."""
     for _ in range(2):
         inbox.deliver_page(share, "scout", ONE, b"one")
@@ -26,14 +26,16 @@ def test_delivery_is_idempotent_and_page_can_be_read(share: MemoryShare) -> None
     assert share.read("peers/scout/inbox/core.abcdefg2.1.page", 3) == b"one"
 
 
-def test_pages_are_sorted_by_author_epoch_and_numeric_seq(share: MemoryShare) -> None:
+def test_inbox_pages_are_listed_by_author_then_in_numeric_sequence_order(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-6."""
     for page in (TEN, ONE, OTHER, PageName("core", "abcdefg2", 2)):
         inbox.deliver_page(share, "scout", page, b"x")
     assert inbox.list_inbox(share, "scout")[0] == [OTHER, ONE, PageName("core", "abcdefg2", 2), TEN]
 
 
-def test_listing_counts_junk_without_removing_it(share: MemoryShare) -> None:
+def test_inbox_listing_counts_junk_files_without_removing_it(share: MemoryShare) -> None:
     """LAYOUT-2."""
     inbox.deliver_page(share, "scout", ONE, b"x")
     share.write("peers/scout/inbox/core.abcdefg2.1.page.bak", b"x")
@@ -43,7 +45,9 @@ def test_listing_counts_junk_without_removing_it(share: MemoryShare) -> None:
     assert share.read("peers/scout/inbox/readme.txt", 1) == b"x"
 
 
-def test_folder_at_page_name_is_unreadable_but_removable(share: MemoryShare) -> None:
+def test_folder_named_like_a_message_file_in_inbox_is_unreadable_but_removable(
+    share: MemoryShare,
+) -> None:
     """PAGE-13."""
     share.make_folder("peers/scout/inbox/core.abcdefg2.1.page/inside")
     inbox.deliver_page(share, "scout", TEN, b"12345")
@@ -58,7 +62,7 @@ def test_folder_at_page_name_is_unreadable_but_removable(share: MemoryShare) -> 
         inbox.remove_page(share, "scout", ONE)
 
 
-def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
+def test_inbox_page_at_size_limit_can_be_read_but_larger_one_cannot(share: MemoryShare) -> None:
     """PAGE-13."""
     inbox.deliver_page(share, "scout", ONE, b"x" * limits.page_bytes_max)
     assert len(inbox.read_page(share, "scout", ONE)) == limits.page_bytes_max
@@ -67,7 +71,7 @@ def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
         inbox.read_page(share, "scout", ONE)
 
 
-def test_pages_beyond_tick_limit_are_deferred_not_removed(
+def test_inbox_pages_beyond_the_per_tick_limit_are_deferred_not_removed(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LAYOUT-8."""
@@ -80,7 +84,7 @@ def test_pages_beyond_tick_limit_are_deferred_not_removed(
     assert len(share.list_names(layout.inbox_folder("scout"), 99)) == 3
 
 
-def test_expected_pages_are_listed_before_a_flood(
+def test_inbox_listing_puts_expected_senders_messages_ahead_of_a_flood_of_other_files(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LAYOUT-8."""
@@ -92,7 +96,7 @@ def test_expected_pages_are_listed_before_a_flood(
     assert listing == ([ONE, PageName("ada", "abcdefg2", 1)], 3, 0)
 
 
-def test_pages_are_found_by_listing_only(share: MemoryShare) -> None:
+def test_finding_inbox_pages_only_lists_the_folder_and_reads_no_file(share: MemoryShare) -> None:
     """LAYOUT-6."""
     recorder = FaultyShare(share)
     inbox.list_inbox(recorder, "scout")

@@ -13,7 +13,9 @@ INBOX = layout.inbox_folder("scout")
 PAGE_NAME = PageName("core", "abcdefg2", 1)
 
 
-def test_pages_are_kept_and_unsafe_names_are_removed_on_second_sighting(share: MemoryShare) -> None:
+def test_inbox_cleanup_keeps_messages_and_removes_possible_temp_files_only_on_second_pass(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-8: a hidden name may be the temporary file of a write in progress."""
     inbox.deliver_page(share, "scout", PAGE_NAME, b"x")
     nodes = share.get_folder_nodes(INBOX)
@@ -35,7 +37,7 @@ def test_pages_are_kept_and_unsafe_names_are_removed_on_second_sighting(share: M
     assert list(nodes) == [layout.inbox_file_name(PAGE_NAME)]
 
 
-def test_removals_and_pending_names_are_bounded_per_call(
+def test_junk_cleanup_removes_and_remembers_a_bounded_number_of_files_per_call(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LAYOUT-8."""
@@ -53,7 +55,9 @@ def test_removals_and_pending_names_are_bounded_per_call(
     assert remaining == [16, 12, 8, 4, 0, 0]
 
 
-def test_names_with_any_characters_are_removed(share: MemoryShare) -> None:
+def test_junk_cleanup_removes_files_whatever_characters_their_names_contain(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-8."""
     nodes = share.get_folder_nodes(INBOX)
     odd_names = ["new\nline", "ä", "\udcff", "\ud800", "x" * 300]
@@ -64,7 +68,7 @@ def test_names_with_any_characters_are_removed(share: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize("to", [None, "scout"])
-def test_own_pages_are_listed_despite_flood_and_junk_is_counted(
+def test_outbox_listing_puts_own_messages_ahead_of_junk_files_and_counts_the_junk(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch, to: str | None
 ) -> None:
     """LAYOUT-8."""

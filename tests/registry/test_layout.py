@@ -15,7 +15,7 @@ from tests.support.strategies import base32, clusters, hashes, names, seqs
 PAGE_NAME = PageName("core", "abcdefg2", 17)
 
 
-def test_paths_match_specification() -> None:
+def test_shared_folder_paths_match_specification() -> None:
     """LAYOUT-1."""
     digest = "0123456789abcdef" * 4
     assert layout.MARKER == "NETWORK.json"
@@ -46,7 +46,7 @@ def test_page_file_names_round_trip(name: str, epoch: str, seq: int) -> None:
 
 
 @given(st.sampled_from(["root", "charter", "roster", "order"]), seqs, hashes)
-def test_document_name_is_recognised_only_for_its_folder(
+def test_file_names_of_halt_orders_and_other_steward_documents_are_told_apart(
     kind: str, number: int, digest: str
 ) -> None:
     """LAYOUT-1, LAYOUT-2."""
@@ -57,7 +57,7 @@ def test_document_name_is_recognised_only_for_its_folder(
 
 
 @given(names, names, clusters, base32, seqs)
-def test_every_generated_path_is_safe(
+def test_every_generated_shared_folder_path_passes_the_path_safety_check(
     name: str, other: str, cluster: str, epoch: str, seq: int
 ) -> None:
     """LAYOUT-1, SHARE-1."""
@@ -106,13 +106,13 @@ JUNK = [
 
 
 @pytest.mark.parametrize("name", JUNK)
-def test_malformed_page_name_is_ignored(name: str) -> None:
+def test_malformed_page_file_name_is_ignored(name: str) -> None:
     """LAYOUT-2: this covers temporary files and the conflict copies of sync tools."""
     assert layout.parse_inbox_file_name(name) is None
     assert layout.parse_outbox_file_name(name.removeprefix("core."), "core") is None
 
 
-def test_largest_seq_and_longest_author_are_parsed() -> None:
+def test_page_file_name_with_largest_sequence_number_and_longest_author_is_parsed() -> None:
     """LAYOUT-2."""
     assert len(str(int_abs_max)) == 16
     page = layout.parse_inbox_file_name(f"core.abcdefg2.{int_abs_max}.page")
@@ -145,7 +145,7 @@ def test_largest_seq_and_longest_author_are_parsed() -> None:
         "",
     ],
 )
-def test_malformed_document_name_is_ignored(name: str) -> None:
+def test_malformed_steward_document_file_name_is_ignored(name: str) -> None:
     """LAYOUT-2."""
     assert not layout.is_document_file(name)
     assert not layout.is_order_file(name)

@@ -88,7 +88,7 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_daemon_is_woken_by_messages_after_server_restart(tmp_path: Path) -> None:
+def test_daemon_is_woken_by_messages_after_nats_server_restart(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
@@ -107,7 +107,7 @@ def test_daemon_is_woken_by_messages_after_server_restart(tmp_path: Path) -> Non
             daemon.stop()
 
 
-def test_watcher_resubscribes_after_server_restart(tmp_path: Path) -> None:
+def test_watcher_resubscribes_after_nats_server_restart(tmp_path: Path) -> None:
     with running_servers(tmp_path) as servers:
         share = NatsShare.create(servers.share_url("team"))
         woken = threading.Event()
@@ -148,7 +148,7 @@ def test_credentials_are_read_from_nats_cli_context(
     assert "does not allow these credentials to publish" in eve("tick", code=5).stderr
 
 
-def test_connection_reset_during_login_is_reported_as_bad_credentials(tmp_path: Path) -> None:
+def test_connection_reset_during_nats_login_is_reported_as_bad_credentials(tmp_path: Path) -> None:
     def refuse() -> None:
         with suppress(OSError):
             while True:
@@ -174,7 +174,7 @@ def test_credentials_are_not_sent_to_other_server_with_same_stream_name(tmp_path
     )
 
 
-def test_creds_file_authenticates_user(tmp_path: Path) -> None:
+def test_nats_credentials_file_authenticates_the_user(tmp_path: Path) -> None:
     with running_servers(
         tmp_path, extra_config=build_operator_config(tmp_path / "kay.creds")
     ) as servers:
@@ -185,7 +185,7 @@ def test_creds_file_authenticates_user(tmp_path: Path) -> None:
         )
 
 
-def test_tls_is_mutual_and_never_downgraded(tmp_path: Path) -> None:
+def test_nats_connection_uses_mutual_tls_and_never_falls_back_to_plain_text(tmp_path: Path) -> None:
     pem = write_certificate(tmp_path / "both.pem")
     tls = f'tls {{ cert_file: "{pem}", key_file: "{pem}", ca_file: "{pem}", verify: true }}'
     with running_servers(tmp_path, extra_config=tls) as servers:
@@ -205,7 +205,7 @@ def test_tls_is_mutual_and_never_downgraded(tmp_path: Path) -> None:
         )
 
 
-def test_doctor_warns_if_server_does_not_sync_every_write(tmp_path: Path) -> None:
+def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as servers:
@@ -222,7 +222,7 @@ def test_doctor_warns_if_server_does_not_sync_every_write(tmp_path: Path) -> Non
             assert f"{port} {expected} every write" in bob("doctor").stdout
 
 
-def test_existing_stream_is_used_and_doctor_reports_its_risks(tmp_path: Path) -> None:
+def test_existing_nats_stream_is_used_and_doctor_reports_its_risks(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     url = get_shared_server().share_url("made")
     config = {"name": "made", "subjects": ["made.>"], "max_age": 10**15}
@@ -236,12 +236,12 @@ def test_existing_stream_is_used_and_doctor_reports_its_risks(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("hosts", ["127.0.0.1:port", "127.0.0.1:99999", "a..b", "[::1", ","])
-def test_malformed_url_is_rejected(tmp_path: Path, hosts: str) -> None:
+def test_malformed_nats_url_is_rejected(tmp_path: Path, hosts: str) -> None:
     stderr = PeerCli(tmp_path)("join", f"nats://{hosts}/team", "--name", "ada", code=2).stderr
     assert "nats://HOST:PORT/NAME" in stderr
 
 
-def test_unsafe_subjects_are_hidden_and_removable() -> None:
+def test_nats_entries_with_unsafe_names_are_omitted_from_listings_but_can_be_removed() -> None:
     """SHARE-3, SHARE-19."""
     url = get_shared_server().share_url("junk")
     seen = list[str]()
@@ -253,7 +253,7 @@ def test_unsafe_subjects_are_hidden_and_removable() -> None:
     assert share.remove_many("", seen) == 4
 
 
-def test_large_file_is_complete_when_last_ack_is_lost(
+def test_large_file_written_to_nats_is_complete_even_if_last_acknowledgement_is_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SHARE-9."""
@@ -274,14 +274,14 @@ def test_large_file_is_complete_when_last_ack_is_lost(
     assert share.read("file", len(data)) == data
 
 
-def test_password_in_url_is_rejected_and_not_echoed(tmp_path: Path) -> None:
+def test_password_in_nats_url_is_rejected_and_not_echoed(tmp_path: Path) -> None:
     url = get_shared_server().share_url("team").replace("nats://", "nats://kay:secret@")
     stderr = PeerCli(tmp_path)("init", url, "--as", "kay", *INIT_OPTIONS, code=2).stderr
     assert "without a password" in stderr
     assert "secret" not in stderr
 
 
-def test_unreachable_server_and_missing_stream_have_different_errors(tmp_path: Path) -> None:
+def test_unreachable_nats_server_and_missing_stream_have_different_errors(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     unreachable = kay("join", "nats://127.0.0.1:1/team", "--name", "ada", code=5).stderr
     assert "cannot reach a NATS server at 127.0.0.1:1" in unreachable
@@ -291,7 +291,7 @@ def test_unreachable_server_and_missing_stream_have_different_errors(tmp_path: P
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_thousand_messages_arrive_exactly_once_when_leader_dies(tmp_path: Path) -> None:
+def test_thousand_messages_arrive_exactly_once_when_nats_leader_dies(tmp_path: Path) -> None:
     """Five peers write to each other, and the leader of three servers is killed during a tick."""
     (tmp_path / "nats").mkdir()
     with running_servers(tmp_path / "nats", 3) as servers:
@@ -363,7 +363,7 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
     assert sorted(message["text"] for message in messages) == sorted(locations)
 
 
-def test_peer_without_credentials_follows_move_once_it_has_them(
+def test_peer_follows_network_move_to_nats_once_it_gets_the_missing_credentials(
     tmp_path: Path, password_server: LocalNatsServers
 ) -> None:
     cli = make_network(tmp_path)

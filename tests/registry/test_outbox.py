@@ -40,7 +40,7 @@ def test_published_pages_are_listed_in_order_until_removed(
     assert outbox.list_pages(share, "core", to) == [TWO, TEN]
 
 
-def test_each_recipient_has_a_separate_mail_folder(share: MemoryShare) -> None:
+def test_each_recipient_has_a_separate_folder_in_the_senders_outbox(share: MemoryShare) -> None:
     """SEND-7."""
     outbox.publish_page(share, "scout", ONE, b"x")
     assert outbox.list_pages(share, "core", "ada") == []
@@ -48,7 +48,9 @@ def test_each_recipient_has_a_separate_mail_folder(share: MemoryShare) -> None:
     assert outbox.list_pages(share, "scout", "core") == []
 
 
-def test_junk_is_ignored_and_folder_at_page_name_is_replaced(share: MemoryShare) -> None:
+def test_outbox_ignores_junk_files_and_replaces_a_folder_named_like_a_message_file(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-2."""
     share.write("peers/core/outbox/feed/core.abcdefg2.1.page", b"x")  # an inbox file name
     share.write("peers/core/outbox/feed/abcdefg2.1.page.bak", b"x")
@@ -61,7 +63,7 @@ def test_junk_is_ignored_and_folder_at_page_name_is_replaced(share: MemoryShare)
     assert get_own_sizes(share, None) == {TWO: 4}
 
 
-def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
+def test_outbox_page_at_size_limit_can_be_read_but_larger_one_cannot(share: MemoryShare) -> None:
     """ENV-1."""
     outbox.publish_page(share, None, ONE, b"x" * limits.page_bytes_max)
     assert len(outbox.read_page(share, None, ONE)) == limits.page_bytes_max
@@ -70,7 +72,7 @@ def test_page_size_limit_is_inclusive(share: MemoryShare) -> None:
         outbox.read_page(share, None, ONE)
 
 
-def test_publishing_writes_only_to_own_folder(share: MemoryShare) -> None:
+def test_publishing_messages_writes_only_to_own_folder(share: MemoryShare) -> None:
     """LAYOUT-4."""
     recorder = FaultyShare(share)
     for to in (None, "scout"):
@@ -83,7 +85,7 @@ def test_publishing_writes_only_to_own_folder(share: MemoryShare) -> None:
     assert all(path.startswith(f"{layout.peer_folder('core')}/outbox/") for path in written)
 
 
-def test_pages_are_found_by_listing_only(share: MemoryShare) -> None:
+def test_finding_outbox_pages_only_lists_the_folder_and_reads_no_file(share: MemoryShare) -> None:
     """LAYOUT-6."""
     recorder = FaultyShare(share)
     outbox.list_pages(recorder, "core", None)

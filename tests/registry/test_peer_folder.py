@@ -12,7 +12,9 @@ from soma_registry.interface import content_digest
 from soma_registry.memory import MemoryShare
 
 
-def test_card_round_trips_up_to_size_limit(share: MemoryShare) -> None:
+def test_peer_identity_card_can_be_written_and_read_back_up_to_its_size_limit(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-1."""
     with pytest.raises(MissingError):
         peer_folder.fetch_card(share, "core")
@@ -34,7 +36,9 @@ def test_heartbeats_and_errors_are_returned_in_request_order(share: MemoryShare)
     assert isinstance(results[1], MissingError)
 
 
-def test_unchanged_heartbeat_is_returned_as_none(share: MemoryShare) -> None:
+def test_fetching_a_heartbeat_returns_none_if_it_is_unchanged_since_last_fetch(
+    share: MemoryShare,
+) -> None:
     """SHARE-8: it then needs no second verification."""
     peer_folder.write_heartbeat(share, "core", b"beat")
     known = content_digest(b"beat")
@@ -44,7 +48,9 @@ def test_unchanged_heartbeat_is_returned_as_none(share: MemoryShare) -> None:
     assert changed == b"boat"
 
 
-def test_oversized_heartbeat_does_not_affect_others(share: MemoryShare) -> None:
+def test_oversized_heartbeat_does_not_prevent_reading_other_peers_heartbeats(
+    share: MemoryShare,
+) -> None:
     """ENV-1."""
     peer_folder.write_heartbeat(share, "core", b"x" * (limits.document_bytes_max + 1))
     peer_folder.write_heartbeat(share, "scout", b"x" * limits.document_bytes_max)
@@ -53,7 +59,7 @@ def test_oversized_heartbeat_does_not_affect_others(share: MemoryShare) -> None:
     assert isinstance(results[1], bytes)
 
 
-def test_peers_folder_is_never_listed(share: MemoryShare) -> None:
+def test_accessing_one_peers_files_never_lists_the_folder_of_all_peers(share: MemoryShare) -> None:
     """LAYOUT-3: membership comes from the roster, not from the existence of a folder."""
     recorder = FaultyShare(share)
     peer_folder.fetch_heartbeats(recorder, ["core"], [None])
@@ -63,7 +69,9 @@ def test_peers_folder_is_never_listed(share: MemoryShare) -> None:
     assert not [call for call in recorder.calls if call.path in ("", "peers")]
 
 
-def test_card_heartbeat_and_probe_write_only_to_own_folder(share: MemoryShare) -> None:
+def test_identity_card_heartbeat_and_write_check_touch_only_the_peers_own_folder(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-4."""
     recorder = FaultyShare(share)
     peer_folder.write_heartbeat(recorder, "core", b"x")
@@ -72,7 +80,7 @@ def test_card_heartbeat_and_probe_write_only_to_own_folder(share: MemoryShare) -
     assert all(call.path.startswith("peers/core/") for call in recorder.calls)
 
 
-def test_write_probe_leaves_no_file(share: MemoryShare) -> None:
+def test_shared_folder_write_check_leaves_no_file_behind(share: MemoryShare) -> None:
     """TICK-5."""
     before = share.list_names("peers/core", 99)
     assert peer_folder.probe_write(share, "core", b"la")
@@ -82,7 +90,7 @@ def test_write_probe_leaves_no_file(share: MemoryShare) -> None:
 @pytest.mark.parametrize(
     ("fault", "op"), [("damaged", "read"), ("stale", "read"), ("lost", "place")]
 )
-def test_write_probe_detects_damaged_stale_and_lost_writes(
+def test_shared_folder_write_check_detects_damaged_stale_and_lost_writes(
     share: MemoryShare, fault: str, op: str
 ) -> None:
     """TICK-5."""
@@ -92,7 +100,7 @@ def test_write_probe_detects_damaged_stale_and_lost_writes(
     assert faulty.injected
 
 
-def test_write_probe_raises_when_share_is_read_only(share: MemoryShare) -> None:
+def test_write_check_raises_when_shared_folder_is_read_only(share: MemoryShare) -> None:
     """TICK-5."""
     with pytest.raises(ShareDeniedError):
         peer_folder.probe_write(

@@ -18,7 +18,7 @@ from tests.registry.conftest import populate_share
 PATH = "peers/core/outbox/mail/scout/abcdefg2.1.page"
 
 
-def test_write_creates_missing_folders(share: MemoryShare) -> None:
+def test_writing_a_peers_own_file_creates_missing_parent_folders(share: MemoryShare) -> None:
     """LAYOUT-1."""
     for data in (b"one", b"two"):
         peer_folder.write_own_file(share, "core", PATH, data)
@@ -29,7 +29,9 @@ def test_write_creates_missing_folders(share: MemoryShare) -> None:
     "obstacle",
     ["peers/core", "peers/core/outbox", "peers/core/outbox/mail", "peers/core/outbox/mail/scout"],
 )
-def test_file_in_place_of_folder_is_removed(share: MemoryShare, obstacle: str) -> None:
+def test_peer_removes_a_file_that_sits_where_its_own_folder_belongs(
+    share: MemoryShare, obstacle: str
+) -> None:
     """LAYOUT-7: otherwise one junk file would make every tick fail."""
     if obstacle != "peers/core/outbox/mail/scout":
         share.remove(obstacle)
@@ -38,14 +40,14 @@ def test_file_in_place_of_folder_is_removed(share: MemoryShare, obstacle: str) -
     assert share.read(PATH, 9) == b"mine"
 
 
-def test_folder_in_place_of_file_is_removed(share: MemoryShare) -> None:
+def test_peer_removes_a_folder_that_sits_where_its_own_file_belongs(share: MemoryShare) -> None:
     """LAYOUT-7."""
     share.make_folder(f"{PATH}/inside")
     peer_folder.write_own_file(share, "core", PATH, b"mine")
     assert share.read(PATH, 9) == b"mine"
 
 
-def test_files_of_other_peers_are_not_removed(share: MemoryShare) -> None:
+def test_repairing_own_folder_does_not_remove_files_of_other_peers(share: MemoryShare) -> None:
     """LAYOUT-4."""
     share.write("peers/scout/notes", b"theirs")
     share.remove("peers/core")
@@ -57,7 +59,9 @@ def test_files_of_other_peers_are_not_removed(share: MemoryShare) -> None:
     assert share.read("peers/scout/notes", 9) == b"theirs"
 
 
-def test_nothing_is_created_in_empty_mount_point(share: MemoryShare) -> None:
+def test_peer_creates_nothing_in_the_empty_mount_point_of_an_unmounted_drive(
+    share: MemoryShare,
+) -> None:
     """TICK-4."""
     share.remove(layout.MARKER)
     share.remove("peers")
@@ -69,7 +73,9 @@ def test_nothing_is_created_in_empty_mount_point(share: MemoryShare) -> None:
         share.list_names("peers", 9)
 
 
-def test_unremovable_obstacle_raises_denied_error(share: MemoryShare) -> None:
+def test_unremovable_entry_blocking_a_peers_own_path_raises_permission_error(
+    share: MemoryShare,
+) -> None:
     """SHARE-18."""
     share.remove("peers/core/outbox")
     share.write("peers/core/outbox", b"in the way")
@@ -78,7 +84,9 @@ def test_unremovable_obstacle_raises_denied_error(share: MemoryShare) -> None:
         peer_folder.write_own_file(faulty, "core", PATH, b"mine")
 
 
-def test_ensure_peer_folders_repairs_and_is_idempotent(share: MemoryShare) -> None:
+def test_restoring_a_peers_folder_structure_repairs_it_and_is_idempotent(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-7."""
     share.write("peers/core/outbox/feed/abcdefg2.1.page", b"kept")
     share.remove("peers/core/inbox")
@@ -93,7 +101,7 @@ def test_ensure_peer_folders_repairs_and_is_idempotent(share: MemoryShare) -> No
 
 
 @pytest.mark.parametrize("part", ["inbox", "outbox/feed", "outbox", ""])
-def test_missing_required_folder_is_detected(share: MemoryShare, part: str) -> None:
+def test_missing_required_peer_folder_is_detected(share: MemoryShare, part: str) -> None:
     """LAYOUT-7."""
     assert peer_folder.has_required_folders(share, "core")
     share.remove(f"peers/core/{part}".rstrip("/"))
@@ -115,7 +123,7 @@ class TransientObstacleShare(MemoryShare):
 
 
 @pytest.mark.parametrize("path", ["peers/core/outbox", "peers/core/outbox/new/deeper"])
-def test_transient_obstacle_is_retried_once(path: str) -> None:
+def test_creating_own_folder_is_retried_once_if_a_file_is_briefly_in_the_way(path: str) -> None:
     """LAYOUT-7."""
     share = TransientObstacleShare()
     populate_share(share)
@@ -127,7 +135,9 @@ def test_transient_obstacle_is_retried_once(path: str) -> None:
         peer_folder.ensure_own_folder(share, "core", path)
 
 
-def test_obstacle_above_own_folder_is_not_removed(share: MemoryShare) -> None:
+def test_peer_does_not_remove_a_file_that_blocks_the_parent_of_its_own_folder(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-4."""
     share.remove("peers")
     share.write("peers", b"in the way")

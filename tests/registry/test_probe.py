@@ -33,7 +33,7 @@ def run_probe(folder: Path) -> DriveCapabilities:
     return probe_drive(str(folder), count().__next__)
 
 
-def test_local_disk_has_no_weaknesses(tmp_path: Path) -> None:
+def test_drive_check_finds_no_weaknesses_on_a_local_disk(tmp_path: Path) -> None:
     capabilities = run_probe(tmp_path)
     assert capabilities.mtime_resolution_ns <= 1_000
     assert capabilities.supports_change_events
@@ -41,14 +41,14 @@ def test_local_disk_has_no_weaknesses(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_leftovers_of_crashed_probe_are_removed(tmp_path: Path) -> None:
+def test_drive_check_removes_files_left_by_an_earlier_crashed_check(tmp_path: Path) -> None:
     (tmp_path / PROBE_FOLDER).mkdir()
     (tmp_path / PROBE_FOLDER / "file-0").write_bytes(b"old")
     assert list_drive_weaknesses(run_probe(tmp_path)) == []
     assert list(tmp_path.iterdir()) == []
 
 
-def test_file_in_place_of_probe_folder_raises(tmp_path: Path) -> None:
+def test_drive_check_raises_if_a_file_sits_where_its_scratch_folder_belongs(tmp_path: Path) -> None:
     (tmp_path / PROBE_FOLDER).write_bytes(b"in the way")
     with pytest.raises(OSError, match="File exists") as raised:
         os.mkdir(tmp_path / PROBE_FOLDER)
@@ -57,7 +57,7 @@ def test_file_in_place_of_probe_folder_raises(tmp_path: Path) -> None:
         run_probe(tmp_path)
 
 
-def test_read_only_drive_raises_denied_error(
+def test_drive_check_on_read_only_drive_raises_permission_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*_: object) -> None:
@@ -75,14 +75,16 @@ def make_failing_call(code: int) -> Any:
     return call
 
 
-def test_missing_fsync_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_drive_check_reports_missing_fsync_support(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "fsync", make_failing_call(errno.EINVAL))
     assert list_drive_weaknesses(run_probe(tmp_path)) == [
         "the drive does not confirm that writes are durable"
     ]
 
 
-def test_coarse_timestamps_and_case_insensitivity_are_reported(
+def test_drive_check_reports_coarse_timestamps_and_case_insensitive_names(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_utime = os.utime
@@ -97,7 +99,7 @@ def test_coarse_timestamps_and_case_insensitivity_are_reported(
     ]
 
 
-def test_missing_exclusive_create_is_reported(
+def test_drive_check_reports_missing_support_for_exclusive_file_creation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(probing, "_CREATE_FLAGS", os.O_WRONLY | os.O_CREAT)
@@ -106,7 +108,7 @@ def test_missing_exclusive_create_is_reported(
     ]
 
 
-def test_slow_drive_is_reported_with_timings(tmp_path: Path) -> None:
+def test_drive_check_reports_slow_drive_with_timings(tmp_path: Path) -> None:
     capabilities = probe_drive(str(tmp_path), count(0, 150).__next__)
     assert list_drive_weaknesses(capabilities) == [
         "the drive is slow: a write takes 150 ms and a listing 150 ms"
@@ -137,12 +139,12 @@ def test_drive_is_classified_by_file_system_type(
     assert (kind.label, kind.watch_mode) == (label, watch_mode)
 
 
-def test_syncthing_folder_is_detected_by_marker(tmp_path: Path) -> None:
+def test_syncthing_folder_is_detected_by_its_stfolder_directory(tmp_path: Path) -> None:
     (tmp_path / ".stfolder").mkdir()
     assert classify_drive("ext4", str(tmp_path)).label == "a Syncthing folder"
 
 
-def test_failing_fsync_raises_and_leaves_no_files(
+def test_drive_check_raises_and_leaves_no_files_when_fsync_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fsync", make_failing_call(errno.EIO))
@@ -151,7 +153,7 @@ def test_failing_fsync_raises_and_leaves_no_files(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_missing_atomic_replace_is_reported(
+def test_drive_check_reports_missing_support_for_atomic_file_replacement(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_replace = os.replace
@@ -165,7 +167,7 @@ def test_missing_atomic_replace_is_reported(
     assert list_drive_weaknesses(run_probe(tmp_path)) == ["files cannot be replaced atomically"]
 
 
-def test_exclusive_create_is_detected_when_conflict_raises_eperm(
+def test_drive_check_detects_exclusive_create_support_when_conflict_raises_eperm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_open = os.open
@@ -180,14 +182,14 @@ def test_exclusive_create_is_detected_when_conflict_raises_eperm(
     assert run_probe(tmp_path).supports_exclusive_create
 
 
-def test_folder_sync_is_assumed_on_non_posix_systems(
+def test_drive_check_assumes_directory_fsync_works_on_non_posix_systems(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(probing, "_IS_POSIX", False)
     assert run_probe(tmp_path).syncs_folders
 
 
-def test_polling_is_selected_when_watch_limit_is_reached(
+def test_folder_is_polled_for_changes_when_inotify_watch_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
 

@@ -16,7 +16,7 @@ def directory(tmp_path: Path) -> DirectoryHandle:
     return DirectoryHandle(None, f"{tmp_path}/")
 
 
-def test_oversized_or_partly_read_file_gives_none(
+def test_fast_file_read_returns_none_for_oversized_or_partly_read_file(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SHARE-7, SHARE-8."""
@@ -26,14 +26,16 @@ def test_oversized_or_partly_read_file_gives_none(
     assert read_unchecked(directory, "beat", 5) is None
 
 
-def test_missing_file_or_folder_gives_none(directory: DirectoryHandle, tmp_path: Path) -> None:
+def test_fast_file_read_returns_none_for_missing_file_or_folder(
+    directory: DirectoryHandle, tmp_path: Path
+) -> None:
     """SHARE-8: the caller then uses the checked read, which raises the right error."""
     (tmp_path / "folder").mkdir()
     assert read_unchecked(directory, "nothing", 9) is None
     assert read_unchecked(directory, "folder", 1 << 20) is None
 
 
-def test_io_error_gives_none_and_closes_descriptor(
+def test_fast_file_read_returns_none_and_closes_descriptor_on_io_error(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SHARE-8, SHARE-18."""

@@ -13,7 +13,7 @@ from soma_registry.peer_folder import try_read_receipt, write_receipt
 PATH = "peers/scout/receipts/lab.eu/core.json"
 
 
-def test_receipt_is_written_and_replaced(share: MemoryShare) -> None:
+def test_written_receipt_can_be_read_back_and_replaced_by_a_newer_one(share: MemoryShare) -> None:
     """LAYOUT-1."""
     assert try_read_receipt(share, "scout", "lab.eu", "core") is None
     for data in (b"old", b"new"):
@@ -24,7 +24,7 @@ def test_receipt_is_written_and_replaced(share: MemoryShare) -> None:
     assert try_read_receipt(share, "core", "lab.eu", "scout") is None
 
 
-def test_folder_or_oversized_file_counts_as_no_receipt(share: MemoryShare) -> None:
+def test_folder_or_oversized_file_at_receipt_path_counts_as_no_receipt(share: MemoryShare) -> None:
     """ENV-1."""
     write_receipt(share, "scout", "lab.eu", "core", b"x" * limits.document_bytes_max)
     assert try_read_receipt(share, "scout", "lab.eu", "core") is not None
@@ -37,14 +37,14 @@ def test_folder_or_oversized_file_counts_as_no_receipt(share: MemoryShare) -> No
     assert try_read_receipt(share, "scout", "lab.eu", "core") == b"mine"
 
 
-def test_share_error_is_not_treated_as_missing_receipt(share: MemoryShare) -> None:
+def test_shared_folder_error_is_not_treated_as_missing_receipt(share: MemoryShare) -> None:
     """SHARE-18: otherwise a failing drive would look like a reader that has received nothing."""
     broken = FaultyShare(share, [Fault(name="unavailable", op="read", times=-1)])
     with pytest.raises(ShareUnavailableError):
         try_read_receipt(broken, "scout", "lab.eu", "core")
 
 
-def test_receipt_is_written_only_to_readers_folder(share: MemoryShare) -> None:
+def test_receipt_is_written_only_to_the_message_recipients_own_folder(share: MemoryShare) -> None:
     """LAYOUT-4."""
     recorder = FaultyShare(share)
     write_receipt(recorder, "scout", "lab.eu", "core", b"x")

@@ -33,7 +33,7 @@ def verify_samples() -> list[StewardDocument]:
     return [verify_first_root(ROOT_DATA), *stewards]
 
 
-def test_published_documents_are_listed_and_read_unchanged(share: MemoryShare) -> None:
+def test_published_steward_documents_are_listed_and_read_unchanged(share: MemoryShare) -> None:
     """LAYOUT-1."""
     for document in verify_samples():
         steward_documents.publish_document(share, document)
@@ -47,7 +47,9 @@ def test_published_documents_are_listed_and_read_unchanged(share: MemoryShare) -
     }
 
 
-def test_junk_and_misplaced_documents_are_ignored(share: MemoryShare) -> None:
+def test_listing_steward_documents_ignores_junk_and_documents_in_the_wrong_folder(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-2."""
     for document in verify_samples():
         folder, _, name = layout.document_path(
@@ -60,7 +62,9 @@ def test_junk_and_misplaced_documents_are_ignored(share: MemoryShare) -> None:
 
 
 @pytest.mark.parametrize("folder", [layout.CHARTER, layout.ORDERS])
-def test_file_in_place_of_document_folder_raises(share: MemoryShare, folder: str) -> None:
+def test_listing_steward_documents_raises_if_their_folder_is_replaced_by_a_file(
+    share: MemoryShare, folder: str
+) -> None:
     """HALT-6: treating it as empty could hide a halt."""
     share.remove(folder)
     share.write(folder, b"a file")
@@ -73,7 +77,7 @@ def test_file_in_place_of_document_folder_raises(share: MemoryShare, folder: str
     [(layout.CHARTER, "{}.roster.0123abcd.json"), (layout.ORDERS, "{}23456789abcdef.json")],
 )
 @pytest.mark.parametrize("count", [0, 2, 3, 4, 6, 7, 50])
-def test_iteration_yields_every_document_once_despite_listing_limit(
+def test_iteration_yields_every_steward_document_once_despite_listing_limit(
     share: MemoryShare, folder: str, name: str, count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """HALT-9, LAYOUT-2."""
@@ -86,7 +90,9 @@ def test_iteration_yields_every_document_once_despite_listing_limit(
     assert list(steward_documents.iter_document_paths(share)) == paths
 
 
-def test_limited_listing_returns_best_ranked_documents(share: MemoryShare) -> None:
+def test_truncated_listing_of_steward_documents_keeps_those_the_caller_ranks_first(
+    share: MemoryShare,
+) -> None:
     """LAYOUT-2."""
     for number in range(10, 20):
         share.write(f"orders/{number}23456789abcdef.json", b"x")
@@ -97,7 +103,9 @@ def test_limited_listing_returns_best_ranked_documents(share: MemoryShare) -> No
     assert paths == ["orders/1723456789abcdef.json", "orders/1023456789abcdef.json"]
 
 
-def test_document_size_limit_is_inclusive(share: MemoryShare) -> None:
+def test_steward_document_at_size_limit_can_be_read_but_larger_one_cannot(
+    share: MemoryShare,
+) -> None:
     """ENV-1."""
     share.write("orders/0123456789abcdef.json", b"x" * limits.steward_bytes_max)
     data = steward_documents.fetch_document(share, "orders/0123456789abcdef.json")
@@ -121,14 +129,14 @@ def test_empty_mount_point_and_unrelated_folder_raise_different_errors() -> None
     assert steward_documents.fetch_marker(share) == b"{}"
 
 
-def test_oversized_marker_is_rejected(share: MemoryShare) -> None:
+def test_oversized_network_id_file_is_rejected(share: MemoryShare) -> None:
     """ENV-1."""
     share.write(layout.MARKER, b"x" * (limits.steward_bytes_max + 4_097))
     with pytest.raises(OversizedError):
         steward_documents.fetch_marker(share)
 
 
-def test_reading_documents_writes_nothing(share: MemoryShare) -> None:
+def test_reading_steward_documents_writes_nothing(share: MemoryShare) -> None:
     """ROOT-5."""
     recorder = FaultyShare(share)
     steward_documents.fetch_marker(recorder)
@@ -136,7 +144,7 @@ def test_reading_documents_writes_nothing(share: MemoryShare) -> None:
     assert {call.op for call in recorder.calls} == {"read", "names"}
 
 
-def test_only_shared_folders_are_world_writable_and_sticky(
+def test_only_inboxes_and_common_top_level_folders_are_world_writable_and_sticky(
     folder: FolderShare, tmp_path: Path
 ) -> None:
     """LAYOUT-5."""
