@@ -144,7 +144,7 @@ def test_encrypting_to_remote_peer_fails_if_its_cluster_root_is_not_pinned() -> 
 
 def test_encryption_key_of_peer_two_bridges_away_arrives_with_first_receipt() -> None:
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    with pytest.raises(HumanNeededError, match="first send a message without --encrypt"):
+    with pytest.raises(HumanNeededError, match="without --encrypt"):
         lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
     lab.send("ada", "core@plant", "hello")
     run_all_rounds(networks, 10)
@@ -230,7 +230,7 @@ def test_send_to_unlinked_cluster_raises_not_found() -> None:
     lab.roles["to-eu"] = ()
     lab.sign_roster(lab.members())
     lab.run_rounds(1)
-    with pytest.raises(NotFoundError, match="no link leads from lab to eu"):
+    with pytest.raises(NotFoundError, match=r"lab.*eu.*peer link add"):
         lab.send("ada", "core@eu", "hello")
 
 

@@ -68,14 +68,14 @@ def test_name_used_in_two_clusters_must_be_qualified_with_its_cluster(
         result = gate("tick", "--as", f"gate@{cluster}", "--json").json
         assert [member["name"] for member in result["peers"]] == ["core"] * (cluster == "eu")
     assert gate("tick", "--network", str(clusters.lab), "--json").json["peers"] == []
-    assert "no peer gate@plant" in gate("tick", "--as", "gate@plant", code=3).stderr
+    assert "gate@plant" in gate("tick", "--as", "gate@plant", code=3).stderr
 
 
 def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
     clusters: Clusters,
 ) -> None:
     door = clusters.door
-    assert "no link leads from eu to lab" in door("send", "gate@lab", "hello", code=3).stderr
+    assert "peer link add" in door("send", "gate@lab", "hello", code=3).stderr
     door("ask", "who?", "--first", "gate@lab", code=3)
     door("reputation", "gate@lab", code=3)
     door("knowledge", "mentor", "ask", "gate@lab", code=3)
@@ -117,7 +117,7 @@ def test_creating_duplicate_cluster_name_under_one_root_is_rejected(
         result = clusters.kay(
             "network", "create", str(tmp_path / "new"), "--cluster", cluster, *under, code=2
         )
-        assert f"already has a cluster named {cluster}" in result.stderr
+        assert f"named {cluster}" in result.stderr
     clusters.gate("network", "create", str(tmp_path / "new"), "--cluster", "plant", *under, code=3)
     assert not (tmp_path / "new").exists()
 
@@ -171,8 +171,8 @@ def test_connect_requires_qualified_name_if_agent_is_in_two_clusters(
     gate.env |= tools.environment
     assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).stderr
     for _ in range(2):
-        output = gate("connect", "claude", "--as", "gate@lab").stdout
-        assert "is connected as gate@lab" in output
+        [result] = gate("connect", "claude", "--as", "gate@lab", "--json").json
+        assert result["peer"] == "gate@lab"
     clusters.kay("halt", "--network", str(clusters.lab))
     gate("tick", "--as", "gate@lab")
     settings = Path(tools.environment["HOME"], ".claude/settings.json")

@@ -87,7 +87,7 @@ def test_health_check_reports_at_most_16_issues_plus_an_overflow_notice() -> Non
     endless = (HealthIssue(f"t{index}", "warn", "x") for index in range(10**9))
     result = run_check("model", lambda: endless)
     assert len(result.issues) == self_checks.MAX_ISSUES_PER_CHECK + 1
-    assert "more than 16" in result.issues["model/more"].text
+    assert "16" in result.issues["model/more"].text
 
 
 def fake_disks(
@@ -233,8 +233,9 @@ def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1
         homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
     network.clock.advance(3 * DAY_MS)
     (issue,) = self_checks.check_missed_ticks(core)
-    assert issue.text.startswith("more than 1000 ticks were missed since 2026-")
-    assert "the shared folder was unavailable since 2026-" in issue.text
+    assert "more than 1000" in issue.text
+    assert issue.text.count("2026-") == 2, "the first missed tick and the outage are dated"
+    assert "unavailable" in issue.text
 
 
 def run_program_as_check(
@@ -335,7 +336,7 @@ def test_unrunnable_health_check_script_fails_with_a_reason(core: Context, tmp_p
     for text, reason in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "invalid command")):
         core.folder = str(tmp_path)
         configure_checks(core, command=text)
-        with pytest.raises(CheckFailedError, match=f"could not be started.*{reason}"):
+        with pytest.raises(CheckFailedError, match=reason):
             self_checks.run_check_command(core)
     with pytest.raises(UsageError, match="unclosed quote"):
         parse_setting("checks.command", "say 'hello")

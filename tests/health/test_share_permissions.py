@@ -41,7 +41,7 @@ def test_doctor_only_warns_about_a_directory_restricted_to_a_group(cli: PeerCli,
     (cli.share / "orders").chmod(0o700)
     [problem] = list_problems(cli("doctor", "--fix", "--json").json)
     assert (problem["level"], problem["safe"]) == ("warn", False)
-    assert f"chmod 3777 {peers}" in problem["mend"]
+    assert f"chmod 3777 {peers}" in problem["remedy"]
     assert (get_mode(peers), get_mode(cli.share / "orders")) == (mode, 0o1777)
 
 
@@ -119,5 +119,5 @@ def test_doctor_prints_a_chmod_command_for_a_directory_owned_by_another_user(cli
     peers.chmod(0o700)
     [problem] = list_problems(cli("doctor", "--fix", "--json", code=1).json)
     assert not problem["safe"]
-    assert f"chmod 1777 {peers}" in problem["mend"]
+    assert f"chmod 1777 {peers}" in problem["remedy"]
     assert get_mode(peers) == 0o700

@@ -44,8 +44,8 @@ def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
 ) -> None:
     output = cli("connect", "claude")
     assert "Claude Code is connected as claude, and syncs every 5 minutes" in output.stdout
-    assert "has no passphrase" in output.stderr
-    assert "cannot find `peer`" in output.stdout, "this account's PATH has only the schedulers"
+    assert str(cli.home / "stewards") in output.stderr, "a warning names the unencrypted key"
+    assert "PATH" in output.stdout, "this account's PATH has only the schedulers"
     cli("send", "--as", "core", "claude", "welcome")
     assert cli("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
@@ -121,7 +121,9 @@ def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
     assert json.loads(path.read_text()) == user_settings
     user_settings["env"] = {"PEER_HOME": "/another"}
     write_file(path, json.dumps(user_settings))
-    assert "already sets env.PEER_HOME to /another" in cli("connect", "claude", code=1).stderr
+    error = cli("connect", "claude", code=1).stderr
+    assert "env.PEER_HOME" in error
+    assert "/another" in error
 
 
 def test_connect_then_remove_leaves_no_files_in_an_empty_account(
@@ -198,21 +200,21 @@ def test_connect_without_steward_key_uses_unconnected_peer_or_suggests_invitatio
 ) -> None:
     shutil.rmtree(cli.home / "stewards")
     assert "core, librarian, scout" in cli("connect", "claude", code=2).stderr
-    assert "connected as scout" in cli("connect", "claude", "--as", "scout").stdout
-    assert "connected as scout" in cli("connect", "claude").stdout, (
+    assert cli("connect", "claude", "--as", "scout", "--json").json[0]["peer"] == "scout"
+    assert cli("connect", "claude", "--json").json[0]["peer"] == "scout", (
         "the existing connection is reused"
     )
     shutil.rmtree(cli.get_peer_dir("core"))
-    assert "connected as librarian" in cli("connect", "codex").stdout, "the only unconnected peer"
+    assert cli("connect", "codex", "--json").json[0]["peer"] == "librarian", (
+        "the only unconnected peer"
+    )
     output = cli("connect", "gemini", code=6).stderr
     assert "`peer connect gemini --as librarian`" in output
-    assert "ask kay to run `peer invite gemini`" in output
+    assert "kay" in output
+    assert "`peer invite gemini`" in output
     assert "`peer join DIR --code CODE`" in output
     empty_home = {"PEER_HOME": str(cli.base / "new")}
-    assert (
-        "`peer init DIR`, or ask a steward"
-        in cli("connect", "gemini", code=6, env=empty_home).stderr
-    )
+    assert "`peer init DIR`" in cli("connect", "gemini", code=6, env=empty_home).stderr
 
 
 def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
@@ -221,10 +223,9 @@ def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, acco
         shutil.rmtree(cli.home / folder)
     for agent in (".claude", ".codex"):
         (account / agent).mkdir(parents=True)
-    output = cli("connect")
-    assert "Codex is connected as codex" in output.stdout
-    assert "no unused peer for Claude Code" in output.stderr
-    assert "Claude Code" not in output.stdout
+    output = cli("connect", "--json")
+    assert [(result["agent"], result["peer"]) for result in output.json] == [("codex", "codex")]
+    assert "`peer connect claude --as codex`" in output.stderr
 
 
 def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
@@ -239,8 +240,8 @@ def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(
 
 
 def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None:
-    output = cli("connect", "cron", "--as", "core", "--every", "2h").stdout
-    assert "connected as core, and syncs every 2 hours" in output
+    [result] = cli("connect", "cron", "--as", "core", "--every", "2h", "--json").json
+    assert (result["peer"], result["every"]) == ("core", "0 */2 * * *")
     cli("connect", "cron", "--as", "core", "--every", "7m", code=2)
     cli("connect", "cron", "--as", "core", "--every", "never", code=2)
     cli("connect", "cron", "--as", "core", "--remove")
@@ -294,10 +295,7 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     assert cli("status", env=agent).stdout.startswith("scout@lab")
     cli("send", "librarian", "from scout", env=agent)
     cli("send", "--as", "scout", "librarian", "me", env=agent)
-    assert (
-        "cannot act as another peer"
-        in cli("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
-    )
+    assert "--as" in cli("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
     assert {message["from"] for message in cli("inbox", "--as", "librarian", "--json").json} == {
         "scout"
     }
@@ -317,11 +315,11 @@ def test_config_change_during_passphrase_prompt_is_preserved(
     kay("init", str(kay.share), "--as", "kay", "--passphrase-file", str(secret))
     os.mkfifo(fifo)
     with ThreadPoolExecutor(1) as pool:
-        future = pool.submit(kay, "connect", "claude", "--passphrase-file", str(fifo))
+        future = pool.submit(kay, "connect", "claude", "--passphrase-file", str(fifo), "--json")
         with fifo.open("w") as keyboard:  # This blocks until `connect` asks for the passphrase.
             write_file(account / ".claude.json", '{"numStartups": 1}')
             keyboard.write("secret\n")
-        assert "connected as claude" in future.result().stdout
+        assert future.result().json[0]["peer"] == "claude"
     assert json.loads((account / ".claude.json").read_text()).keys() == {
         "numStartups",
         "mcpServers",

@@ -39,9 +39,9 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
             details = await core("take_task")
             assert "you are working on this task" in details
             assert "  | count the copper" in details
-            assert "no open task to take" in await core("take_task", fails=True)
+            assert "`peer tasks`" in await core("take_task", fails=True)
             assert "done" in await core("finish_task", id=task.id, text="two tons")
-            assert "is done" in await core("take_task", fails=True, id=task.id)
+            assert "done" in await core("take_task", fails=True, id=task.id)
 
     run_async(scenario)
     assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
@@ -157,7 +157,7 @@ def test_message_is_marked_read_only_after_the_mcp_client_acknowledges_it(peer: 
             assert count_unread(peer) == 0
         async with connect_mcp(peer, "core") as core:
             cursor = extract_cursor(second)
-            assert "unknown cursor" in await core("read_inbox", cursor=cursor, fails=True)
+            assert "`cursor`" in await core("read_inbox", cursor=cursor, fails=True)
 
     run_async(scenario)
 

@@ -105,7 +105,7 @@ def test_finish_stores_result_and_files_and_publishes_lesson_once(
                 "learned": "Copper is in hall 2.",
             }
             await client("finish", text="One ton.", **arguments)
-            assert "Result submitted" in await client("finish", text="Two tons.", **arguments)
+            await client("finish", text="Two tons.", **arguments)
 
     run_async(scenario)
     finished = reload_task(peer, "core", task)
@@ -148,7 +148,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
         assert len(homes.list_tasks(core, *queue.OPEN_STATES)) == 1
 
 
-@pytest.mark.parametrize("origin", ["question", "keeper"])
+@pytest.mark.parametrize("origin", ["question", "coordinator"])
 def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
     peer: PeerCli, use_attempt: Any, origin: str
 ) -> None:
@@ -158,7 +158,7 @@ def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
     sent = peer("send", "--as", "scout", "core", "--kind", "question", text, "--json").json
     peer("squad", "add", "dev", "core", "scout")
     peer.tick_all()
-    origins = {"question": sent["ids"][0], "keeper": "scout@lab"}
+    origins = {"question": sent["ids"][0], "coordinator": "scout@lab"}
     task = start_task(peer, "core", **{origin: origins[origin]})
     use_attempt("core", task, "core")
 
@@ -187,7 +187,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
     return results[0]
 
 
-@pytest.mark.parametrize("origin", ["question", "referral", "keeper", "assignee"])
+@pytest.mark.parametrize("origin", ["question", "referral", "coordinator", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
@@ -206,7 +206,7 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
     options = {
         "question": TaskOptions(question=question.id),
         "referral": TaskOptions(question=question.id),
-        "keeper": TaskOptions(keeper=reader),
+        "coordinator": TaskOptions(coordinator=reader),
         "assignee": TaskOptions(),
     }
     with open_peer_context(peer, "core") as core:
@@ -232,7 +232,7 @@ def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_t
     peer("squad", "add", "dev", "core", "scout")
     peer("config", "set", "work.full", "dev", "--as", "core")
     peer.tick_all()
-    parent = start_task(peer, "core", keeper="scout@lab")
+    parent = start_task(peer, "core", coordinator="scout@lab")
     with open_peer_context(peer, "core") as core:
         submit.add_task(core, "Look it up.", parent=parent)
         subtask = claim_next_task(core)

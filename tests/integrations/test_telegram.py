@@ -93,7 +93,7 @@ def test_reply_is_sent_once_and_notice_raised_when_telegram_fails(chat: Chat) ->
     assert f"/reply {message_id[:8]}" in chat()
     chat.status = 401
     chat(f"/reply {message_id[:8]} yes")
-    assert "cannot use Telegram" in str(homes.list_notices(chat.kay))
+    assert any("telegram.token" in notice.fix for notice in homes.list_notices(chat.kay))
     chat.status = 200
     chat()
     assert len(homes.list_sent(chat.kay, 9)) == 1

@@ -142,7 +142,7 @@ def test_digest_truncates_long_lists_and_reports_omitted_counts(
     assert "and 3 more topics" in text
     assert "(no topic)" in text
     monkeypatch.setattr(digest_module, "MAX_SCANNED_ITEMS", 3)
-    assert get_digest(network).passed_over == 8, "only the newest items of each author are scanned"
+    assert get_digest(network).unscanned == 8, "only the newest items of each author are scanned"
     assert "8 more items are not shown" in get_digest(network).as_text()
 
 

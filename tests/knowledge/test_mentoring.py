@@ -180,7 +180,7 @@ def test_mentor_accepts_three_mentees_and_fourth_gets_another_mentor() -> None:
     network.run_rounds(4)
     mentors = [get_status(network.peers[f"late-{index}"])["mentor"]["name"] for index in range(4)]
     assert mentors == ["librarian", "librarian", "librarian", "scout"]
-    assert get_status(network.peers["librarian"])["room"] == 0
+    assert get_status(network.peers["librarian"])["free_slots"] == 0
     assert list_sent_steps(network, "late-3") == [
         ("librarian", "ask", True),
         ("scout", "ask", True),
@@ -306,15 +306,15 @@ def test_asking_for_a_second_mentor_or_a_stewards_or_unknown_peer_as_mentor_fail
     admit_newcomer(network)
     network.run_rounds(3)
     late = network.peers["late"]
-    with pytest.raises(UsageError, match="already your mentor"):
+    with pytest.raises(UsageError, match="mentor end librarian"):
         request_mentor(late, "scout")
     end_mentoring(late, "librarian")
-    with pytest.raises(UsageError, match="mailbox"):
+    with pytest.raises(UsageError, match=r"kay-mail.*steward"):
         request_mentor(late, "kay-mail")
     with pytest.raises(NotFoundError):
         request_mentor(late, "nobody")
     request_mentor(late, "scout")
-    with pytest.raises(UsageError, match="not answered"):
+    with pytest.raises(UsageError, match="mentor end scout"):
         request_mentor(late, None)
     assert list_sent_steps(network, "late")[-1] == ("scout", "ask", False)
 
@@ -351,7 +351,7 @@ def test_oversized_onboarding_digest_is_truncated_for_display() -> None:
         inject_step(network, "scout", "core", Mentoring(step="offer", text=text), 1)
         network.tick("core")
         digest = get_status(network.peers["core"])["digest"]
-        assert digest["cut"]
+        assert digest["truncated"]
         assert len(digest["text"]) <= MAX_DIGEST_CHARS
         assert digest["text"].count("\n") < MAX_DIGEST_LINES
 
@@ -370,7 +370,7 @@ def test_repeated_automatic_mentoring_requests_get_one_offer_per_day() -> None:
     assert list_sent_steps(network, "librarian") == [("core", "offer", True)] * 2, (
         "the offer is repeated in case the mentee lost its home"
     )
-    assert get_status(network.peers["librarian"])["room"] == 2
+    assert get_status(network.peers["librarian"])["free_slots"] == 2
 
 
 def test_two_peers_that_ask_each_other_do_not_become_mutual_mentors() -> None:

@@ -37,11 +37,11 @@ def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows(
             )
             homes.add_knowledge(home, item, "all", (), 0)
     row = Provenance(Beliefs(home, LOCAL_ADDRESS, 3)).explain_claim(claim.id)
-    assert [len(getattr(row, name)) for name in ("words", "replaced_by", "led_to")] == [
+    assert [len(getattr(row, name)) for name in ("opinions", "replaced_by", "led_to")] == [
         MAX_LISTED_ITEMS + 1,
         MAX_LISTED_ITEMS,
         MAX_LISTED_ITEMS,
     ]
-    assert row.words[0]["link"] == "claims"
-    assert row.more == {"words": MANY + 7, "replaced_by": 7, "led_to": 7}
+    assert row.opinions[0]["link"] == "claims"
+    assert row.more == {"opinions": MANY + 7, "replaced_by": 7, "led_to": 7}
     assert {len(entry["text"]) for entry in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}

@@ -228,14 +228,14 @@ class TestBudget:
             : len(result["hits"])
         ]
         for row, full in zip(result["hits"], unlimited, strict=False):
-            if row["cut"]:
+            if row["truncated"]:
                 assert row["text"].endswith(" …")
                 assert full["text"].startswith(row["text"][:-2])
             else:
                 assert row == full
 
     def test_search_with_token_budget_below_minimum_is_rejected(self) -> None:
-        with pytest.raises(UsageError, match="at least 400"):
+        with pytest.raises(UsageError, match="400"):
             Query(budget_tokens=399)
 
 

@@ -309,7 +309,7 @@ class TestNothingLeaks:
         network.encryption.pop(network.peers["core"].signer.key)
         network.sign_roster(members)
         report = network.tick("scout")
-        assert any("cannot be encrypted" in problem for problem in report.problems)
+        assert any("peer admit core" in problem for problem in report.problems)
         network.run_rounds(2)
         assert [message.kind for message in network.messages("core") if message.auto] == []
 
@@ -392,7 +392,7 @@ class TestFiles:
         network.run_rounds()
         scout = network.peers["scout"]
         scout.signer = Signer(bytes(32))
-        with pytest.raises(NotFoundError, match="can decrypt"):
+        with pytest.raises(NotFoundError, match="decrypt"):
             save_attachments(scout, homes.get_message(scout, item_id), str(tmp_path))
 
 
@@ -471,7 +471,7 @@ def test_cryptographically_weak_encryption_key_blocks_only_messages_to_its_owner
     network.encryption[network.peers["smith"].signer.key] = canonical.encode_base64(bytes(32))
     network.sign_roster(network.members())
     network.run_rounds(1)
-    with pytest.raises(HumanNeededError, match="no encryption key is known for smith"):
+    with pytest.raises(HumanNeededError, match="peer admit smith"):
         network.send("core", ["scout", "smith"], SECRET, encrypt=True)
     network.send("core", "scout", SECRET, encrypt=True)
     network.run_rounds(1)

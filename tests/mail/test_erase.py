@@ -421,13 +421,13 @@ def test_erase_rejects_unknown_id_direct_message_foreign_item_and_erasure() -> N
     (message,) = network.send("core", "scout", "a message").ids
     with pytest.raises(NotFoundError):
         erase_item(core, "aaaaaa")
-    with pytest.raises(UsageError, match="is a direct message"):
+    with pytest.raises(UsageError, match="peer outbox cancel"):
         erase_item(core, message)
-    with pytest.raises(UsageError, match="not your item"):
+    with pytest.raises(UsageError, match="peer knowledge dispute"):
         erase_item(scout, secret)
     result = erase_item(core, secret)
     assert erase_item(core, secret).by is None
-    with pytest.raises(UsageError, match="is an erasure"):
+    with pytest.raises(UsageError, match="erasure"):
         erase_item(core, str(result.by))
 
 

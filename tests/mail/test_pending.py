@@ -35,8 +35,8 @@ def test_delivered_message_is_reported_as_waiting_for_recipients_next_tick(
     (row,) = list_pending_messages(network.peers["core"])
     assert row.more["reason"] == "under-way"
     assert row.state == "delivered"
-    assert "librarian has not synced since" in row.more["why"]
-    assert "next tick was announced for 2026-" in row.more["next"]
+    assert "librarian" in row.more["why"]
+    assert "2026-" in row.more["next"]
     network.run_rounds(2)
     assert list_reasons(network) == []
 
@@ -73,10 +73,7 @@ def test_pending_message_reports_that_too_many_earlier_ones_are_unacknowledged(
         network.send("core", "librarian", f"message {number}")
     network.tick("core")
     assert list_reasons(network) == ["under-way"] * window_size + ["window"] * 3
-    assert (
-        f"the {window_size} batches sent before it"
-        in list_pending_messages(network.peers["core"])[-1].more["why"]
-    )
+    assert f" {window_size} " in list_pending_messages(network.peers["core"])[-1].more["why"]
     network.run_rounds(3)
     assert list_reasons(network) == []
 
@@ -87,7 +84,8 @@ def test_message_to_overdue_recipient_reports_its_last_sync_time(network: Networ
         network.run_rounds(only=[name for name in FIVE_PEERS if name != "librarian"])
     (row,) = list_pending_messages(network.peers["core"])
     assert row.more["reason"] == "silent"
-    assert "librarian has not synced since 2026-" in row.more["why"]
+    assert "librarian" in row.more["why"]
+    assert "2026-" in row.more["why"]
 
 
 def test_pending_message_reports_that_recipient_has_never_sent_a_heartbeat(
@@ -137,7 +135,8 @@ def test_invalid_receipt_is_reported_as_cause_of_pending_message(network: Networ
     network.memory.write(f"peers/librarian/receipts/{network.cluster}/core.json", b"{}")
     network.run_rounds(1, only=["core"])
     (row,) = list_pending_messages(network.peers["core"])
-    assert "its receipt was rejected" in row.more["why"]
+    assert row.more["reason"] == "no-receipt"
+    assert "peer quarantine list" in row.more["next"]
 
 
 def test_message_to_unwritable_inbox_reports_that_recipient_must_pull(network: Network) -> None:

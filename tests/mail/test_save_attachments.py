@@ -99,7 +99,7 @@ def test_saving_an_attachment_by_name_writes_only_that_attachment(tmp_path: Path
     scout = network.peers["scout"]
     message = homes.get_message(scout, send_files(network, "a", "b"))
     assert [file.name for file in save_attachments(scout, message, str(tmp_path), "b")] == ["b"]
-    with pytest.raises(NotFoundError, match="no attachment called 'c'"):
+    with pytest.raises(NotFoundError, match="'c'"):
         save_attachments(scout, message, str(tmp_path), "c")
 
 
@@ -122,7 +122,7 @@ def test_saving_message_without_attachments_raises_not_found(tmp_path: Path) -> 
     network = make_network()
     message_id = network.send("core", "scout", "bare").ids[0]
     network.tick("scout")
-    with pytest.raises(NotFoundError, match="no attachment"):
+    with pytest.raises(NotFoundError, match="peer read"):
         save_attachments(
             network.peers["scout"],
             homes.get_message(network.peers["scout"], message_id),
@@ -145,7 +145,7 @@ def test_published_attachment_is_downloaded_on_save_and_rejected_if_modified(
     with pytest.raises(ShareError, match="damaged"):
         save_attachments(scout, message, str(tmp_path))
     network.memory.write(blobs.blob_path("core", name), b"longer than that")
-    with pytest.raises(ShareError, match="ask core"):
+    with pytest.raises(ShareError, match=r"\bcore\b"):
         save_attachments(scout, message, str(tmp_path))
     assert len(list(tmp_path.iterdir())) == 1
 

@@ -30,7 +30,7 @@ def list_facts(network: Network, item: str) -> list[tuple[str, str]]:
     inspection = inspect_shared_folder(
         core.share, core.home, core.identity, homes.get_message(core, item)
     )
-    assert inspection.fault is None
+    assert inspection.error is None
     return [(fact.what, fact.text) for fact in inspection.facts]
 
 
@@ -108,7 +108,7 @@ def test_trace_reports_error_and_no_facts_if_shared_folder_is_unavailable(networ
             core.share, core.home, core.identity, homes.get_message(core, item)
         )
     assert inspection.facts == ()
-    assert "unavailable" in (inspection.fault or "")
+    assert "unavailable" in (inspection.error or "")
 
 
 def test_trace_of_queued_message_finds_nothing_in_shared_folder(network: Network) -> None:

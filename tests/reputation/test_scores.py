@@ -96,7 +96,7 @@ def test_reputation_score_uses_own_ratings_while_other_peers_ratings_are_only_li
     evidence = [(entry.kind, entry.by, entry.counts) for entry in row.evidence]
     assert evidence == [("endorsement", "core", True), ("dispute", "smith", False)]
     assert [entry.left for entry in row.evidence] == pytest.approx([1, 0], abs=0.03)
-    assert row.of_others == 1
+    assert row.third_party_opinions == 1
     names = [entry.name for entry in list_reputations(network.peers["core"])]
     assert names == ["scout", "smith"]
     core = network.peers["core"]
@@ -155,7 +155,7 @@ def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compr
     network.run_rounds(1)
     assert get_trust(network, "core", "scout") == 0.5
     (row,) = describe_reputation(core, "scout").evidence
-    assert (row.counts, row.why_not, row.left) == (False, REASON_KEY_COMPROMISED, 0)
+    assert (row.counts, row.ignored_reason, row.left) == (False, REASON_KEY_COMPROMISED, 0)
 
 
 def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
@@ -179,7 +179,7 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     assert get_trust(network, "core", "scout") == 0.5
     assert get_trust(network, "smith", "scout") == 0.5
     evidence = describe_reputation(network.peers["core"], "scout").evidence
-    assert {row.why_not for row in evidence if row.by == "core"} == {REASON_FORMER_HOLDER}
+    assert {row.ignored_reason for row in evidence if row.by == "core"} == {REASON_FORMER_HOLDER}
     assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
     send_opinion(network, "core", claim)
     assert get_trust(network, "core", "scout") == 0.5, (

@@ -296,7 +296,7 @@ def test_subtask_of_a_remote_task_cannot_read_private_results(user: PeerCli) -> 
     peer = open_peer(*select_identity(str(user.home), "peers", "core", None))
     with closing(peer.home):
         private = submit.add_task(peer, f"echo {SECRET}")
-        parent = submit.add_task(peer, "Look.", options=TaskOptions(keeper="scout@lab"))
+        parent = submit.add_task(peer, "Look.", options=TaskOptions(coordinator="scout@lab"))
         sibling = submit.add_task(peer, "noop", parent=parent)
         submit.add_task(peer, "Sum up.", method="aggregate", after=[sibling.id], parent=parent)
         with pytest.raises(HumanNeededError):

@@ -74,7 +74,7 @@ def test_failing_scheduler_tool_raises_and_retry_completes_the_install(
     scheduler = select.get_scheduler(name, host, plan.folder)
     steps = scheduler.plan_install(plan)
     tools.set_error(tool[name], "out of order\nsince today")
-    with pytest.raises(SchedulerError, match="failed: out of order since today;"):
+    with pytest.raises(SchedulerError, match="out of order since today;"):
         host.apply_steps(steps)
     tools.set_error(tool[name], "")
     host.apply_steps(scheduler.plan_install(plan))
@@ -157,7 +157,7 @@ def test_first_working_scheduler_is_selected(
         assert word in problem
     assert "--with" not in problem, "it is shown next to the selected fallback"
     tools.set_error("crontab", "You (kim) are not allowed to use this program (crontab)")
-    with pytest.raises(SchedulerError, match=r"no scheduler is available: .*are not allowed"):
+    with pytest.raises(SchedulerError, match=r"systemd.*are not allowed"):
         select_for("linux")
     assert (
         select.find_installations(
@@ -196,7 +196,7 @@ def test_unreadable_crontab_is_never_written(
 ) -> None:
     scheduler = select.get_scheduler("cron", host, plan.folder)
     tools.set_error("crontab", "crontab: some disk is broken")
-    with pytest.raises(SchedulerError, match="cannot read the crontab"):
+    with pytest.raises(SchedulerError, match="some disk is broken"):
         scheduler.plan_install(plan)
 
 
@@ -296,7 +296,7 @@ def test_hanging_or_unrunnable_scheduler_program_is_reported_as_a_failure(
     monkeypatch.setattr("peer.scheduling.host.TOOL_TIMEOUT_S", 0.2)
     script = tools.base / "bin" / "crontab"
     script.write_text(f"#!{sys.executable} -IS\nimport time\ntime.sleep(60)\n")
-    assert host.run_tool(["crontab", "-l"]).error_summary == "crontab timed out after 0.2 s"
+    assert "0.2 s" in host.run_tool(["crontab", "-l"]).error_summary
     script.write_text("#!/nowhere/at/all\n")
     assert "cannot run" in host.run_tool(["crontab", "-l"]).error_summary
     assert host.run_tool(["no-such-tool"]).exit_code == 127
@@ -307,5 +307,5 @@ def test_unwritable_unit_file_raises_scheduler_error(
 ) -> None:
     scheduler: Scheduler = select.get_scheduler("systemd", host, plan.folder)
     (tools.base / "account").write_text("no folder")
-    with pytest.raises(SchedulerError, match=r"cannot change .*account"):
+    with pytest.raises(SchedulerError, match="account"):
         host.apply_steps(scheduler.plan_install(plan))

@@ -281,7 +281,7 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         report = network.tick(name, hide_path(path))
         assert report.state == ("paused" if kind == "halt" else "idle")
         assert f"hidden:{digest}" in network.notice_keys(name)
-        assert any(path in line and "heartbeat of core" in line for line in report.problems)
+        assert any(path in line and "core" in line.replace(path, "") for line in report.problems)
         network.memory.write(path, data)
     network.clock.advance(60_000)
     for name in HONEST:

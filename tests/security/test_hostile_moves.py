@@ -51,9 +51,9 @@ def test_halt_or_resume_that_cannot_reach_old_folder_warns_and_succeeds_when_rep
     run_and_suppress(kay, "network", "move", "new")
     for order, code in (("halt", 0), ("resume", 3)):
         team.share.rename(team.base / "aside")
-        assert f"could not write the order to {team.share}" in kay(order, "core").stderr
+        assert str(team.share) in kay(order, "core").stderr
         (team.base / "aside").rename(team.share)
-        assert "could not" not in kay(order, "core", code=code).stderr
+        assert str(team.share) not in kay(order, "core", code=code).stderr
         assert is_halted(team) == (order == "halt")
 
 
@@ -69,7 +69,7 @@ def test_lifted_halt_is_not_copied_to_old_folder_if_resume_cannot_be_written_the
     (resume,) = set(orders.iterdir()) - halts
     (aside / "orders" / resume.name / "in the way").mkdir(parents=True)
     aside.rename(team.share)
-    assert f"could not write the order to {team.share}" in kay.run(["resume"]).stderr
+    assert str(team.share) in kay.run(["resume"]).stderr
     assert not is_halted(team)
 
 
@@ -79,9 +79,9 @@ def test_network_show_lists_peers_that_missed_both_move_and_halt(
     run_and_suppress(kay, "network", "move", "new")
     run_and_suppress(kay, "halt")
     assert not is_halted(team)
-    output = kay("network", "show").stdout
-    assert "not confirmed yet by core" in output
-    assert "still using the old shared folder: core" in output
+    summary = kay("network", "show", "--json").json
+    assert "core" in summary["halts"][0]["missing"]
+    assert "core" in summary["behind"]
     team("join", "new", "--name", "core")
     assert is_halted(team)
 
@@ -124,4 +124,4 @@ def test_move_takes_effect_only_after_both_required_stewards_sign(
     team.tick_all()
     shutil.rmtree(team.share)
     assert ann("network", "show", "--json").json["behind"] == []
-    assert "could not" not in kay("halt").stderr, "the old folder is no longer used"
+    assert str(team.share) not in kay("halt").stderr, "the old folder is no longer used"

@@ -164,7 +164,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
         raise OSError
 
     with open_peer_context(kay, "core") as core, monkeypatch.context() as patch:
-        with pytest.raises(UsageError, match="shell tasks are disabled"):
+        with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "id", method="shell")
         patch.setattr(subprocess, "Popen", start)
         launcher.start_worker(core)
@@ -276,7 +276,7 @@ def test_agent_can_dispatch_only_to_an_existing_squad(
 
     async def add() -> None:
         async with connect_mcp(kay, "core") as client:
-            assert "has no members" in await client(
+            assert "peer squad add art" in await client(
                 "add_task", fails=True, text="noop", squad="art"
             )
             await client("add_task", text="echo copper", squad="dev")

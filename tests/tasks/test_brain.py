@@ -97,7 +97,8 @@ def test_planning_is_triggered_by_messages_new_day_or_goals_but_not_by_own_tasks
     tmp_path: Path,
 ) -> None:
     harness = BrainHarness(tmp_path)
-    assert "for docs" in harness.run_cycle()
+    assert "docs" in harness.run_cycle()
+    assert [task.options.labels[-1] for task in harness.open_tasks] == ["docs"]
     assert not harness.run_cycle(), "nothing happened"
     [message_id] = harness.network.send("core", "scout", "is the README right?").ids
     harness.network.tick("scout")
@@ -170,7 +171,8 @@ def test_planner_cannot_repeat_a_cancelled_task_or_cite_its_own_task_as_the_reas
 ) -> None:
     harness = BrainHarness(tmp_path)
     stopped = queue.cancel_task(harness.peer, harness.run_cycle()[:8])
-    assert "the proposal repeats" in harness.run_cycle(25)
+    assert stopped.id[:8] in harness.run_cycle(25), "the refusal names the earlier task"
+    assert harness.open_tasks == []
     harness.engine = lambda prompt: (
         VALID_PROPOSAL | {"on": "more", "details": "Go on", "because": [stopped.id]}
     )
@@ -186,7 +188,8 @@ def test_planned_task_is_refused_if_the_message_behind_it_was_answered_meanwhile
 
     harness = BrainHarness(tmp_path, answer_during_planning)
     [message_id] = harness.network.send("kay", "core", "the README is wrong").ids
-    assert "in the meantime" in harness.run_cycle()
+    assert message_id[:8] in harness.run_cycle(), "the refusal names the message"
+    assert harness.open_tasks == []
 
 
 def test_rerunning_the_same_planning_cycle_adds_no_second_task(tmp_path: Path) -> None:
@@ -202,8 +205,11 @@ def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_repo
     tmp_path: Path,
 ) -> None:
     harness = BrainHarness(tmp_path, lambda prompt: VALID_PROPOSAL | {"risk": "high"})
-    assert "needs a steward's approval" in harness.run_cycle()
-    assert "the proposal repeats" in harness.run_cycle(25)
+    harness.run_cycle()
+    [planned] = harness.open_tasks
+    assert planned.awaiting_approval
+    assert planned.id[:8] in harness.run_cycle(25), "the refusal names the earlier task"
+    assert [task.id for task in harness.open_tasks] == [planned.id]
     assert not harness.start_ready_tasks()
     harness.network.tick("kay")
     [notice] = list_incoming_request_notices(harness.network.peers["kay"])
@@ -220,7 +226,10 @@ def test_risky_planned_task_awaits_approval_and_shows_in_peers_and_stewards_repo
 def test_tick_reports_problem_if_charter_forbids_planning(tmp_path: Path) -> None:
     harness = BrainHarness(tmp_path)
     harness.network.sign_charter(make_run_rule("agent", "forbidden"))
-    assert "cannot start a planning cycle" in str(harness.network.tick("core").problems)
+    [problem] = harness.network.tick("core").problems
+    assert "brain" in problem
+    assert "run agent" in problem, "the problem names the rule"
+    assert harness.open_tasks == []
 
 
 def test_planner_setup_keeps_user_skill_and_think_command_requires_a_goal(

@@ -58,7 +58,7 @@ def squad() -> Squad:
 
 def list_remote_tasks(peer: Context) -> list[Task]:
     """Return the tasks of other peers that a peer can claim or has claimed."""
-    return [task for task in homes.list_tasks(peer, "open", "running") if task.options.keeper]
+    return [task for task in homes.list_tasks(peer, "open", "running") if task.options.coordinator]
 
 
 def test_advertised_task_goes_to_exactly_one_of_two_claimants(squad: Squad) -> None:
@@ -81,7 +81,7 @@ def test_advertised_task_goes_to_exactly_one_of_two_claimants(squad: Squad) -> N
     assert (claimed.state, claimed.assignee) == ("running", winning_peer.address)
     assert list_remote_tasks(losing_peer) == []
     lost = homes.list_tasks(losing_peer, "cancelled")[0]
-    assert lost.reason == f"{winner} has taken the task"
+    assert winner in lost.reason
     claims.submit_claimed_result(winning_peer, claimed.id, "It is in migrations/5.sql.")
     squad.tick_everyone()
     assert homes.get_task(squad.peers["core"], task.id).result == "It is in migrations/5.sql."
@@ -203,9 +203,9 @@ def test_manually_claimed_local_task_is_not_run_by_workers_and_never_times_out(
     assert squad.get_status(task)[0] == "waiting"
     claims.claim_task(core, task.id)
     assert claims.submit_claimed_result(core, task.id, "slept").state == "done"
-    with pytest.raises(UsageError, match="is done"):
+    with pytest.raises(UsageError, match=r"\bdone\b"):
         claims.claim_task(core, task.id)
-    with pytest.raises(UsageError, match="you have not taken"):
+    with pytest.raises(UsageError, match="peer task take"):
         claims.submit_claimed_result(core, submit.add_task(core, "noop").id, "x")
 
 

@@ -86,7 +86,7 @@ def test_each_task_submitter_and_repository_gets_a_separate_git_mirror(
     ):
         run_git(repository, "commit", "-qm", f"from {submitter}", "--allow-empty")
         task = shop.add_task()._replace(
-            options_json=TaskOptions(repo="remote", keeper=submitter).to_json_text()
+            options_json=TaskOptions(repo="remote", coordinator=submitter).to_json_text()
         )
         receive_task(shop.peer, task, bundle_head(repository), GitRules())
         assert len(shop.list_mirrors()) == mirror_count

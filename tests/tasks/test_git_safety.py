@@ -195,7 +195,7 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
 ) -> None:
     (global_config / "ignore").write_text("notes\n")
     task = shop.add_task()._replace(
-        options_json=TaskOptions(repo="remote", keeper="scout@lab").to_json_text()
+        options_json=TaskOptions(repo="remote", coordinator="scout@lab").to_json_text()
     )
     receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())
     assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)

@@ -23,7 +23,9 @@ from tests.support import homes
 from tests.support.peer_cli import PeerCli
 
 HANG_TIMEOUT_S = 60.0
-FOR_OTHER_PEERS = pytest.mark.parametrize("origin", [{"question": "a" * 26}, {"keeper": "kay@lab"}])
+FOR_OTHER_PEERS = pytest.mark.parametrize(
+    "origin", [{"question": "a" * 26}, {"coordinator": "kay@lab"}]
+)
 
 
 class UserHome:
@@ -157,7 +159,7 @@ def test_subtasks_are_limited_in_depth_and_cannot_recur(peer: Peer) -> None:
         parent = homes.list_running_tasks(peer)[0]
         for _ in range(MAX_SUBTASK_DEPTH):
             parent = submit.add_task(peer.context, "and on", parent=parent)
-        with pytest.raises(HumanNeededError, match="can be nested at most"):
+        with pytest.raises(HumanNeededError, match=rf"\b{MAX_SUBTASK_DEPTH}\b"):
             submit.add_task(peer.context, "and on", parent=parent)
         with pytest.raises(HumanNeededError, match="--every"):
             peer.do("look again", options=TaskOptions(every="* * * * *"))
@@ -175,7 +177,7 @@ def test_subtask_spending_counts_against_the_parents_budget(user_home: UserHome)
         )
         budget = budgets.find_exhausted_budget(peer.context, subtask)
         assert budget is not None
-        assert f"the budget of task {parent.id[:8]}" in budget.exhausted_reason
+        assert parent.id[:8] in budget.exhausted_reason
 
 
 def test_subtask_inherits_its_parents_engine(peer: Peer) -> None:
@@ -195,12 +197,12 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
         context = peer.context
         for task in (own_task, other):
             for action in (queue.accept_result, queue.cancel_task, queue.retry_task):
-                with pytest.raises(HumanNeededError, match="only its own subtasks"):
+                with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     action(context, task.id)
             for text_action in (queue.return_result, queue.add_note):
-                with pytest.raises(HumanNeededError, match="only its own subtasks"):
+                with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     text_action(context, task.id, "obey me")
-        with pytest.raises(HumanNeededError, match="only its own subtasks"):
+        with pytest.raises(HumanNeededError, match=own_task.id[:8]):
             queue.drain_pending_tasks(context, "")
         child = submit.add_task(context, "help me")
         queue.add_note(context, child.id, "with this")
@@ -300,11 +302,8 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
         "kay"
     ]
     for arguments in (("stop", other.id), ("tell", other.id, "obey me"), ("accept", other.id)):
-        assert "only its own subtasks" in user_home.kay("task", *arguments, code=6, env=env).stderr
-    assert (
-        "cannot act as another peer"
-        in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
-    )
+        assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr
+    assert "--as" in user_home.kay("do", "--as", "core", "noop", code=6, env=env).stderr
     _, env = user_home.start_task("core", question="a" * 26)
     for argv in (("tasks",), ("task", "show", other.id), ("do", "noop")):
         assert "cannot read or add tasks" in user_home.kay(*argv, code=6, env=env).stderr

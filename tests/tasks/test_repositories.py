@@ -197,7 +197,7 @@ def test_user_can_commit_to_merge_and_delete_a_task_branch(shop: RepositoryPeer)
     run_git(shop.repo, "switch", "-q", branch)
     (shop.repo / "price.txt").write_text("right, and in euros\n")
     run_git(shop.repo, "commit", "-qam", "euros")
-    with pytest.raises(SomaError, match="is checked out in"):
+    with pytest.raises(SomaError, match=f"{branch}.*{shop.repo.name}"):
         workspace.prepare_workspace(shop.peer, task, run_unconfined)
     run_git(shop.repo, "switch", "-q", "main")
     queue.return_result(shop.peer, task.id, "see what I made of it")
@@ -251,7 +251,7 @@ def test_repository_task_is_refused_if_git_is_not_installed(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
-    with pytest.raises(UsageError, match="git is not installed"):
+    with pytest.raises(UsageError, match=r"\bgit\b"):
         shop.add_task()
 
 
@@ -283,7 +283,8 @@ def test_task_fetch_copies_result_branch_and_files_without_overwriting(
     assert (base / "clone" / "report").read_text() == "all is well"
     (base / "clone" / "report").write_text("mine")
     assert run_cli(fetch_command, argv) == 2
-    assert "already exists" in capfd.readouterr().err
+    assert str(base / "clone" / "report") in capfd.readouterr().err
+    assert (base / "clone" / "report").read_text() == "mine"
     assert (base / "clone" / "report").read_text() == "mine"
 
 

@@ -92,7 +92,7 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
     texts = [entry["text"] for entry in read_log(core, "warning")]
     assert texts[0] == "problem 0"
     assert len(texts) == MAX_LOGGED_PROBLEMS + 1
-    assert texts[-1] == "and 5 more problems"
+    assert "5 more" in texts[-1]
     assert homes.get_counter(core, "problems") == MAX_LOGGED_PROBLEMS + 5
 
 

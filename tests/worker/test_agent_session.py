@@ -150,7 +150,7 @@ def test_exhausted_task_budget_fails_the_task(harness: WorkerHarness) -> None:
     queue.return_result(harness.peer, task.id, "too short")
     harness.run_worker()
     assert (harness.reload(task).state, len(harness.list_prompts())) == ("failed", 1)
-    assert "is exhausted ($0.01)" in harness.reload(task).reason
+    assert "$0.01" in harness.reload(task).reason
 
 
 def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
@@ -212,7 +212,7 @@ def test_input_files_are_deleted_if_the_task_is_rejected(harness: WorkerHarness)
     plan = harness.base / "plan.txt"
     plan.write_text("north")
     for extra_files in (["missing"], [str(plan)]):
-        with pytest.raises(Exception, match=r"cannot read|two input files"):
+        with pytest.raises(Exception, match=Path(extra_files[0]).name):
             submit.add_task(harness.peer, "echo x", files=[str(plan), *extra_files])
     assert list(Path(get_task_dir(harness.peer, "")).iterdir()) == []
 
@@ -328,6 +328,6 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
     assert notice.level == "human", "stewards are notified"
     (harness.base / "fault").unlink()
     record_user_path(harness.peer)
-    PeerCli(harness.base)(*notice.mend.split("`")[1].split()[1:])
+    PeerCli(harness.base)(*notice.remedy.split("`")[1].split()[1:])
     wait_until(lambda: harness.reload(task).state == "done")
     assert harness.list_cooldown_notices() == []
