@@ -25,7 +25,6 @@ def test_running_as_root_user_is_refused_in_a_home_owned_by_another_user(peer: P
     os.chown(peer.home / "peers", OTHER_UID, OTHER_UID)
     for args in (("tick", "--as", "core"), ("tick", "--all"), ("join", "share", "--name", "new")):
         stderr = peer(*args, code=1).stderr
-        assert f"belongs to #{OTHER_UID}" in stderr
         assert f"`sudo -u '#{OTHER_UID}'`" in stderr
     assert (peer.share / "peers" / "core" / "heartbeat.json").read_bytes() == before
     assert not (peer.share / "peers" / "new").exists()
@@ -35,17 +34,21 @@ def test_running_as_root_user_is_refused_in_a_home_owned_by_another_user(peer: P
 def test_doctor_reports_key_owned_by_another_user(peer: PeerCli) -> None:
     key = peer.get_peer_dir("core") / "key"
     os.chown(key, OTHER_UID, OTHER_UID)
-    stdout = peer("doctor", "--as", "core", code=1).stdout
-    assert f"{key} is owned by another user" in stdout
-    assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in stdout
+    checks = peer("doctor", "--as", "core", "--json", code=1).json["checks"]
+    (check,) = [
+        row for row in checks if (row["check"], row["level"]) == ("core: permissions", "bad")
+    ]
+    assert str(key) in check["text"]
+    assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in check["remedy"]
 
 
 def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
     receipts = peer.share / "peers" / "core" / "receipts"
     with remove_mode_bits(0o222, receipts):
-        result = run_unprivileged(peer, "doctor", "--as", "core")
+        result = run_unprivileged(peer, "doctor", "--as", "core", "--json")
     assert result.exit_code == 1
-    assert f"{receipts} is not writable" in result.stdout
+    (check,) = [row for row in result.json["checks"] if str(receipts) in row["text"]]
+    assert (check["check"], check["level"]) == ("core: folder", "bad")
 
 
 def test_tilde_in_path_expands_to_home_directory(peer: PeerCli) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -48,7 +49,8 @@ def test_only_a_stewards_name_can_be_admitted_as_a_stewards_own_peer(
     core = network.core
     core_fingerprint = core("status", "--json").json["fingerprint"]
     result = kay("admit", "core", "--steward", "--fingerprint", core_fingerprint, code=2)
-    assert "no steward named core" in result.stderr
+    assert "--steward" in result.stderr
+    assert "`peer network show" in result.stderr
     other = replace(core, env={"PEER_HOME": str(core.base / "others")})
     other("join", str(network.share), "--name", "kay", code=2)
     other("join", str(network.share), "--name", "kay", "--rekey")
@@ -71,7 +73,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert result.json["state"] == "held"
     id_ = result.json["ids"][0]
     assert f"peer approve {id_[:8]}" in result.stderr
-    assert "forbidden by the charter of the whole network" in core("announce", "x", code=6).stderr
+    assert "publish announcement" in core("announce", "x", code=6).stderr
     assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
     assert core("feed", "--json").json == []
     assert core("status", "--json").json["held"] == 1
@@ -119,7 +121,7 @@ def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
     kay("tick")
     rows = {row["key"]: row for row in kay("attention", "--json").json}
     assert rows[f"request:{id_}"]["level"] == "human"
-    assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["mend"]
+    assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["remedy"]
     kay("approve", id_)
     assert f"request:{id_}" not in [row["key"] for row in kay("attention", "--json").json]
     assert "unless the item has already been sent" in kay("deny", id_).stdout
@@ -138,7 +140,7 @@ def test_stewards_status_counts_open_approval_requests(
     status = kay("status", "--as", "kay", "--json").json
     assert (status["questions"], status["votes"], status["held"]) == (2, 0, 0)
     screen = kay("status", "--as", "kay").stdout
-    assert "2 requests wait for you: `peer approvals --as kay`" in screen
+    assert re.search(r"\b2 .*`peer approvals --as kay`", screen)
     assert f"peer approve {ids[0][:8]}" in screen
     assert "Nothing needs you" not in screen
     for id_ in ids:
@@ -157,10 +159,8 @@ def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path
     network.sign_test_policy(tmp_path)
     id_ = network.core("share", "copper", "--json", code=6).json["ids"][0]
     network.kay("tick")
-    assert (
-        "wrong passphrase"
-        in network.kay("approve", id_, "--passphrase-file", str(wrong), code=6).stderr
-    )
+    result = network.kay("approve", id_, "--passphrase-file", str(wrong), code=6)
+    assert "wrong passphrase" in result.stderr
     network.kay("approve", id_, code=6)
     assert network.kay("approve", id_, *network.passphrase_args, "--json").json["changed"] is True
 
@@ -169,11 +169,12 @@ def test_escalation_appears_in_steward_notices_and_inbox(network: TwoHomeNetwork
     """BOX-4."""
     kay = network.kay
     core = network.core
-    core("rekey")
+    fingerprint = core("rekey", "--json").json["fingerprint"]
     core("tick")
     kay("tick")
     (row,) = kay("attention", "--as", "kay", "--json").json
-    assert row["from"] == "core"
-    assert row["text"].startswith("core: core has requested the new key")
+    assert (row["key"], row["from"]) == ("core:rekey", "core")
+    assert row["text"].startswith("core: ")
+    assert fingerprint in row["text"]
     assert "core suggests:" in kay("attention", "--as", "kay").stdout
     assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"

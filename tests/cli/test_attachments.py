@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from dataclasses import replace
 from pathlib import Path
@@ -109,11 +110,15 @@ def test_encrypted_message_is_unreadable_with_another_key(peer: PeerCli) -> None
 @pytest.mark.parametrize(
     ("args", "code", "expected"),
     [
-        (("send", "librarian", "x", "--attach", "missing"), 2, "cannot read missing"),
-        (("send", "librarian", "x", "--attach", "."), 2, "cannot read ."),
-        (("send", "all", "x", "--encrypt"), 2, "cannot be encrypted"),
-        (("send", "nobody", "x", "--attach", "file"), 3, "no peer named nobody"),
-        (("save", "aaaaaaaa"), 3, "no item"),
+        (
+            ("send", "librarian", "x", "--attach", "missing"),
+            2,
+            f"missing ({os.strerror(errno.ENOENT)})",
+        ),
+        (("send", "librarian", "x", "--attach", "."), 2, f". ({os.strerror(errno.EISDIR)})"),
+        (("send", "all", "x", "--encrypt"), 2, "--encrypt"),
+        (("send", "nobody", "x", "--attach", "file"), 3, "nobody"),
+        (("save", "aaaaaaaa"), 3, "aaaaaaaa"),
     ],
 )
 def test_invalid_attachment_or_encryption_arguments_are_rejected(

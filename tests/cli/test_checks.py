@@ -71,7 +71,7 @@ def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
     assert "No such file or directory" in text
     assert str(cli.base) not in text
     assert "nowhere" not in text
-    remedies = [notice["mend"] for notice in cli("attention", "--as", "core", "--json").json]
+    remedies = [notice["remedy"] for notice in cli("attention", "--as", "core", "--json").json]
     assert any(str(cli.home) in remedy for remedy in remedies), "the local notice includes the path"
 
 
@@ -80,14 +80,11 @@ def test_manual_alert_can_be_resolved_only_by_its_author(cli: PeerCli) -> None:
     first = cli("alert", "--as", "core", "my fan is loud").stdout.strip()
     tick_all(cli)
     assert list_notices(cli, "scout") == [("warn", "core@lab: my fan is loud")]
-    assert (
-        "not an alert that you published"
-        in cli("alert", "--over", first, "--as", "scout", code=2).stderr
-    )
+    assert "`peer feed scout" in cli("alert", "--over", first, "--as", "scout", code=2).stderr
     cli("alert", "--over", "zzzzzzzz", "--as", "core", code=3)
     cli("alert", "--over", "no id", "--as", "core", code=2)
     note = cli("send", "--as", "core", "all", "hello").stdout.strip()
-    assert "not an alert" in cli("alert", "--over", note, "--as", "core", code=2).stderr
+    assert "`peer feed core" in cli("alert", "--over", note, "--as", "core", code=2).stderr
     resolution = cli("alert", "--over", first[:8], "--as", "core", "--json").json["ids"][0]
     tick_all(cli)
     assert list_notices(cli, "scout") == []

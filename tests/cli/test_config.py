@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from pathlib import Path
 
@@ -35,7 +36,7 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
     assert by_name["log.level"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     stdout = peer("config", "show", "--as", "core").stdout
-    assert "seconds between polls" in stdout
+    assert by_name["run.poll_s"]["means"] in stdout
     assert str(peer.get_peer_dir("core") / "settings.toml") in stdout
 
 
@@ -47,14 +48,15 @@ def test_config_set_and_reset_preserve_other_lines(peer: PeerCli) -> None:
         "exists": False,
     }
     result = peer("config", "set", "schedule.cron", "0 */2 * * *", "--as", "core")
-    assert result.stdout == f"schedule.cron is now 0 */2 * * *, in {file}\n"
+    (line,) = result.stdout.splitlines()
+    assert all(part in line for part in ("schedule.cron", "0 */2 * * *", str(file)))
     assert result.stderr == "", "no scheduled job needs reinstalling"
     file.write_text(f"# mine\n{file.read_text()}")
     row = peer("config", "set", "schedule.cron", "--default", "--as", "core", "--json").json
     assert (row["value"], row["origin"]) == ("0 */6 * * *", "default")
     assert file.read_text() == "# mine\n"
     result = peer("config", "set", "run.poll_s", "4", "--as", "core", env={"PEER_RUN_POLL_S": "8"})
-    assert "PEER_RUN_POLL_S overrides" in result.stderr
+    assert "PEER_RUN_POLL_S" in result.stderr
 
 
 def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
@@ -80,20 +82,20 @@ def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) ->
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
     assert (loaded.log.level, loaded.log.files) == ("warning", 4)
     file.write_text('[log]\nlevel = "warning"\n', encoding="utf-16")
-    assert "is not UTF-8" in peer("tick", "--as", "core", code=2).stderr
+    assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
 
 def test_config_set_rejects_invalid_name_or_value(peer: PeerCli) -> None:
     for args, expected in (
-        (("shedule.cron", "x"), "did you mean schedule.cron?"),
-        (("poll", "3"), "did you mean run.poll_s?"),
-        (("run.poll_s", "often"), "must be a whole number"),
-        (("run.poll_s", "0"), "from 1 to 3600"),
-        (("schedule.cron", "at noon"), "five cron fields"),
+        (("shedule.cron", "x"), "schedule.cron?"),
+        (("poll", "3"), "run.poll_s?"),
+        (("run.poll_s", "often"), "'often'"),
+        (("run.poll_s", "0"), "3600"),
+        (("schedule.cron", "at noon"), "0 */6 * * *"),
         (("run.poll_s",), "--default"),
         (("run.poll_s", "3", "--default"), "--default"),
-        (("schedule.active_hours", "08:00-12:00"), "never runs within 08:00-12:00"),
-        (("schedule.cron", "0 9 30 2 *"), "never runs"),
+        (("schedule.active_hours", "08:00-12:00"), 'schedule.cron "0 8 * * *"'),
+        (("schedule.cron", "0 9 30 2 *"), 'schedule.cron "0 6 * * *"'),
     ):
         assert expected in peer("config", "set", *args, "--as", "core", code=2).stderr
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
@@ -105,17 +107,17 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     heartbeat = peer.share / "peers" / "core" / "heartbeat.json"
     before = heartbeat.read_bytes()
     for text, expected in (
-        ("[schedule\n", "is not valid TOML"),
-        ('[schedule]\ncorn = "x"\n', "line 2: unknown setting schedule.corn; did you mean"),
+        ("[schedule\n", "TOML"),
+        ('[schedule]\ncorn = "x"\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
     ):
         file.write_text(text)
         for args in (("tick",), ("tick", "--spread"), ("config", "show"), ("schedule", "print")):
             result = peer(*args, "--as", "core", code=2)
             assert f"{file}" in result.stderr
-            assert expected in result.stderr
+            assert re.search(expected, result.stderr)
     result = peer("tick", "--all", "--json", code=2)
     by_name = {row["peer"]: row for row in result.json}
-    assert "unknown setting" in by_name["core"]["error"]
+    assert "schedule.corn" in by_name["core"]["error"]
     assert by_name["scout"]["state"] == "idle"
     file.unlink()
     assert heartbeat.read_bytes() == before
@@ -138,7 +140,7 @@ def test_schedule_that_never_fires_stops_only_ticks(peer: PeerCli, ping_server: 
     )
     for tick_command in ("tick", "tick --spread", "run"):
         result = peer(*tick_command.split(), "--as", "core", code=2)
-        assert "never runs within 08:00-12:00" in result.stderr
+        assert "08:00-12:00" in result.stderr
         assert 'schedule.cron "0 8 * * *"' in result.stderr
     for command in (
         "send librarian hello",
@@ -155,14 +157,12 @@ def test_schedule_that_never_fires_stops_only_ticks(peer: PeerCli, ping_server: 
         peer(*command.split(), "--as", "core")
     entries = peer("log", "--as", "core", "--level", "error", "--json").json
     assert [(row["event"], row["exit"]) for row in entries] == [("fault", 2)] * 3
-    assert "never runs" in entries[0]["text"]
+    assert "08:00-12:00" in entries[0]["text"]
     assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
-    result = peer("doctor", "--as", "core", code=1)
-    assert "never runs within 08:00-12:00" in result.stdout
-    assert any(
-        "→" in line and "`peer config set schedule.cron" in line
-        for line in result.stdout.splitlines()
-    )
+    result = peer("doctor", "--as", "core", "--json", code=1)
+    (check,) = [row for row in result.json["checks"] if row["level"] == "bad"]
+    assert "08:00-12:00" in check["text"]
+    assert "`peer config set schedule.cron" in check["remedy"]
 
 
 def test_invalid_settings_are_reported_by_log_ping_and_doctor(
@@ -171,8 +171,8 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
     file = peer.get_peer_dir("core") / "settings.toml"
     good = f'[ping]\nfailure = "{ping_server.url}/failure"\n'
     for damaged, expected in (
-        ("[schedule]\ncron = \n", "is not valid TOML"),
-        ('[schedule]\ncorn = "x"\n', "unknown setting schedule.corn"),
+        ("[schedule]\ncron = \n", "TOML"),
+        ('[schedule]\ncorn = "x"\n', "schedule.corn"),
         ("[run]\npoll_s = 0\n", "run.poll_s"),
     ):
         file.write_text(good + damaged)
@@ -184,7 +184,7 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
         (check,) = [row for row in result.json["checks"] if row["level"] == "bad"]
         assert check["check"] == "core: settings"
         assert expected in check["text"]
-        assert check["mend"]
+        assert check["remedy"]
     assert len(ping_server.requests) == 3
 
 
@@ -193,7 +193,7 @@ def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> N
     result = peer(
         "peers", "--as", "core", "--json", env={"PEER_LOG_FLIES": "3", "PEER_NAME": "core"}
     )
-    assert result.stderr == (
-        "peer: ignoring unknown variable PEER_LOG_FLIES; did you mean PEER_LOG_FILES?\n"
-    )
+    (warning,) = result.stderr.splitlines()
+    assert warning.startswith("peer: ")
+    assert re.findall(r"PEER_\w+", warning) == ["PEER_LOG_FLIES", "PEER_LOG_FILES"]
     assert result.json

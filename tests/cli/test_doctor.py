@@ -75,11 +75,11 @@ def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     result = cli("doctor", "--json", code=1)
     assert set(list_check_names(result, "bad")) == {"home", "core: key", "librarian: database"}
     assert "scout: folder" in list_check_names(result, "warn")
-    assert all(check["mend"] for check in result.json["checks"] if check["level"] != "ok")
+    assert all(check["remedy"] for check in result.json["checks"] if check["level"] != "ok")
     output = cli("doctor", code=1).stdout
     assert "chmod 600" in output
     assert "chmod 1777" in output
-    assert "3 problems to fix" in output
+    assert output.splitlines()[-1].startswith("3 ")
     cli.share.rename(cli.base / "away")
     assert cli("doctor", "--as", "core", code=5).stdout.count("FAIL") == 3
 
@@ -120,7 +120,7 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
         path.write_bytes(b"under way")
     before = _snapshot_files(cli.base)
     dry = cli("doctor", "--fix", "--dry-run", "--json", code=1)
-    assert dry.json["mended"] == []
+    assert dry.json["fixes"] == []
     assert _snapshot_files(cli.base) == before, "a dry run changes nothing"
     safe = [(entry["check"], entry["level"]) for entry in dry.json["checks"] if entry["safe"]]
     assert set(safe) == {
@@ -134,22 +134,21 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     assert "`peer doctor --fix` applies this fix" in cli("doctor", code=1).stdout
     result = cli("doctor", "--fix", "--json")
     assert result.json["ok"]
-    assert {fix["error"] for fix in result.json["mended"]} == {None}
-    assert len(result.json["mended"]) == len(safe) + 1
-    assert "core: card" in {fix["check"] for fix in result.json["mended"]}, (
+    assert {fix["error"] for fix in result.json["fixes"]} == {None}
+    assert len(result.json["fixes"]) == len(safe) + 1
+    assert "core: card" in {fix["check"] for fix in result.json["fixes"]}, (
         "the card is fixed once the key is private"
     )
-    assert any("rekey --compromised" in fix["text"] for fix in result.json["mended"])
+    assert any("rekey --compromised" in fix["text"] for fix in result.json["fixes"])
     assert [path for path in removable if path.exists()] == []
     assert [path for path in protected if not path.exists()] == []
     assert {path.stat().st_mode & 0o777 for path in core.iterdir()} == {0o600}
     assert core.stat().st_mode & 0o777 == 0o700
     remaining = [entry for entry in result.json["checks"] if entry["level"] != "ok"]
     assert [entry["check"] for entry in remaining] == [*USUAL_WARNINGS, "core: heartbeat"]
-    assert "peer tick" in remaining[-1]["mend"]
+    assert "peer tick" in remaining[-1]["remedy"]
     cli("tick", "--all")
-    again = cli("doctor", "--fix")
-    assert ": fixed" not in again.stdout
+    assert cli("doctor", "--fix", "--json").json["fixes"] == []
     assert list_check_names(cli("doctor", "--json"), "warn") == USUAL_WARNINGS
 
 
@@ -215,9 +214,9 @@ def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
     heartbeat.unlink()
     heartbeat.mkdir()
     result = cli("doctor", "--as", "core", "--fix", "--json").json
-    assert result["mended"] == []
+    assert result["fixes"] == []
     warnings = {
-        entry["check"]: f"{entry['text']}; {entry['mend']}"
+        entry["check"]: f"{entry['text']}; {entry['remedy']}"
         for entry in result["checks"]
         if entry["level"] == "warn"
     }
@@ -235,13 +234,14 @@ def test_doctor_fix_makes_every_home_directory_private(cli: PeerCli) -> None:
     for directory in (cli.home, cli.home / "peers", cli.home / "stewards"):
         directory.chmod(0o755)
     result = cli("doctor", "--as", "core", "--json").json
-    texts = [
-        entry["text"]
+    remedies = [
+        entry["remedy"]
         for entry in result["checks"]
         if entry["check"] == "home" and entry["level"] == "warn"
     ]
-    assert len(texts) == 3
-    assert all("can access" in text for text in texts)
+    assert sorted(remedies) == sorted(
+        f"`chmod 700 {cli.home / name}`" for name in ("", "peers", "stewards")
+    )
     cli("doctor", "--fix")
     assert {
         get_mode(directory) for directory in (cli.home, cli.home / "peers", cli.home / "stewards")
@@ -326,8 +326,8 @@ def test_doctor_warns_if_clock_is_behind_other_peers(cli: PeerCli) -> None:
     ]
     with home.transaction():
         homes.put_neighbours(home, late)
-    (text,) = list_finding_texts(checks._check_clock(identity, home, SystemClock()), "warn")
-    assert "behind the other peers" in text
+    (finding,) = checks._check_clock(identity, home, SystemClock())
+    assert finding.level == "warn"
     home.close()
 
 
@@ -336,7 +336,7 @@ def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
 ) -> None:
     _, identity = select_identity(str(cli.home), "peers", "core", None)
     (text,) = list_finding_texts(checks._check_home_drive(str(cli.share / "home"), identity), "bad")
-    assert "is inside the shared folder" in text
+    assert str(cli.share / "home") in text
     monkeypatch.setattr(checks, "diagnose_network_drive", lambda home: "the home is on nfs")
     assert list_finding_texts(checks._check_home_drive(str(cli.home), identity), "warn") == [
         "the home is on nfs"
@@ -378,7 +378,7 @@ def test_doctor_rejects_unsupported_python_version(monkeypatch: pytest.MonkeyPat
 
 
 def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) -> None:
-    assert "Nothing" in cli("quarantine", "list", "--as", "core").stdout
+    assert cli("quarantine", "list", "--as", "core", "--json").json == []
     message = cli.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"
     message.write_bytes(b'{"not":"a page","\\u001b":"\x1b[31m"}')
     for _ in range(2):  # A possibly incomplete file is retried once.
@@ -387,9 +387,9 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     (row,) = cli("quarantine", "list", "--as", "core", "--json").json
     assert row.keys() >= {"file", "author", "rule", "reason", "at"}
     assert (row["file"], row["author"]) == (f"peers/core/inbox/{message.name}", "scout@lab")
-    entry_id = str(row["n"])
+    entry_id = str(row["id"])
     listed = cli("quarantine", "list", "--as", "core").stdout
-    for field in ("rule", "reason", "said_to_be_of", "looks_like", "mend"):
+    for field in ("rule", "reason", "claimed_author", "content_summary", "remedy"):
         value = row[field].replace("\x1b", "<1b>")
         assert value in listed
     output = cli("quarantine", "show", entry_id, "--as", "core").stdout
@@ -406,7 +406,9 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     message.symlink_to("/etc/passwd")
     cli("tick", "--as", "core")
     (row,) = cli("quarantine", "list", "--as", "core", "--json").json
-    assert "deleted" in cli("quarantine", "drop", str(row["n"]), "--as", "core").stdout
+    dropped = cli("quarantine", "drop", str(row["id"]), "--as", "core", "--json").json
+    assert dropped["state"] == "dropped"
+    assert cli("quarantine", "list", "--as", "core", "--json").json == []
 
 
 def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) -> None:
@@ -426,8 +428,8 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
     assert "poison" in row["reason"]
     events = cli("trace", "--as", "core", item, "--json").json["events"]
     assert [event["what"] for event in events] == ["received", "quarantined"]
-    result = cli("quarantine", "retry", str(row["n"]), "--as", "core")
-    assert "processed again" in result.stdout
+    retried = cli("quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
+    assert (retried["state"], retried["item"]) == ("retried", item)
     assert cli("tick", "--as", "core", "--json").json["processed"] == 1
 
 

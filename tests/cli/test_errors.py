@@ -48,7 +48,8 @@ def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: Peer
     for path in ("empty", "file", "missing", "nats://127.0.0.1:4222"):
         for args in (("send", "librarian", "x"), ("inbox",), ("tick",), ("peers",), ("doctor",)):
             result = peer(*args, "--as", "core", "--network", path, code=5)
-            assert "uses the shared folder" in result.stderr
+            assert "--network" in result.stderr
+            assert "`peer join " in result.stderr
             assert result.stdout == ""
     assert peer("outbox", "--as", "core", "--json").json == []
     assert os.listdir(peer.base / "empty") == []
@@ -86,7 +87,7 @@ def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer
     peer("join", str(peer.share), "--name", "core", code=5)
     peer("join", str(peer.share), "--name", "core", "--root", root, "--rekey")
     stderr = peer("tick", "--as", "core", code=6).stderr
-    assert "not admitted" in stderr
+    assert "`peer admit core" in stderr
     shutil.rmtree(peer.share)
     away.rename(peer.share)
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
@@ -180,9 +181,12 @@ def test_read_only_shared_folder_queues_message_and_reports_error(peer: PeerCli)
         assert ticked.exit_code == 5, ticked
         assert ticked.stderr.startswith("peer: ")
         assert "access" in ticked.stderr
-        doctor = run_unprivileged(peer, "doctor", "--as", "core")
+        doctor = run_unprivileged(peer, "doctor", "--as", "core", "--json")
         assert doctor.exit_code == 5
-        assert "folder is not writable" in doctor.stdout
+        failed = [row for row in doctor.json["checks"] if row["level"] == "bad"]
+        assert any(
+            row["check"] == "core: folder" and "peers/core," in row["remedy"] for row in failed
+        )
         assert "for the peers of this machine" in run_unprivileged(peer, "halt").stdout
     peer("resume")
     peer("tick", "--as", "core")
@@ -246,8 +250,9 @@ def test_missing_or_invalid_home_fails_without_creating_it(peer: PeerCli) -> Non
 
 
 def test_damaged_identity_does_not_affect_other_peers_commands(peer: PeerCli) -> None:
-    (peer.get_peer_dir("core") / "identity.json").write_bytes(b"garbage")
-    assert "damaged" in peer("inbox", "--as", "core", code=1).stderr
+    identity = peer.get_peer_dir("core") / "identity.json"
+    identity.write_bytes(b"garbage")
+    assert str(identity) in peer("inbox", "--as", "core", code=1).stderr
     assert peer("inbox", "--as", "librarian", "--json").json == []
     peer("tick", "--as", "librarian")
 
@@ -281,9 +286,10 @@ def test_repair_sets_corrupt_database_aside_and_recovers_messages(peer: PeerCli)
         assert "peer repair" in result.stderr
     assert peer("doctor", "--as", "librarian", code=1).stdout.count("peer repair") == 1
     repaired = peer("repair", "--as", "librarian", "--json").json
-    assert Path(repaired["set_aside"]).is_file(), "the damaged one is kept"
+    assert Path(repaired["archived_database"]).is_file(), "the damaged one is kept"
     database.write_bytes(b"garbage" * 500)
-    assert "is kept as" in peer("repair", "--as", "librarian").stdout
+    repaired = peer("repair", "--as", "librarian", "--json").json
+    assert Path(repaired["archived_database"]).read_bytes() == b"garbage" * 500
     peer("tick", "--as", "librarian")
     peer.tick_all(2)
     texts = [row["text"][:9] for row in peer("inbox", "--as", "librarian", "--all", "--json").json]
@@ -294,22 +300,25 @@ def test_repair_sets_corrupt_database_aside_and_recovers_messages(peer: PeerCli)
 
 @pytest.mark.parametrize("content", [None, b""], ids=["gone", "empty"])
 def test_missing_or_empty_database_requires_repair(peer: PeerCli, content: bytes | None) -> None:
+    epoch = peer("status", "--as", "core", "--json").json["epoch"]
     database = peer.get_peer_dir("core") / "home.db"
     database.unlink()
     if content is not None:
         database.write_bytes(content)
     for args in (("inbox",), ("tick",), ("send", "librarian", "x")):
         assert "peer repair" in peer(*args, "--as", "core", code=1).stderr
-    assert "epoch" in peer("repair", "--as", "core").stdout
+    assert peer("repair", "--as", "core", "--json").json["epoch"] != epoch
     peer("tick", "--as", "core")
 
 
 def test_tick_all_continues_past_damaged_identity(peer: PeerCli) -> None:
-    (peer.get_peer_dir("core") / "identity.json").write_bytes(b"{")
+    identity = peer.get_peer_dir("core") / "identity.json"
+    identity.write_bytes(b"{")
     ticked = peer("tick", "--all", "--json", code=1).json
     assert {row["peer"] for row in ticked if "error" not in row} == {"librarian", "scout"}
-    assert "damaged" in next(row["error"] for row in ticked if "error" in row)
-    assert "damaged" in peer("doctor", code=1).stdout
+    assert str(identity) in next(row["error"] for row in ticked if "error" in row)
+    checks = peer("doctor", "--json", code=1).json["checks"]
+    assert [row["check"] for row in checks if row["level"] == "bad"] == ["identity"]
     assert peer("inbox", "--as", "librarian").stdout
 
 
@@ -328,7 +337,8 @@ def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None
     assert "peer repair" in peer("attention", "--as", "core").stdout
     assert "paused" in peer("status", "--as", "core").stdout
     assert "paused" in peer("doctor", "--as", "core", code=1).stdout
-    assert "new ID (epoch)" in peer("repair", "--as", "core").stdout
+    epoch = peer("status", "--as", "core", "--json").json["epoch"]
+    assert peer("repair", "--as", "core", "--json").json["epoch"] != epoch
     peer("tick", "--as", "core")
     peer("send", "--as", "core", "librarian", "again")
 
@@ -336,9 +346,10 @@ def test_peer_restored_from_backup_is_paused_until_repair(peer: PeerCli) -> None
 def test_clock_set_back_is_reported_without_stopping_ticks(peer: PeerCli) -> None:
     with closing(open_home(str(peer.get_peer_dir("core") / "home.db"))) as home:
         homes.set_value(home, "last_wall", homes.get_int(home, "last_wall") + 7_200_000)
-    assert "behind the time of the last tick" in peer("doctor", "--as", "core", code=1).stdout
+    checks = peer("doctor", "--as", "core", "--json", code=1).json["checks"]
+    assert [row["check"] for row in checks if row["level"] == "bad"] == ["core: clock"]
     report = peer("tick", "--as", "core", "--json").json
-    assert any("behind the last tick" in problem for problem in report["problems"])
+    assert any("clock" in problem and "`peer doctor" in problem for problem in report["problems"])
     assert report["state"] == "idle"
     peer("send", "--as", "core", "librarian", "x")
 

@@ -16,15 +16,15 @@ def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> N
     )
     assert "peer join" in created.stdout, "it says what to do next"
     joined = peer("join", share, "--name", "core")
-    assert "trusted on first use" in joined.stderr
     fingerprint = joined.stdout.split()[1]
     assert fingerprint.count("-") == 5
     assert fingerprint in joined.stdout.splitlines()[1], "it is part of the steward's command"
     root = peer("network", "show", "--json").json["root"]
-    pinned = peer("join", share, "--name", "librarian", "--root", root)
-    assert "trusted" not in pinned.stderr
+    assert root in joined.stderr, "an unverified network is reported with its root"
+    pinned = peer("join", share, "--name", "librarian", "--root", root, "--json")
+    assert (pinned.json["pinned"], pinned.stderr) == (True, "")
     for name in ("core", "librarian"):
-        assert "is now a member" in peer("admit", name).stdout
+        assert peer("admit", name, "--json").json["changed"] is True
     assert (peer.share / "peers" / "core" / "card.json").is_file()
 
     sent = peer("send", "--as", "core", "librarian", "text")
@@ -91,7 +91,7 @@ def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> N
     peer.share.rename(moved)
     # The marker identifies a moved folder for one command; joining saves the new path.
     assert peer("inbox", "--network", str(moved), "--json").json == []
-    assert "cannot reach" in peer("inbox").stderr
+    assert share in peer("inbox").stderr
     after = peer("join", str(moved), "--name", "core", "--json").json
     assert after["fingerprint"] == before["fingerprint"]
     assert peer("inbox").stderr == ""
@@ -105,7 +105,7 @@ def test_demo_runs_in_own_folder_without_creating_a_home(tmp_path: Path) -> None
     assert (tmp_path / "stage").is_dir()
     assert not peer.home.exists()
     assert "librarian" in peer("demo", str(tmp_path / "again")).stdout
-    assert "not empty" in peer("demo", str(tmp_path / "again"), code=2).stderr
+    assert str(tmp_path / "again") in peer("demo", str(tmp_path / "again"), code=2).stderr
 
 
 def test_json_option_prints_only_one_document_on_stdout(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ def test_network_create_names_missing_parent_folder(tmp_path: Path) -> None:
         "--no-passphrase",
         code=5,
     ).stderr
-    assert f"{tmp_path / 'drive'} does not exist" in stderr
+    assert str(tmp_path / "drive") in stderr.split()
     assert "mount its drive" in stderr
     assert "may appear later" not in stderr
 

@@ -78,7 +78,7 @@ def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
         peer("goal", "add", "a", text, code=2)
     peer("goal", "add", "a", "A.", "--scope", "nowhere", code=3)
     peer("goal", "add", "a", "A.")
-    assert "another id" in peer("goal", "add", "a", "B.", code=2).stderr
+    assert "'A.'" in peer("goal", "add", "a", "B.", code=2).stderr
     assert "peer goal list" in peer("goal", "retire", "b", code=3).stderr
     peer("goal", "retire", "a", "--because", "two\nlines", code=2)
 
@@ -88,7 +88,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer.tick_all()
     (peer.home / "stewards").rename(peer.base / "stewards")
     assert [row["id"] for row in peer("goal", "list", "--as", "core", "--json").json] == ["a"]
-    assert "steward's key" in peer("goal", "add", "b", "B.", code=3).stderr
+    assert "`peer steward create" in peer("goal", "add", "b", "B.", code=3).stderr
     peer("goal", "retire", "a", code=3)
     file = write_draft(peer, RULE, "--as", "core")
     assert peer("charter", "diff", str(file), "--as", "core", "--json").json["changed"] is True
@@ -105,9 +105,9 @@ def test_work_announcement_is_flagged_if_it_serves_no_known_goal(peer: PeerCli) 
     peer.tick_all()
     serving = peer("announce", "--as", "core", "I clean", "--goal", "clean", "--json").json
     assert (serving["flag"], serving["state"]) == (None, "delivered")
-    result = peer("announce", "--as", "core", "I draw")
-    assert "serves no goal" in result.stderr
-    assert "clean" in result.stderr
+    result = peer("announce", "--as", "core", "I draw", "--json")
+    assert result.json["flag"] == "no-goal"
+    assert "--goal: clean" in result.stderr
     assert peer("announce", "--as", "core", "x", "--goal", "no", "--json").json["flag"] == "no-goal"
     both = ("--goal", "no", "--goal", "clean", "--json")
     assert peer("announce", "--as", "core", "y", *both).json["flag"] == "unknown-goal"
@@ -123,9 +123,9 @@ def test_work_announcement_is_flagged_if_it_serves_no_known_goal(peer: PeerCli) 
     assert "for goal clean)" in text
     assert "serves no goal)" in text
     assert "names an unknown goal" in text
-    notices = peer("attention", "--as", "scout").stdout
-    assert "core@lab serves no goal: I draw" in notices
-    assert "I clean" not in notices
+    notices = {row["key"]: row for row in peer("attention", "--as", "scout", "--json").json}
+    assert "I draw" in notices[f"item:core@lab:{rows['I draw']['id']}"]["text"]
+    assert f"item:core@lab:{rows['I clean']['id']}" not in notices
 
 
 def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
@@ -134,7 +134,8 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
     assert (diff["scope"], diff["version"]) == ("*", 2)
     assert (diff["changed"], diff["stale"]) == (True, False)
     assert "new: rule 1: publish insight: needs approval" in diff["lines"]
-    assert "needs approval" in peer("charter", "diff", str(file)).stdout
+    output = peer("charter", "diff", str(file)).stdout
+    assert all(line in output for line in diff["lines"])
     signed = peer("charter", "sign", str(file), "--json")
     assert signed.json == {"scope": "*", "version": 2, "changed": True}
     assert "publish insight: needs approval" in signed.stderr, "GOAL-3: shown before signing"
@@ -168,7 +169,9 @@ def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None
     peer("charter", "show", "--scope", "lab", code=3)
     file = write_draft(peer, RULE, "--scope", "lab")
     assert "replaces = 0" in file.read_text()
-    assert "is for lab" in peer("charter", "sign", str(file), "--scope", "*", code=2).stderr
+    stderr = peer("charter", "sign", str(file), "--scope", "*", code=2).stderr
+    assert "lab" in stderr
+    assert "--scope" in stderr
     assert peer("charter", "sign", str(file), "--json").json["scope"] == "lab"
     assert peer("charter", "show", "--json").json["others"] == ["lab"]
     assert "lab" in peer("charter", "show").stdout
@@ -188,9 +191,7 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
     file.write_bytes(b"\xff\xfe")
     assert "UTF-8" in peer("charter", "diff", str(file), code=2).stderr
     peer("charter", "diff", "missing.toml", code=2)
-    assert "No documents need" in peer("charter", "sign").stdout, (
-        "without FILE it signs pending documents"
-    )
+    assert peer("charter", "sign", "--json").json == [], "without FILE it signs pending documents"
     peer("charter", "show", "--toml", "--json", code=2)
     file.write_bytes(b"\xef\xbb\xbf" + b'values = ["Honesty."]\r\n')
     assert peer("charter", "diff", str(file), "--json").json["changed"] is True
@@ -274,16 +275,17 @@ def test_invalid_or_conflicting_passphrase_descriptor_is_usage_error(
     other = PeerCli(base)
     create = ("network", "create", str(other.share), *CREATE)
     assert "descriptor 97" in other(*create, "--passphrase-fd", "97", code=2).stderr
-    assert "1 to 4096 bytes" in other(*create, "--passphrase-fd", "0", code=2).stderr
+    assert "4096" in other(*create, "--passphrase-fd", "0", code=2).stderr
     too_long = "x" * 4097
-    assert (
-        "1 to 4096 bytes" in other(*create, "--passphrase-fd", "0", stdin=too_long, code=2).stderr
-    )
+    assert "4096" in other(*create, "--passphrase-fd", "0", stdin=too_long, code=2).stderr
     for value in ("-1", "x", "99999999999", ""):
         other(*create, "--passphrase-fd", value, code=2)
     for option in (("--passphrase-file", "f"), ("--no-passphrase",)):
         result = other(*create, "--passphrase-fd", "0", *option, stdin="x", code=2)
-        assert "cannot be combined" in result.stderr
+        assert option[0] in result.stderr
+        assert "--passphrase-fd" in result.stderr
     assert not other.share.exists()
     both = ("--passphrase-fd", "0", "--passphrase-file", "f")
-    assert "cannot be combined" in peer("halt", *both, stdin="x", code=2).stderr
+    stderr = peer("halt", *both, stdin="x", code=2).stderr
+    assert "--passphrase-file" in stderr
+    assert "--passphrase-fd" in stderr

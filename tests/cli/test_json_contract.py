@@ -174,7 +174,8 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
         item = waiting.stdout.readline().strip()
         peer("tick", "--as", "librarian")
         _, stderr = waiting.communicate(timeout=60)
-    assert (waiting.returncode, "answered by librarian" in stderr) == (0, True), stderr
+    assert waiting.returncode == 0, stderr
+    assert re.search(r"answered.*librarian", stderr)
     (answer,) = peer("inbox", "--as", "core", "--json").json
     assert (answer["re"], answer["auto"]) == (item, True)
 
@@ -215,7 +216,7 @@ def test_inbox_warns_if_shared_folder_is_missing_but_fails_if_it_is_the_wrong_fo
     peer("inbox", "--as", "librarian")
     peer.share.rename(peer.base / "away")
     result = peer("inbox", "--as", "librarian")
-    assert "cannot reach" in result.stderr
+    assert str(peer.share) in result.stderr
     assert "hello" in result.stdout
     peer.share.mkdir()
     (peer.share / "holiday.jpg").touch()
@@ -297,7 +298,7 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     assert "Nothing needs you" not in screen + peer("attention", "--as", "late").stdout
     command = re.findall("peer admit .*", peer("admit").stdout)[0]
     peer(*command.split()[1:])
-    assert "No peers are waiting" in peer("admit").stdout
+    assert peer("admit", "--json").json == []
     assert peer("attention", "--as", "kay", "--json").json == []
 
 
@@ -306,7 +307,7 @@ def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     assert "folder unreachable" in peer("status", "--as", "core").stdout.splitlines()[0]
     status = peer("status", "--as", "core", "--json").json
-    assert status["away_since"]
+    assert status["outage_since"]
     assert status["peers"] == {"unknown": 2}, "liveness cannot be determined"
 
 
@@ -355,7 +356,7 @@ def test_tick_and_status_report_same_tick_count(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "which takes a number of its own")
     stdout = peer("tick", "--as", "core").stdout
     count = re.findall(r"tick (\d+):", stdout)[0]
-    assert f"{count} ticks total" in peer("status", "--as", "core").stdout
+    assert peer("status", "--as", "core", "--json").json["ticks"] == int(count)
 
 
 def test_config_show_fits_80_columns(peer: PeerCli) -> None:

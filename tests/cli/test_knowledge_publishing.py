@@ -54,7 +54,7 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     assert [row["kind"] for row in by_author] == ["alert", "announcement"]
     output = peer("feed", "--as", "core").stdout
     assert "confidence 0.5" in output
-    assert "Nothing published by" in peer("feed", "stranger", "--as", "core").stdout
+    assert peer("feed", "stranger", "--as", "core", "--json").json == []
 
 
 def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
@@ -63,7 +63,7 @@ def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
     (row,) = peer("attention", "--as", "core", "--json").json
     assert row["level"] == "human"
     assert "my disk is full" in row["text"]
-    assert row["mend"]
+    assert row["remedy"]
     for command in ("attention", "status"):
         assert "my disk is full" in peer(command, "--as", "core").stdout
 

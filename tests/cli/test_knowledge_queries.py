@@ -66,15 +66,15 @@ def test_why_command_lists_opinions_whose_weights_add_up_to_a_claims_certainty(
 ) -> None:
     """KNOW-4."""
     row = peer("why", claim[:8], "--as", "core", "--json").json
-    support = sum(opinion["support"] for opinion in row["words"])
-    dispute = sum(opinion["dispute"] for opinion in row["words"])
+    support = sum(opinion["support"] for opinion in row["opinions"])
+    dispute = sum(opinion["dispute"] for opinion in row["opinions"])
     assert row["certainty"] == pytest.approx((support + 1) / (support + dispute + 2), abs=0.002)
-    assert {(opinion["from"], opinion["link"]) for opinion in row["words"]} == {
+    assert {(opinion["from"], opinion["link"]) for opinion in row["opinions"]} == {
         ("librarian", "claims"),
         ("core", "supports"),
         ("scout", "refutes"),
     }
-    assert next(opinion for opinion in row["words"] if opinion["from"] == "core")["trust"] == 1.0
+    assert next(opinion for opinion in row["opinions"] if opinion["from"] == "core")["trust"] == 1.0
     output = peer("why", claim, "--as", "core").stdout
     assert "not this alloy" in output
     peer("why", "zzzzzzzz", "--as", "core", code=3)
@@ -94,14 +94,14 @@ def test_why_command_shows_a_claims_sources_replacements_and_derived_claims(
     ).stdout.strip()
     peer.tick_all(2)
     row = peer("why", derived_id, "--as", "core", "--json").json
-    assert [(entry["link"], entry["id"]) for entry in row["rests_on"]] == [("derived-from", claim)]
+    assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", claim)]
     first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
     assert (first["id"], first["valid_until"]) == (replacement_id, "2099-12-31T00:00:00Z")
     assert (second["id"], second["state"]) == (claim, "superseded")
     row = peer("why", claim, "--as", "core", "--json").json
     assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
     assert [entry["id"] for entry in row["led_to"]] == [derived_id]
-    assert "replaced by" in peer("why", claim, "--as", "core").stdout
+    assert replacement_id[:8] in peer("why", claim, "--as", "core").stdout
     opinion = next(
         entry["id"]
         for entry in peer("feed", "--as", "core", "--json").json
@@ -119,9 +119,7 @@ def test_claim_retracted_by_its_author_is_listed_as_retracted(peer: PeerCli, cla
     assert row["state"] == "retracted"
     assert "retracted" in peer("knowledge", "list", "metal", "--as", "core").stdout
     message = peer("send", "--as", "core", "scout", "hello").stdout.strip()
-    assert (
-        "can be retracted" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
-    )
+    assert "kind note" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
 
 
 def test_erased_claim_disappears_from_the_knowledge_list_and_why_commands(
@@ -140,7 +138,7 @@ def test_erased_dispute_still_counts_against_a_claim_but_its_text_is_never_shown
     """KNOW-9."""
     row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
     peer("erase", "--as", "scout", row["disputed_by"][0]["id"])
-    opinions = peer("why", claim, "--as", "librarian", "--json").json["words"]
+    opinions = peer("why", claim, "--as", "librarian", "--json").json["opinions"]
     peer(
         "erase",
         "--as",
@@ -227,6 +225,6 @@ def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli)
 
 
 def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:
-    assert "No knowledge yet" in peer("knowledge", "--as", "core").stdout
+    assert peer("knowledge", "--as", "core", "--json").json == []
     graph = json.loads(peer("knowledge", "graph", "--as", "core", "--json").stdout)
     assert graph == {"nodes": [], "edges": []}

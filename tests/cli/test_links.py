@@ -40,7 +40,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert (into_lab["source"], into_lab["cluster"], into_lab["admit"]) == ("plant", "lab.eu", None)
     assert into_plant["admit"] == " ".join(["peer", *command])
     assert into_plant["admit"] in lab("tick", "--as", "lab", code=6).stderr
-    assert not into_lab["carries"], "both directions must be admitted first"
+    assert not into_lab["active"], "both directions must be admitted first"
     plant(*command)
     assert not find_admit_commands(lab("link").stdout)
     lab("tick", "--all")
@@ -48,7 +48,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     insight_id = plant("share", "valves stick below 4 °C", "--topic", "valves").stdout.strip()
     lab("tick", "--as", "lab")
     lab("tick", "--as", "gate")
-    endorse_command = lab("link", "--json").json[0]["judge"]
+    endorse_command = lab("link", "--json").json[0]["endorse_command"]
     assert insight_id[:8] in endorse_command
     lab(*endorse_command.split()[1:])  # An endorsed claim skips the review period.
     lab("tick", "--as", "gate")
@@ -56,15 +56,16 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
     assert "pia@plant via gate" in lab("read", insight_id, "--as", "gate").stdout
     assert "pia@plant → gate" in lab("trace", insight_id, "--as", "gate").stdout
-    assert "forwarded to lab.eu" in lab("why", insight_id, "--as", "lab").stdout
+    (forwarded,) = lab("why", insight_id, "--as", "lab", "--json").json["forwarded"]
+    assert (forwarded["to"], forwarded["until"]) == ("lab.eu", None)
     lab("knowledge", "dispute", insight_id, "--because", "it leaks", "--as", "gate")
     reputations = {row["name"]: row for row in lab("reputation", "--as", "gate", "--json").json}
     assert reputations["pia@plant"]["bad"] > 0
     steward_view = {row["name"]: row for row in lab("reputation", "--as", "kay", "--json").json}
-    assert steward_view["gate"]["carries"] == ["plant"]
+    assert steward_view["gate"]["forwards_from"] == ["plant"]
     (into_lab, into_plant) = lab("link", "list", "--json").json
-    assert into_lab["carries"]
-    assert into_plant["carries"]
+    assert into_lab["active"]
+    assert into_plant["active"]
     assert into_lab["last"]
     assert into_lab["left"] == 2_799
     page = WebClient(lab).log_in().get("/network")
@@ -79,17 +80,17 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     plant(*command)
     assert len(lab("link", "--json").json) == 2
     (remote_link,) = plant("link", "--json").json
-    assert (remote_link["source"], remote_link["carrier"], remote_link["here"]) == (
+    assert (remote_link["source"], remote_link["bridge"], remote_link["local"]) == (
         "lab.eu",
         "lab",
         False,
     )
     assert "lab.eu → plant  lab forwards from another home" in plant("link").stdout
     lab("link", "remove", "plnt", code=3)
-    assert lab("link", "remove", "plant", "--json").json["carriers"] == ["gate"]
+    assert lab("link", "remove", "plant", "--json").json["bridges"] == ["gate"]
     lab("link", "remove", "plant", code=3)
     (remaining,) = lab("link", "--json").json
-    assert (remaining["cluster"], remaining["carries"]) == ("plant", False)
+    assert (remaining["cluster"], remaining["active"]) == ("plant", False)
     plant("link", "remove", "lab.eu")
     (leave,) = re.findall("peer (leave .*)", lab("link").stdout)
     assert lab("link", "--json").json == []
@@ -112,11 +113,11 @@ def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
     for _ in range(2):
         (command,) = find_admit_commands(plant("link", "add", str(lab.share)).stdout)
         ends = {end["cluster"]: end for end in plant("link", "--json").json}
-        assert (ends["lab.eu"]["carrier"], ends["plant"]["carrier"]) == ("plant", "lab")
+        assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
         assert ends["plant"]["admit"] is None
     lab(*command)
     plant("tick", "--all")
-    assert all(end["carries"] for end in plant("link", "--json").json)
+    assert all(end["active"] for end in plant("link", "--json").json)
 
 
 def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
@@ -127,7 +128,7 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     result = lab("link", "add", str(other), "--as", "gate")
     assert "another command" not in result.stderr
     assert not find_admit_commands(result.stdout)
-    assert [end["carries"] for end in lab("link", "--json").json] == [True, True]
+    assert [end["active"] for end in lab("link", "--json").json] == [True, True]
 
 
 def test_link_invitation_lets_another_user_bridge_two_clusters(
@@ -142,17 +143,15 @@ def test_link_invitation_lets_another_user_bridge_two_clusters(
     lab(*pin_command)  # The other cluster's root was unknown when the invitation was created.
     plant("tick", "--all")
     assert not find_admit_commands(plant("link").stdout)
-    assert {end["carries"] for end in plant("link", "--json").json} == {True}
+    assert {end["active"] for end in plant("link", "--json").json} == {True}
 
 
 def test_link_with_equal_or_overlong_cluster_name_is_rejected(
     lab: ClusterCli, tmp_path: Path
 ) -> None:
     other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
-    assert (
-        "two different names" in lab("link", "add", str(other.share), "--as", "gate", code=2).stderr
-    )
-    assert "is the local cluster" in lab("admit", "gate", "--link", "lab.eu", code=2).stderr
+    assert "--cluster NAME" in lab("link", "add", str(other.share), "--as", "gate", code=2).stderr
+    assert "lab.eu" in lab("admit", "gate", "--link", "lab.eu", code=2).stderr
     long_name = ".".join(["a" * 30, "b" * 30])
     assert "59" in lab("admit", "gate", "--link", long_name, code=2).stderr
     assert lab("link", "--json").json == []
@@ -167,7 +166,8 @@ def test_muted_topic_peer_or_cluster_is_neither_shown_nor_forwarded(
     insight_id = lab("share", "wages rise", "--topic", "payroll", "--as", "gate").stdout.strip()
     lab("mute", "payroll", "--as", "lab")
     lab("tick", "--all")
-    assert "waits" not in lab("why", insight_id, "--as", "gate").stdout
+    forwarded = lab("why", insight_id, "--as", "gate", "--json").json["forwarded"]
+    assert not any(entry["until"] for entry in forwarded)
     assert lab("recall", "wages", "--as", "gate", "--json").json["hits"]
     for target, full_target in (
         ("payroll", "payroll"),
@@ -175,8 +175,8 @@ def test_muted_topic_peer_or_cluster_is_neither_shown_nor_forwarded(
         ("@lab.eu", "@lab.eu"),
     ):
         assert full_target in lab("mute", target, "--as", "gate").stdout
-        result = lab("recall", "wages", "--as", "gate")
-        assert "No matching knowledge" in result.stdout
+        result = lab("recall", "wages", "--as", "gate", "--json")
+        assert result.json["hits"] == []
         assert full_target in result.stderr, "the output names the muted target"
         assert lab("knowledge", "list", "payroll", "--as", "gate", "--json").json == []
         assert lab("knowledge", "experts", "payroll", "--as", "gate", "--json").json == []
@@ -208,7 +208,8 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     figures.write_text("1,2,3\n")
     sent = lab("send", "pia@plant", "the figures", "--attach", str(figures), "--as", "ada")
     message_id = sent.stdout.strip()
-    assert "on its way to pia@plant" in sent.stderr
+    assert "pia@plant" in sent.stderr
+    assert "delivered" not in sent.stderr, "only the bridge has it so far"
     assert lab("outbox", "--as", "ada", "--json").json[0]["reason"] == "abroad"
     sync()
     (message,) = plant("inbox", "--json").json
@@ -221,7 +222,9 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     assert (plant.base / "figures.csv").read_text() == "1,2,3\n"
     assert "gate" in lab("trace", message_id, "--as", "ada").stdout
     sync()
-    assert "receipt from pia@plant" in lab("trace", message_id, "--as", "ada").stdout
+    events = lab("trace", message_id, "--as", "ada", "--json").json["events"]
+    (receipt,) = [event for event in events if event["what"] == "acknowledged"]
+    assert "pia@plant" in receipt["where"]
     assert lab("outbox", "--as", "ada", "--json").json == []
     lab("send", "pia@plant", "and the code", "--encrypt", "--as", "ada")
     sync()
