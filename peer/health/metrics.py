@@ -171,7 +171,11 @@ def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
             "delivered",
             "Pages of direct messages that ticks wrote to the shared folder.",
         ),
-        ("pages_published_total", "published", "Pages that ticks published to this peer's feed."),
+        (
+            "pages_published_total",
+            "published",
+            "Pages of broadcasts that ticks published to this peer's feed.",
+        ),
         (
             "files_quarantined_total",
             "quarantined",
@@ -187,7 +191,7 @@ def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
     yield MetricFamily(
         "pages_formed_total",
         "counter",
-        "Pages built and signed by sends and ticks, across all epochs.",
+        "Pages built and signed by sends and ticks over this peer's lifetime (all epochs).",
         [({"stream": stream}, count) for stream, count in page_counts.items()],
     )
 
@@ -223,7 +227,8 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     yield MetricFamily(
         "feed_head_pages",
         "gauge",
-        "Sequence number of the newest page of this peer's feed in its epoch.",
+        "Sequence number of the newest page of this peer's broadcasts (its feed) in the current "
+        "epoch.",
         _single_sample(head[1] if head else 0),
     )
     yield MetricFamily(

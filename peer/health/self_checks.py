@@ -259,7 +259,7 @@ def run_check_command(peer: Context) -> list[HealthIssue]:
         raise CheckFailedError(result.error, issues, remedy)
     if has_malformed_line:
         raise CheckFailedError(
-            "its output is not in the format `severity key text`", issues, remedy
+            "the command's output is not in the format `severity key text`", issues, remedy
         )
     return issues
 

@@ -97,7 +97,7 @@ def _diagnose_message(
         return DelayCause(
             "expired",
             "the message expired before it was received",
-            f"send it again, or remove it with `peer outbox cancel {short_id}`",
+            f"send the message again, or remove it with `peer outbox cancel {short_id}`",
         )
     if message.state == "asked":
         return DelayCause(
@@ -135,7 +135,7 @@ def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
     if authorization.withheld_orders:
         yield DelayCause(
             "hidden-order",
-            "a halt or resume order is missing from the shared folder",
+            "sending is blocked because a halt or resume order is missing from the shared folder",
             _SEE_ATTENTION,
         )
 
@@ -291,7 +291,9 @@ class _RecipientDiagnosis:
                 "share", f"the last tick failed: {last_error}", "each tick will retry"
             )
         return DelayCause(
-            "queued", "the message is not in the shared folder yet", "run `peer tick` to send it"
+            "queued",
+            "the message is not in the shared folder yet",
+            "run `peer tick` to send the message",
         )
 
     def _diagnose_unacknowledged(self, message: StoredMessage, attachment_count: int) -> DelayCause:

@@ -63,7 +63,7 @@ def describe_content(entry: QuarantineEntry) -> str:
     if entry.size == 0:
         return "no content was stored" if entry.rule in _CONTENTLESS_RULES else "an empty file"
     if not entry.data:
-        return f"{entry.size} bytes, discarded to make room for newer entries"
+        return f"{entry.size} bytes, discarded to make room in the quarantine"
     if not entry.data.strip(b"\0"):
         return "only NUL bytes, as some drives leave after a power cut"
     try:

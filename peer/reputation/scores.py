@@ -34,7 +34,7 @@ NEUTRAL_REPUTATION = Reputation()
 
 REASON_THIRD_PARTY = "third-party opinion"
 REASON_SUPERSEDED = "replaced by a newer opinion"
-REASON_FORMER_HOLDER = "concerns a former holder of the name"
+REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "evidence", "document", "carried")
 

@@ -41,7 +41,7 @@ def open_untrusted_file(root: str, path: str) -> IO[bytes]:
             descriptor = _open_and_compare(root, components)
     except OSError as error:
         is_link = error.errno in (errno.ELOOP, errno.ENOTDIR)
-        reason = "links are not followed" if is_link else error.strerror
+        reason = "symbolic links are not followed" if is_link else error.strerror
         raise UsageError(f"cannot read {path} ({reason}); name a regular file in {root}") from error
     status = os.fstat(descriptor)
     # A second hard link could be the original name of a file outside the directory.

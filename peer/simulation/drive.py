@@ -238,7 +238,7 @@ class DriveView:
             if len(data) > bytes_max:
                 raise OversizedError(f"more than {bytes_max} bytes", path=path)
         elif stale.node is None:
-            raise MissingError("no such name", "it may appear later", path=path)
+            raise MissingError("no such name", "the file may appear later", path=path)
         else:
             raise SpecialFileError("not a regular file", path=path)
         self.read_bytes += len(data)

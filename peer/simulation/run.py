@@ -261,7 +261,7 @@ def _inject_faults(world: World, instance: Instance, rates: dict[str, int]) -> N
         world.reset_fault_end()
         description = faults.load_faults()[fault](world, instance, world.make_rng("strike", key))
         if description is None and len(world.list_honest_members()) < honest_count:
-            description = "turned hostile, but has no target yet"
+            description = "the peer turned hostile, but has no target yet"
         if description is not None:
             world.record_fault(key, fault, instance.name, description)
 

@@ -72,7 +72,7 @@ def accept_offer(peer: Context, item: Item) -> str | None:
             coordinator,
             offer,
             "declined",
-            f"{peer.name} started a new epoch after this task was assigned",
+            f"{peer.name} was restored or reset (a new epoch) after this task was assigned",
         )
         return None
     if f"{offer.task}:{offer.attempt}" in _list_early_cancels(peer, coordinator):

@@ -95,7 +95,7 @@ def get_brain_dir(peer: Context) -> str:
         UsageError: The peer runs in memory and has no directory.
     """
     if peer.folder is None:
-        raise UsageError("an in-memory peer has no brain directory")
+        raise UsageError("an in-memory peer has no brain directory for goals and skills")
     return os.path.join(peer.folder, FOLDER)
 
 
@@ -176,7 +176,7 @@ def schedule_cycle(peer: Context) -> str:
         submit.add_task(peer, "\n".join(triggers), method=THINK, key=key, options=options)
         problem = ""
     except (HumanNeededError, UsageError) as error:
-        problem = f"the brain cannot start a planning cycle: {error}"
+        problem = f"the brain (the peer's task planner) cannot start a planning cycle: {error}"
     cursor = (
         max(peer.age_ms, 1),
         max([last_row_id, *(row.row_id for row in inbox)]),
@@ -397,7 +397,9 @@ def _validate_proposal(peer: Context, task: Task, proposal: dict[str, Any]) -> N
         raise UsageError("the proposal has no subject or no details")
     names_a_task = any(_find_by_prefix(tasks.get, word) for word in re.findall(r"\w+", subject))
     if names_a_task or _ABOUT_TASKS.search(subject) or _MANAGES_TASKS.search(details):
-        raise UsageError("the brain may not propose tasks that manage other tasks")
+        raise UsageError(
+            "the brain (the task planner) may not propose tasks that manage other tasks"
+        )
     _validate_causes(peer, task, proposal["because"])
     window_start_ms = peer.clock.wall_ms() - DUPLICATE_WINDOW_DAYS * DAY_MS
     key = _build_key_prefix(proposal)
@@ -430,9 +432,15 @@ def _validate_causes(peer: Context, task: Task, causes: list[str]) -> None:
             ]
             is_stale = any(row.is_local and not row.auto for row in later_messages)
         else:
-            raise UsageError(f"the cause {cause[:40]} is not a known goal, task or message")
+            raise UsageError(
+                f"the proposal cites the cause {cause[:40]}, which is not a known goal, task or "
+                "message"
+            )
         if line and is_stale:
-            raise UsageError(f"the trigger {cause[:8]} has been handled in the meantime")
+            raise UsageError(
+                f"the proposal is outdated: its trigger {cause[:8]} has been handled in the "
+                "meantime"
+            )
         has_cause = has_cause or bool(line)
     if not has_cause:
         raise UsageError("the proposal cites no goal or trigger as its cause")

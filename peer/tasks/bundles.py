@@ -37,7 +37,7 @@ def parse_bundle(data: bytes) -> Bundle:
     header, _, pack = data.partition(b"\n\n")
     ref = _FIRST_REF.search(header)
     if ref is None or not header.startswith((b"# v2 git bundle\n", b"# v3 git bundle\n")):
-        raise SomaError("the received bundle is damaged or names no commit")
+        raise SomaError("the received git bundle is damaged or names no commit")
     return Bundle(ref[1].decode(), "sha1" if len(ref[1]) == 40 else "sha256", pack)
 
 
@@ -54,7 +54,7 @@ def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -
     """
     store_pack(staging, bundle.pack, strict=strict)
     if staging.git.resolve_commit(bundle.commit) != bundle.commit:
-        raise SomaError("the received bundle does not contain the commit that it names")
+        raise SomaError("the received git bundle does not contain the commit that it names")
     # A few small trees that name each other many times expand to millions of files.
     listing = staging.git.run_bounded(
         "ls-tree", "-r", "-t", "-l", "--full-tree", bundle.commit, max_bytes=MAX_LISTING_BYTES

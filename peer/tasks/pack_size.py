@@ -40,7 +40,7 @@ def check_size(pack: bytes, hash_bytes: int) -> None:
                     f"MiB per file and {MAX_HISTORY_BYTES >> 30} GiB for the whole history"
                 )
     except (ValueError, zlib.error) as error:
-        raise SomaError(f"the received bundle is damaged: {error}") from error
+        raise SomaError(f"the received git bundle is damaged: {error}") from error
 
 
 def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
@@ -62,7 +62,7 @@ def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
         leading_bytes = leading_bytes + chunk[: 20 - len(leading_bytes)]
         remaining = remaining - len(chunk)
         if not packed or remaining < 0:
-            raise ValueError("an object's size does not match its header")
+            raise ValueError("a git object's size does not match its header")
     file.seek(-len(stream.unused_data), os.SEEK_CUR)
     if kind < _OFFSET_DELTA:
         return size
@@ -79,4 +79,4 @@ def _read_varint(file: BytesIO) -> int:
         value |= (byte & 127) << shift
         if byte < 128:
             return value
-    raise ValueError("a variable-length integer is not terminated")
+    raise ValueError("a variable-length integer in the git pack is not terminated")

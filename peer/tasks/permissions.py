@@ -89,7 +89,9 @@ def authorize_task(
                 f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
             )
         if method == THINK:
-            raise HumanNeededError("a task cannot start a planning cycle of the brain")
+            raise HumanNeededError(
+                "a task cannot start a planning cycle of the brain (the peer's task planner)"
+            )
         if method == "report" and any(
             list_involved_peers(peer, task) for task in peer.home.tasks.list_ancestry(parent)
         ):
@@ -160,7 +162,8 @@ def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
         and count_open_brain_tasks(peer) >= MAX_OPEN_BRAIN_TASKS
     ):
         raise HumanNeededError(
-            f"the brain has reached its limit of {MAX_OPEN_BRAIN_TASKS} open tasks"
+            f"the brain (the task planner) has reached its limit of {MAX_OPEN_BRAIN_TASKS} open "
+            "tasks"
         )
 
 
@@ -191,7 +194,9 @@ def _evaluate_run_policy(
     if decision.verdict in ("approve", "forbidden"):
         return decision
     if options.risky:
-        return PolicyDecision("approve", RUN_EFFECT, method, "the brain marked the task as risky")
+        return PolicyDecision(
+            "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
+        )
     # No steward is asked about a shell task while shell tasks are disabled.
     may_need_approval = options.keeper and (method != SHELL or is_shell_enabled)
     if may_need_approval and (reason := _get_approval_reason(peer, method, options.keeper)):

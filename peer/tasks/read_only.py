@@ -111,8 +111,8 @@ def check_read_only_paths(
         added = [change.path for change in changes if change.is_added]
         if colliding := repository.list_paths_replacing_ignored(added):
             raise ChangeRefusedError(
-                "the result would overwrite ignored files in the submitter's working tree; delete"
-                f" or rename {format_paths(colliding)}"
+                "the result would overwrite ignored files in the submitter's working tree; "
+                f"delete or rename these new files that you added: {format_paths(colliding)}"
             )
 
 

@@ -122,7 +122,7 @@ def take_snapshot(
     error = output.error or (skipped[0] if skipped else "")
     header = _OUTPUT.match(output.stdout, len(_STARTED))
     if error or header is None:
-        raise _refuse_unreadable(error or "git printed no tree")
+        raise _refuse_unreadable(error or "git did not report the hash of the saved files")
     nested_repositories = [
         path
         for path in split_paths(os.fsdecode(header["new"]))

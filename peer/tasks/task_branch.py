@@ -267,8 +267,8 @@ def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
         if state is not None:
             if not os.path.isdir(_open_mirror(peer, state.mirror).path):
                 raise UsageError(
-                    f"the task's mirror is missing; copy what you need from {folder}, delete that"
-                    " folder and retry the task"
+                    "the task's mirror (its private git repository) is missing; copy what you "
+                    f"need from {folder}, delete that folder and retry the task"
                 )
             yield TaskBranch(peer, task, state, repository)
         elif repository is not None:

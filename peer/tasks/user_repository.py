@@ -53,7 +53,10 @@ class UserRepository:
         if not self.head:
             raise UsageError(f"{path} has no commit yet; make the first one")
         if self.resolve_branch("peer"):
-            raise UsageError(f"{path} has a branch `peer`, which blocks peer/…; rename it")
+            raise UsageError(
+                f"{path} has a branch `peer`, which prevents task branches named peer/…; rename "
+                "that branch"
+            )
 
     def resolve_branch(self, branch: str) -> str:
         """Return the commit of a branch, or an empty string if the branch does not exist."""

@@ -157,7 +157,7 @@ class Attempt:
             self._lease_age_ms = 0
         lease_ms = self.task.options.lease
         return (
-            "no heartbeat could be written to renew the task's lease"
+            "no heartbeat could be written to renew the task's lease, so the task may be reassigned"
             if 4 * self._lease_age_ms > 3 * lease_ms > 0
             else ""
         )

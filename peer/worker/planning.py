@@ -49,7 +49,9 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
     on_start(engine, task)
     task = peer.wait_for(task, _TIMEOUT_S, wait_if_deferred=False)
     if task.held:
-        raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
+        raise HumanNeededError(
+            "a steward has to approve the planning task first; `peer approvals` lists it"
+        )
     if task.state == "waiting":  # The delay could last hours, and the user wanted an answer now.
         peer.stop_task(task.id, task.why)
     if task.state != "done":

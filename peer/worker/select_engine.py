@@ -83,7 +83,10 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     ]
     if cooldowns:
         until_ms, reason = min(cooldowns)
-        return AttemptOutcome(error=f"all engines are in cooldown: {reason}", retry_at_ms=until_ms)
+        return AttemptOutcome(
+            error=f"all engines (agent programs) are temporarily unavailable: {reason}",
+            retry_at_ms=until_ms,
+        )
     for name, _ in candidates:
         if not is_permitted(name):
             return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))

@@ -21,8 +21,14 @@ _PROBE_SCRIPT: Final = (
     "echo ok || echo no-descriptor"
 )
 _REMEDIES: Final = {
-    "no-environment": "work.wrap drops environment variables; with sudo, add --preserve-env",
-    "no-descriptor": "work.wrap closes the inherited lock descriptor; with sudo, add -C 256",
+    "no-environment": (
+        "the command in the setting work.wrap drops environment variables; with sudo, add "
+        "--preserve-env"
+    ),
+    "no-descriptor": (
+        "the command in the setting work.wrap closes the inherited lock descriptor; with sudo, "
+        "add -C 256"
+    ),
 }
 
 
@@ -49,7 +55,7 @@ def check_wrap_command(
         output = line or output
         remaining_s -= 1 if line is None else 0
         if not remaining_s:
-            output = f"it took more than {PROBE_TIMEOUT_S} s"
+            output = f"the test run took more than {PROBE_TIMEOUT_S} s"
             break
     probe.stop()
     if output != "ok":

@@ -243,7 +243,7 @@ def test_deleted_steward_documents_and_network_id_file_are_restored_once_faults_
         ("vanished", "empty, now$", MissingError),
         ("full", "^no space left for core$", ShareFullError),
         ("read-only", "^everything is read-only for core$", ShareDeniedError),
-        ("frozen", "^every call hangs, for", Killed),
+        ("frozen", "^every call to the drive hangs, for", Killed),
     ],
 )
 def test_simulated_drive_fault_fails_writes_until_faults_are_switched_off(
@@ -262,7 +262,7 @@ def test_hung_drive_call_kills_the_tick_after_a_minute(worlds: list[World]) -> N
     world = make_running_world(worlds)
     core = world.instances["core"]
     before = world.now_ms
-    inject(world, "frozen", "a call hangs at step")
+    inject(world, "frozen", "a call to the drive hangs at step")
     world.tick(core)
     assert core.failure == "killed"
     assert world.now_ms - before >= 60_000
@@ -421,7 +421,11 @@ def test_crashed_home_repair_takes_effect_only_if_its_transaction_committed(
 ) -> None:
     world = make_running_world(worlds)
     core = world.instances["core"]
-    moments = {"at step 1": False, "when it would have committed": False, "when it committed": True}
+    moments = {
+        "at step 1": False,
+        "just before a database commit": False,
+        "just after a database commit": True,
+    }
     for moment, has_new_epoch in moments.items():
         epoch = homes.get_epoch(core)
         crash_command(world, core, "repair", f"{cause} {moment}", lambda: world.repair(core))
@@ -599,7 +603,7 @@ def test_halt_order_hidden_by_simulated_attacker_reappears_once_faults_stop(
     worlds: list[World],
 ) -> None:
     world = make_running_world(worlds)
-    inject(world, "hide-orders", "all orders are deleted")
+    inject(world, "hide-orders", "all halt and resume orders are deleted")
     assert world.steward.halt("*")
     assert world.instances["core"].view.list_names(layout.ORDERS, 10) == []
     world.start_quiet_phase()

@@ -247,7 +247,7 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 
 def _check_paused(identity: Identity, home: Home) -> Findings:
     if home.state.get_text("moved") is not None:
-        remedy = "import it on the other machine, or run `peer repair` to use it here again"
+        remedy = "import the peer on the other machine, or run `peer repair` to use it here again"
         yield finding_warn(
             f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
         )

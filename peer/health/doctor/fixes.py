@@ -59,7 +59,7 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
             continue
         if status.st_uid != os.geteuid():
             yield finding_warn(
-                "home", f"{path} is owned by another user", "run the command as that user"
+                "home", f"{path} is owned by another user", "run the command as the file's owner"
             )
             continue
         safe_mode = 0o700 | mode & allowed_bits
@@ -129,7 +129,7 @@ def check_own_folders(share: Share, identity: Identity) -> Findings:
     if missing := [path for path in required if not _folder_exists(share, path)]:
         text = f"the peer's folders are missing from the shared folder: {', '.join(missing)}"
         fix = partial(peer_folder.ensure_peer_folders, share, name)
-        yield finding_warn(check, text, "the next tick recreates them", fix)
+        yield finding_warn(check, text, "the next tick recreates the missing folders", fix)
         return
     if is_nats_url(identity.share):
         return
@@ -162,33 +162,53 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         return  # The key check reports this.
     expected_key = (next_signer or signer).key
     fix = partial(publish_card, identity, share, signer, clock, next_signer)
-    remedy = f"rewrite it with `peer join {quote_argument(identity.share)} --name {identity.name}`"
+    remedy = (
+        "rewrite the peer's card (name and public key) with `peer join "
+        f"{quote_argument(identity.share)} --name {identity.name}`"
+    )
     try:
         data = peer_folder.fetch_card(share, identity.name)
         card_key = verify_card(data, identity.network, identity.name, identity.cluster).key
     except (MissingError, SpecialFileError):
-        yield finding_warn(check, "the card is missing from the shared folder", remedy, fix)
+        yield finding_warn(
+            check,
+            "the card (this peer's name and public key) is missing from the shared folder",
+            remedy,
+            fix,
+        )
         return
     except RuleError as error:
         yield finding_warn(
-            check, f"the card in the shared folder is invalid ({error})", remedy, fix
+            check,
+            f"the card (this peer's name and public key) in the shared folder is invalid ({error})",
+            remedy,
+            fix,
         )
         return
     if card_key == signer.key != expected_key:
         # There is no automatic fix, because this is how a peer signals that two applicants used its
         # invitation code.
-        rekey_remedy = f"request it again with `peer rekey --as {identity.name}`"
+        rekey_remedy = f"request the new key again with `peer rekey --as {identity.name}`"
         yield finding_warn(
-            check, "the card does not request the new key stored in this home", rekey_remedy
+            check,
+            "this peer has a new key, but its card in the shared folder does not ask stewards to "
+            "admit that key",
+            rekey_remedy,
         )
     elif card_key != expected_key:
         yield finding_warn(
-            check, "the card in the shared folder has a different key than this peer", remedy, fix
+            check,
+            "the card that publishes this peer's public key in the shared folder has a different "
+            "key",
+            remedy,
+            fix,
         )
     elif next_signer is not None:
-        yield finding_ok(check, "the card requests a new key, which a steward must admit")
+        yield finding_ok(
+            check, "this peer's published card requests a new key, which a steward must admit"
+        )
     else:
-        yield finding_ok(check, "the card has this peer's key")
+        yield finding_ok(check, "the card in the shared folder has this peer's correct public key")
 
 
 def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
@@ -196,7 +216,7 @@ def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
     if home.state.get_bytes("beat") is None:
         return
     check = f"{identity.name}: heartbeat"
-    remedy = f"rewrite it with `peer tick --as {identity.name}`"
+    remedy = f"rewrite the heartbeat with `peer tick --as {identity.name}`"
     try:
         share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
     except MissingError:
@@ -238,7 +258,7 @@ def check_leftover_files(identity: Identity, folder: str) -> Findings:
             f"{identity.name}: leftovers",
             f"{len(stale)} temporary files were left by a crashed process: {stale[0]}"
             + (" …" if len(stale) > 1 else ""),
-            "they are harmless and can be deleted to free space",
+            "the temporary files are harmless and can be deleted to free space",
             partial(_remove_files, stale),
         )
 

@@ -27,28 +27,28 @@ def check_nats_stream(identity: Identity) -> Findings:
     if may_lose_data or (config["discard"] != "new" and config["max_bytes"] > 0):
         yield finding_warn(
             check,
-            f"stream {name} is configured to discard stored data",
+            f"the NATS stream {name} is configured to discard stored data",
             f"run `nats stream edit {name}` and set file storage, no maximum age and the discard "
             "policy `new`",
         )
     if config["max_msgs_per_subject"] != 1:
         yield finding_warn(
             check,
-            f"stream {name} keeps old versions of files and grows without limit",
+            f"the NATS stream {name} keeps old versions of files and grows without limit",
             f"`nats stream edit {name} --max-msgs-per-subject 1`",
         )
     if replicas == 1 < len(servers):
         yield finding_warn(
             check,
-            f"stream {name} is stored on only one server",
+            f"the NATS stream {name} is stored on only one server",
             f"`nats stream edit {name} --replicas 3`",
         )
     if replicas > len(servers):
         yield finding_warn(
             check,
-            f"stream {name} has {replicas} replicas, but only the servers in its URL are used and "
-            "checked",
-            "ask a steward to list them all with `peer network move "
+            f"the NATS stream {name} has {replicas} replicas, but only the servers in its URL are "
+            "used and checked",
+            "ask a steward to list all servers with `peer network move "
             f"nats://HOST1,HOST2,HOST3:PORT/{name}`",
         )
     for host, port in servers:

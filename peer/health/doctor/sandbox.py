@@ -33,8 +33,9 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
             if wrap and not find_program(wrap[0]):
                 yield finding_warn(
                     f"{identity.name}: {_CHECK}",
-                    f"work.wrap names {wrap[0]}, which is not installed, so no task can start",
-                    "install it, or change the setting",
+                    f"the setting work.wrap names {wrap[0]}, which is not installed, so no task "
+                    "can start",
+                    "install that program, or change the setting work.wrap",
                 )
             if peer.settings.work.sandbox == "off":
                 yield finding_warn(
@@ -59,5 +60,7 @@ def _test_sandbox(peer: Context) -> Findings:
         with suppress(SomaError):
             update_sandbox_notice(peer, is_restricting=False)
         yield finding_ok(
-            _CHECK, "a test command could write its directory and could not see the home"
+            _CHECK,
+            "the sandbox works: a test command could write its directory and could not see the "
+            "home",
         )

@@ -166,8 +166,8 @@ def request_mentor(peer: Context, name: str | None) -> Sent:
         )
     if peer.short_name(address) in authorization.mailboxes:
         raise UsageError(
-            f"{peer.short_name(address)} is a steward's mailbox and cannot be a mentor; ask an "
-            "agent"
+            f"{peer.short_name(address)} belongs to a human steward and cannot be a mentor; ask "
+            "an agent"
         )
     return _send_step(
         peer, address, build_mentor_request(beliefs), lambda: peer.home.state.delete(OPT_OUT_KEY)

@@ -60,7 +60,9 @@ class ResourceBoundsChecker(Checker):
         if not instance.honest:
             return
         if _match_protocol_path(path) is None:
-            self.fail(instance.name, f"wrote {path}, which is not a protocol path")
+            self.fail(
+                instance.name, f"wrongly wrote {path}, a path that the protocol does not allow"
+            )
         page = parse_page_path(path)
         if page is not None and page.to != "all":
             self._genuine_pages[data] = page
@@ -89,7 +91,10 @@ class ResourceBoundsChecker(Checker):
             files = max(self._file_count, count_files(instance.view.store)) + uncounted
             bound = 120 + 60 * members + 5 * files
             if calls > bound:
-                self.fail(instance.name, f"a tick made {calls} calls, more than {bound}")
+                self.fail(
+                    instance.name,
+                    f"a tick made too many shared-folder calls: {calls}, with a limit of {bound}",
+                )
 
     def on_round_end(self) -> None:
         files = self.world.drive.list_files("peers")
@@ -105,7 +110,8 @@ class ResourceBoundsChecker(Checker):
             assert row is not None
             if row[0] > MAX_QUARANTINE_ENTRIES or row[1] > MAX_QUARANTINE_BYTES:
                 self.fail(
-                    instance.name, f"quarantine exceeds its limit: {row[0]} entries, {row[1]} bytes"
+                    instance.name,
+                    f"the quarantine wrongly exceeds its limit: {row[0]} entries, {row[1]} bytes",
                 )
 
     def _check_send_window(self, instance: Instance, page: PagePath, data: bytes) -> None:
@@ -120,8 +126,8 @@ class ResourceBoundsChecker(Checker):
         if row is not None and row[0] >= WINDOW_PAGES:
             self.fail(
                 instance.name,
-                f"wrote page {page.seq} to {page.to} while {row[0]} earlier pages are "
-                "unacknowledged",
+                f"exceeded the limit on pages in transit: wrote page {page.seq} to {page.to} "
+                f"while {row[0]} earlier pages are unacknowledged",
             )
 
     def _check_unread_pages(self, files: dict[str, bytes]) -> None:
@@ -139,7 +145,8 @@ class ResourceBoundsChecker(Checker):
             if count > WINDOW_PAGES * (1 + allow_double) and writer.honest:
                 self.fail(
                     author,
-                    f"{count} unread pages of epoch {epoch8} to {to} are in the shared folder",
+                    f"too many unread pages to {to} are in the shared folder: {count} (epoch "
+                    f"{epoch8})",
                 )
 
     def _is_stored_by_recipient(self, page: PagePath) -> bool:
@@ -222,7 +229,9 @@ class QuiescenceChecker(Checker):
         ):
             return
         if self._involves_only_live_peers(path):
-            self.fail(instance.name, f"still writes {path} at the end of the quiet phase")
+            self.fail(
+                instance.name, f"still writes {path} at the end of the run, when it should be idle"
+            )
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         if self._in_final_rounds and operation == "tick":
@@ -251,7 +260,11 @@ class QuiescenceChecker(Checker):
             bound = 14 + members + documents + feed + attached + unread + expired
             bound += remote_member_checks
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):
-                self.fail(instance.name, f"an idle tick makes {calls} calls, more than {bound}")
+                self.fail(
+                    instance.name,
+                    f"an idle tick makes too many shared-folder calls: {calls}, with a limit of "
+                    f"{bound}",
+                )
 
     def on_run_end(self) -> None:
         if not self.world.quiet:  # A minimised run may have no quiet phase.
@@ -315,15 +328,21 @@ class QuiescenceChecker(Checker):
 
     def _check_healthy(self, instance: Instance) -> None:
         if instance.failure is not None or instance.report is None:
-            self.fail(instance.name, f"its last tick failed: {instance.failure}")
+            self.fail(
+                instance.name,
+                f"the peer's last tick failed although all faults had ended: {instance.failure}",
+            )
         if instance.report.state == "paused" or instance.report.human is not None:
             reason = (
                 instance.report.human or "; ".join(instance.report.problems) or "no reason given"
             )
-            self.fail(instance.name, f"is still paused: {reason}")
+            self.fail(instance.name, f"failed to recover and is still paused: {reason}")
         hidden = instance.home.db.read("SELECT type, digest FROM hidden")
         if hidden:
-            self.fail(instance.name, f"still treats {hidden[0][0]} {hidden[0][1][:8]} as hidden")
+            self.fail(
+                instance.name,
+                f"failed to recover: still treats {hidden[0][0]} {hidden[0][1][:8]} as missing",
+            )
 
     def _check_nothing_pending(self, instance: Instance, members: list[Instance]) -> None:
         for other in members:
@@ -335,7 +354,8 @@ class QuiescenceChecker(Checker):
             if row is not None and row[0]:
                 self.fail(
                     instance.name,
-                    f"{row[0]} pages to {other.name} are unacknowledged, starting at page {row[1]}",
+                    f"delivery never finished: {row[0]} pages to {other.name} are unacknowledged, "
+                    f"starting at page {row[1]}",
                 )
         row = instance.home.db.read_one(
             "SELECT count(*), min(audience) FROM item WHERE mine = 1 AND state = 'waiting'"
@@ -343,21 +363,31 @@ class QuiescenceChecker(Checker):
             *("all", *(other.identity.address for other in members)),
         )
         if row is not None and row[0]:
-            self.fail(instance.name, f"{row[0]} items are still queued, for example to {row[1]}")
+            self.fail(
+                instance.name,
+                f"delivery never finished: {row[0]} items are still queued, for example to "
+                f"{row[1]}",
+            )
         addresses = {other.identity.address for other in members}
         for state, author, count in instance.home.db.read(
             "SELECT state, author, count(*) FROM item WHERE mine = 0 AND state <> 'processed'"
             " GROUP BY state, author"
         ):
             if author in addresses:
-                self.fail(instance.name, f"{count} items of {author} are still {state}")
+                self.fail(
+                    instance.name,
+                    f"processing never finished: {count} items of {author} are still {state}",
+                )
 
     def _check_sees_all_alive(self, instance: Instance, members: list[Instance]) -> None:
         states: dict[str, str] = dict(instance.home.db.read("SELECT name, state FROM neighbour"))
         for other in members:
             if other is not instance and states.get(other.name) != "alive":
                 state = states.get(other.name, "never seen")
-                self.fail(instance.name, f"sees {other.name} as {state} after the quiet phase")
+                self.fail(
+                    instance.name,
+                    f"wrongly sees the running peer {other.name} as {state} after all faults ended",
+                )
 
     def _check_inboxes_empty(self, members: set[str]) -> None:
         for path in self.world.drive.list_files("peers"):
@@ -365,7 +395,7 @@ class QuiescenceChecker(Checker):
             if page is None or page.location != "inbox":
                 continue
             if page.to in members and page.author in members:
-                self.fail(page.to, f"{path} was never removed from the inbox")
+                self.fail(page.to, f"cleanup failed: {path} was never removed from the inbox")
 
 
 def _list_attachment_hashes(page: bytes) -> list[str]:

@@ -43,7 +43,9 @@ class EffectsChecker(Checker):
             "SELECT kind, author, audience FROM item WHERE id = ? AND mine = 0", item_id
         )
         if row is None:
-            self.fail(instance.name, f"processed item {item_id[:8]}, which is not in its home")
+            self.fail(
+                instance.name, f"wrongly processed item {item_id[:8]}, which is not in its home"
+            )
         kind, author, audience = row
         item = instance.read_item(item_id, audience)
         if kind == "encrypted" and item["kind"] in ("alert", "question"):
@@ -84,7 +86,7 @@ class EffectsChecker(Checker):
         if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {is_open}", key) is not None:
             self.fail(
                 instance.name,
-                f"processed the all-clear {item_id[:8]}, but its notice is still open",
+                f"failed to close an alert's notice after processing the all-clear {item_id[:8]}",
             )
 
     def _check_question(
@@ -127,7 +129,10 @@ class EffectsChecker(Checker):
         has_answer = can_answer(known + forwarded)
         answers = self._count_automatic_items(instance, "re", item_id)
         if answers > has_answer:
-            self.fail(instance.name, f"answered question {item_id[:8]} without a matching claim")
+            self.fail(
+                instance.name,
+                f"wrongly answered question {item_id[:8]} without any knowledge that matches it",
+            )
         rate_usage = max(
             self._count_automatic_items(instance, "audience", author),
             self._count_recent_questions(instance, author),
@@ -135,7 +140,7 @@ class EffectsChecker(Checker):
         if can_answer(known) and not (forwarded or answers) and rate_usage < HOURLY_REPLY_LIMIT:
             self.fail(
                 instance.name,
-                f"has a matching claim but did not answer question {item_id[:8]} from "
+                f"has matching knowledge but failed to answer question {item_id[:8]} from "
                 f"{strip_cluster(author)}",
             )
 
@@ -152,7 +157,8 @@ class EffectsChecker(Checker):
         replies = self._count_automatic_items(instance, "re", item_id)
         if replies > (bool(plans) and may_reply):
             self.fail(
-                instance.name, f"replied to announcement {item_id[:8]} without an overlapping plan"
+                instance.name,
+                f"wrongly replied to announcement {item_id[:8]} without an overlapping plan",
             )
         has_active_plan = any(
             seen >= instance.home.state.age_days - PLAN_ACTIVE_DAYS for (seen,) in plans
@@ -163,7 +169,7 @@ class EffectsChecker(Checker):
         if may_reply and has_active_plan and not replies and not rate_limited:
             self.fail(
                 instance.name,
-                f"has an overlapping plan but did not reply to announcement {item_id[:8]} from "
+                f"has an overlapping plan but failed to reply to announcement {item_id[:8]} from "
                 f"{strip_cluster(author)}",
             )
 
@@ -204,7 +210,7 @@ class EffectsChecker(Checker):
         if instance.home.db.read_one(f"SELECT 1 FROM {table} WHERE {condition}", *values) is None:
             self.fail(
                 instance.name,
-                f"processed item {item_id[:8]}, but its row in table {table} is missing",
+                f"processed item {item_id[:8]}, but failed to store its row in table {table}",
             )
 
     def _count_recent_questions(self, instance: Instance, author: str) -> int:
@@ -266,16 +272,18 @@ class TerminationChecker(Checker):
                 if kind == "question" and depth >= MAX_DEPTH:
                     self.fail(
                         instance.name,
-                        f"asked an automatic question at depth {depth} in thread {thread[:8]}",
+                        "exceeded the reply depth limit: asked an automatic question at depth "
+                        f"{depth} in thread {thread[:8]}",
                     )
             for thread, count in sorted(asked.items()):
                 if count > MAX_AUTO_QUESTIONS:
                     self.fail(
-                        instance.name, f"asked {count} automatic questions in thread {thread[:8]}"
+                        instance.name,
+                        f"asked too many automatic questions ({count}) in thread {thread[:8]}",
                     )
         for thread, count in sorted(answers.items()):
             if count > MAX_AUTO_ANSWERS * len(self.world.instances):
-                self.fail("", f"thread {thread[:8]} caused {count} automatic answers")
+                self.fail("", f"thread {thread[:8]} caused too many automatic answers ({count})")
 
 
 MAX_MENTOR_REQUESTS = 3
@@ -313,11 +321,11 @@ class MentoringChecker(Checker):
             if step not in ("offer", "decline") or item.get("re") not in asks:
                 self.fail(
                     instance.name,
-                    f"sent an unsolicited mentoring {step} to {strip_cluster(audience)}",
+                    f"wrongly sent an unsolicited mentoring {step} to {strip_cluster(audience)}",
                 )
             answered[item["re"]] += 1
         if any(times > 1 for times in answered.values()):
-            self.fail(instance.name, "answered one mentor request twice")
+            self.fail(instance.name, "wrongly answered one mentor request twice")
 
     def _check_relations(self, instance: Instance) -> None:
         rows = instance.home.db.read(
@@ -336,11 +344,13 @@ class MentoringChecker(Checker):
             if not any(step == "offer" for _, step, _ in offers):
                 self.fail(
                     instance.name,
-                    f"has {strip_cluster(mentor)} as its mentor without having received an offer",
+                    f"wrongly has {strip_cluster(mentor)} as its mentor without having received "
+                    "an offer",
                 )
             if not any(step == "ask" for _, step, _ in asked):
                 self.fail(
-                    instance.name, f"has {strip_cluster(mentor)} as its mentor without having asked"
+                    instance.name,
+                    f"wrongly has {strip_cluster(mentor)} as its mentor without having asked",
                 )
 
     def _list_mentoring_items(

@@ -50,8 +50,8 @@ class GossipChecker(Checker):
             item_id, relay, first_bridge = duplicate
             self.fail(
                 instance.name,
-                f"forwarded {item_id[:8]} in relay {relay[:8]} although {first_bridge} had "
-                "already forwarded it",
+                f"wrongly forwarded item {item_id[:8]} again (in message {relay[:8]}) although "
+                f"{first_bridge} had already forwarded it",
             )
 
     def on_run_end(self) -> None:
@@ -83,7 +83,8 @@ class GossipChecker(Checker):
                 claim = f"{message.kind} {item_id[:8]} of {author} (round {message.round})"
                 self.fail(
                     recipient.name,
-                    f"never received {claim}, although {bridge.name} could have forwarded it",
+                    f"gossip failed: never received {claim}, although {bridge.name} could have "
+                    "forwarded it",
                 )
 
     def _check_forgeries_disputed(self, recipient: Instance) -> None:
@@ -99,7 +100,8 @@ class GossipChecker(Checker):
             if is_forged and self._has_honest_bridge(cluster):
                 self.fail(
                     recipient.name,
-                    f"stores forged claim {item_id[:8]}, attributed to {author}, without a dispute",
+                    f"wrongly stores the forged knowledge item {item_id[:8]}, attributed to "
+                    f"{author}, without a dispute",
                 )
 
     def _has_honest_bridge(self, cluster: str) -> bool:
@@ -161,7 +163,9 @@ class CrossClusterMailChecker(Checker):
                 if recipient.processed[item_id] != 1:
                     times = recipient.processed[item_id]
                     self.fail(
-                        author.name, f"{item_id[:8]} was processed {times} times by {audience}"
+                        author.name,
+                        f"message {item_id[:8]} was processed {times} times by {audience} instead "
+                        "of exactly once",
                     )
 
 

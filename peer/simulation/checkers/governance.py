@@ -195,7 +195,10 @@ class HaltChecker(Checker):
                 self._require_permitted(instance, f"wrote {path}")
             restrictions = self._stacks[instance][-1]
             for digest in self._filter_still_hidden(instance, restrictions.hidden):
-                self.fail(instance.name, f"wrote {path} although order {digest[:8]} is hidden")
+                self.fail(
+                    instance.name,
+                    f"wrongly wrote {path} while the halt or resume order {digest[:8]} is missing",
+                )
 
     def _is_restricted(self, instance: Instance) -> bool:
         stack = self._stacks.get(instance) or []
@@ -215,7 +218,10 @@ class HaltChecker(Checker):
             for digest in sorted(effective & (restrictions.stored | restrictions.visible)):
                 scope = self._orders.by_digest()[digest].body["scope"]
                 source = "stored" if digest in restrictions.stored else "visible"
-                self.fail(instance.name, f"{action} under halt {digest[:8]} of {scope} ({source})")
+                self.fail(
+                    instance.name,
+                    f"ignored a halt: {action} under halt {digest[:8]} of {scope} ({source})",
+                )
         was_hidden = instance.view.interceptors.was_hidden
         announced = {
             digest
@@ -224,7 +230,11 @@ class HaltChecker(Checker):
         }
         for digest in self._filter_still_hidden(instance, restrictions.hidden | announced):
             source = "stored" if digest in restrictions.hidden else "announced by a neighbour"
-            self.fail(instance.name, f"{action} although order {digest[:8]} is hidden ({source})")
+            self.fail(
+                instance.name,
+                f"wrongly {action} while the halt or resume order {digest[:8]} is missing "
+                f"({source})",
+            )
 
     def _filter_still_hidden(self, instance: Instance, digests: Iterable[str]) -> list[str]:
         digests = sorted(digests)
@@ -343,11 +353,15 @@ class ApprovalChecker(Checker):
             if instance.home.db.read_one("SELECT 1 FROM item WHERE id = ?", item.id) is None:
                 self._paged_before.discard((instance.name, item.id))
             elif item.denied:
-                self.fail(instance.name, f"sent item {item.id[:8]} although a steward denied it")
+                self.fail(
+                    instance.name, f"wrongly sent item {item.id[:8]} although a steward denied it"
+                )
             elif self._decision_key(instance, item) not in self._approvals and self._needs_approval(
                 instance, item
             ):
-                self.fail(instance.name, f"sent item {item.id[:8]} without a steward's approval")
+                self.fail(
+                    instance.name, f"wrongly sent item {item.id[:8]} without a steward's approval"
+                )
 
     def _snapshot_item(
         self, instance: Instance, item_id: str, digest: str, audience: str
@@ -468,13 +482,16 @@ class AuthorizationChecker(Checker):
             document = parse_document(data)
             if document is None or document.digest != digest or digest not in signed:
                 label = "a malformed document" if document is None else f"a {document.type}"
-                self.fail(instance.name, f"accepted {label} ({digest[:8]}) that no steward signed")
+                self.fail(
+                    instance.name, f"wrongly accepted {label} ({digest[:8]}) that no steward signed"
+                )
             self._verified.add(data)
         for (digest,) in instance.home.db.read("SELECT digest FROM hidden"):
             if digest not in signed:
                 self.fail(
                     instance.name,
-                    f"is waiting for hidden document {digest[:8]}, which no steward signed",
+                    f"is wrongly waiting for the missing document {digest[:8]}, which no steward "
+                    "signed",
                 )
 
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
@@ -494,25 +511,37 @@ class AuthorizationChecker(Checker):
             item.get("re") or "",
         )
         if row is None:
-            self.fail(instance.name, f"{action}, which does not reply to any received item")
+            self.fail(
+                instance.name, f"violation: {action}, which does not reply to any received item"
+            )
         kind, auto, state, author, depth, to = row
         if kind == "encrypted":
             kind = instance.read_item(item["re"], instance.identity.address)["kind"]
         answerable_kinds = ("question", "answer") if instance.has_custom_handlers else ("question",)
         # An answer to another cluster is broadcast, because nothing else can reach the asker.
         if auto and (kind not in answerable_kinds or (to == "all" and kind != "answer")):
-            self.fail(instance.name, f"{action} in reply to an automatic item from {author}")
+            self.fail(
+                instance.name,
+                f"risked a reply loop: {action} in reply to an automatic item from {author}",
+            )
         if instance.has_custom_handlers:
             return
         if kind not in ("question", "announcement") or state != "processed":
-            self.fail(instance.name, f"{action} in reply to a {kind} in state {state}")
+            self.fail(
+                instance.name,
+                f"violation: {action} in reply to a {kind} in state {state}, which allows no "
+                "automatic reply",
+            )
         if not item.get("auto") or item.get("depth") != depth + 1 or depth >= MAX_DEPTH:
             self.fail(
                 instance.name,
-                f"{action} at depth {item.get('depth')} in reply to an item at depth {depth}",
+                f"broke the reply depth rule: {action} at depth {item.get('depth')} in reply to "
+                f"an item at depth {depth}",
             )
         if audience != author:
-            self.fail(instance.name, f"{action} to {audience} instead of {author}")
+            self.fail(
+                instance.name, f"misaddressed a reply: {action} to {audience} instead of {author}"
+            )
 
     def _is_self_check_alert(self, instance: Instance, item: dict[str, Any], audience: str) -> bool:
         if (item["kind"], audience, item.get("depth", 0)) != ("alert", "all", 0):
@@ -575,7 +604,9 @@ class QuorumChecker(Checker):
         roster = parse_document(self.world.ledger.signed.get(members, b""))
         if roster is None or roster.body.get("version") != ballot[1]:
             self.fail(
-                instance.name, f"accepted {key} = {value} under a roster that no steward signed"
+                instance.name,
+                f"wrongly accepted the vote result {key} = {value} under a roster that no steward "
+                "signed",
             )
         voters = [
             {entry["key"] for entry in member["keys"] if entry.get("state", "active") == "active"}
@@ -588,7 +619,8 @@ class QuorumChecker(Checker):
         if count * 3 < 2 * len(active_voters) or not count:
             self.fail(
                 instance.name,
-                f"accepted {key} = {value} with only {count} of {len(active_voters)} votes",
+                f"wrongly accepted the vote result {key} = {value} with only {count} of "
+                f"{len(active_voters)} votes",
             )
 
     def _list_hostile_keys(self) -> set[str]:

@@ -129,8 +129,8 @@ class FalseDeathChecker(Checker):
                 others = ", ".join(sorted(observer.ticks_since_mass_failure.keys() - {name}))
                 self.fail(
                     instance.name,
-                    f"declared {name} dead only {ticks} ticks after losing contact with it and "
-                    f"with {others}",
+                    f"declared {name} dead too early, only {ticks} ticks after losing contact "
+                    f"with it and with {others}",
                 )
 
     def _read_states(self, instance: Instance) -> dict[str, str]:
@@ -160,8 +160,8 @@ class FalseDeathChecker(Checker):
         if age_ms <= LIVE_INTERVALS * heartbeat.next_ms:
             self.fail(
                 instance.name,
-                f"declared {name} dead although a heartbeat from {age_ms // 60_000} min ago was "
-                f"visible, with an interval of {heartbeat.next_ms // 60_000} min",
+                f"wrongly declared {name} dead although a heartbeat from {age_ms // 60000} min "
+                f"ago was visible, with an interval of {heartbeat.next_ms // 60000} min",
             )
 
     def _track_mass_failure(
@@ -306,13 +306,16 @@ class FailureDetectionChecker(Checker):
         if row[0] not in ("dead", "halted"):
             self.fail(
                 instance.name,
-                f"still considers {name} {row[0]} after {rounds} rounds without a heartbeat",
+                f"failed to detect a dead peer: still considers {name} {row[0]} after {rounds} "
+                "rounds without a heartbeat",
             )
         notice = db.read_one(
             "SELECT 1 FROM concern WHERE key = ? AND resolved IS NULL", f"dead:{name}"
         )
         if row[0] == "dead" and notice is None:
-            self.fail(instance.name, f"marked {name} as dead but opened no notice")
+            self.fail(
+                instance.name, f"marked {name} as dead but failed to open a notice for the user"
+            )
 
 
 class RecoveryChecker(Checker):
@@ -338,7 +341,7 @@ class RecoveryChecker(Checker):
 
     def _check_own_alerts(self, instance: Instance) -> None:
         if self.world.quiet and (rows := instance.home.health_issues.list_all()):
-            self.fail(instance.name, f"still has health issue {rows[0].key}")
+            self.fail(instance.name, f"failed to recover: still has health issue {rows[0].key}")
         alert_counts: Counter[str] = Counter()
         for item_id, data in instance.home.db.read(
             "SELECT id, data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert'"
@@ -346,7 +349,10 @@ class RecoveryChecker(Checker):
             alert_counts[canonical.decode(data).get("re") or item_id] += 1
         for item_id, times in alert_counts.items():
             if times > 2 * MAX_ALERTS + 1:
-                self.fail(instance.name, f"published {times} alerts for health issue {item_id[:8]}")
+                self.fail(
+                    instance.name,
+                    f"published too many alerts ({times}) for health issue {item_id[:8]}",
+                )
 
     def _check_remote_notices(self, instance: Instance) -> None:
         prefix = f"item:{instance.identity.address}:"
@@ -356,7 +362,8 @@ class RecoveryChecker(Checker):
                 if alert_id != notice.key and self._is_automatic(instance, alert_id):
                     self.fail(
                         other.name,
-                        f"still has an open notice for alert {alert_id[:8]} from {instance.name}",
+                        f"failed to close the notice for the outdated alert {alert_id[:8]} from "
+                        f"{instance.name}",
                     )
 
     def _is_automatic(self, instance: Instance, item_id: str) -> bool:

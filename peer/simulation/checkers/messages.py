@@ -58,7 +58,10 @@ class DeliveryChecker(Checker):
             and instance.home is home
             and instance.newest_row_id(1) == newest
         ):
-            self.fail(instance.name, "a send succeeded but stored no new message in the home")
+            self.fail(
+                instance.name,
+                "message lost: a send succeeded but stored no new message in the home",
+            )
 
     def on_run_end(self) -> None:
         if self.world.quiet:  # A minimised run may have no quiet phase.
@@ -76,7 +79,10 @@ class DeliveryChecker(Checker):
                     label = (
                         f"{message.kind} {message.id[:8]} to {message.to} (round {message.round})"
                     )
-                    self.fail(author.name, f"lost its own {label} from its home")
+                    self.fail(
+                        author.name,
+                        f"data loss: the sent {label} is missing from its author's home",
+                    )
 
     def _check_all_processed(self) -> None:
         recipients = [member for member in self.world.list_honest_members() if member.powered_on]
@@ -95,9 +101,11 @@ class DeliveryChecker(Checker):
         if not missing:
             return
         lines = [
-            f"{message.kind} {message.id[:8]} of {message.author} (round {message.round})"
-            f" to {message.to} never processed by {recipient.name}:"
-            f" {self._describe_progress(message, authors[message.author], recipient)}"
+            (
+                f"message lost: {message.kind} {message.id[:8]} of {message.author} (round "
+                f"{message.round}) to {message.to} never processed by {recipient.name}: "
+                f"{self._describe_progress(message, authors[message.author], recipient)}"
+            )
             for message, recipient in missing[:MAX_REPORTED_MESSAGES]
         ]
         suffix = (
@@ -117,7 +125,7 @@ class DeliveryChecker(Checker):
             "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND mine = 1", message.id
         )
         if row is None:
-            return "missing from its author's home"
+            return "the message is missing from its author's home"
         state, epoch, seq, audience = row
         if epoch is None:
             return f"{state} in its author's home{self._describe_stopped_stream(author, audience)}"
@@ -142,7 +150,7 @@ class DeliveryChecker(Checker):
             *(epoch, audience, seq),
         )
         if row is None:
-            return "missing from its author's home"
+            return "the page is missing from its author's home"
         states = [
             "written" if row[0] else "not written",
             "acknowledged" if row[1] else "unacknowledged",
@@ -217,7 +225,10 @@ class ExactlyOnceChecker(Checker):
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         times = instance.processed[item_id]
         if times > 1:
-            self.fail(instance.name, f"committed the effects of item {item_id[:8]} {times} times")
+            self.fail(
+                instance.name,
+                f"committed the effects of item {item_id[:8]} {times} times, not exactly once",
+            )
 
     def on_run_end(self) -> None:
         for instance in self.world.list_honest_members():
@@ -242,7 +253,8 @@ class ExactlyOnceChecker(Checker):
         for item_id in sorted(marked - committed):
             self.fail(
                 instance.name,
-                f"item {item_id[:8]} is marked as processed, but its effects were never committed",
+                f"item {item_id[:8]} is wrongly marked as processed, but its effects were never "
+                "committed",
             )
         messages = self.world.ledger.messages
         expired = {
@@ -253,8 +265,8 @@ class ExactlyOnceChecker(Checker):
         for item_id in sorted(committed - marked - expired):
             self.fail(
                 instance.name,
-                f"the effects of item {item_id[:8]} were committed, but it is not marked as "
-                "processed",
+                f"the effects of item {item_id[:8]} were committed, but the item was wrongly not "
+                "marked as processed",
             )
 
     def _check_single_answers(self, instance: Instance) -> None:
@@ -264,7 +276,10 @@ class ExactlyOnceChecker(Checker):
         answered = Counter(instance.read_item(*row).get("re") for row in rows)
         for question, times in answered.items():
             if times > 1 and question is not None:  # None counts the items that are not replies.
-                self.fail(instance.name, f"question {question[:8]} has {times} automatic answers")
+                self.fail(
+                    instance.name,
+                    f"question {question[:8]} has {times} automatic answers instead of at most one",
+                )
 
 
 class AttachmentChecker(Checker):
@@ -284,7 +299,9 @@ class AttachmentChecker(Checker):
                 data = instance.blobs.files.get(file["sha256"])
                 if data is None or sha256(data).hexdigest() != file["sha256"]:
                     label = f"{file['sha256'][:8]} of {item_id[:8]} by {author}"
-                    self.fail(instance.name, f"stored a message without its attachment {label}")
+                    self.fail(
+                        instance.name, f"wrongly stored a message without its attachment {label}"
+                    )
 
 
 # (author, epoch, audience, seq) of a page.
@@ -321,7 +338,7 @@ class ReceiptChecker(Checker):
             return
         receipt = parse_document(data)
         if receipt is None:
-            self.fail(instance.name, f"wrote {path}, which is not a valid receipt")
+            self.fail(instance.name, f"wrote an invalid receipt to {path}")
         author = receipt.body["author"]
         for entry in receipt.body["streams"]:
             if entry["audience"] == instance.identity.address:
@@ -339,7 +356,10 @@ class ReceiptChecker(Checker):
             *(author, entry["key"], entry["epoch"], entry["audience"]),
         )
         if stream is None:
-            self.fail(instance.name, f"{label} refers to an unknown stream")
+            self.fail(
+                instance.name,
+                f"{label} wrongly acknowledges a page sequence that this peer does not know",
+            )
         stream_id, floor = stream
         rows = instance.home.db.read(
             "SELECT seq, digest, refused FROM page WHERE stream = ?", stream_id
@@ -353,7 +373,9 @@ class ReceiptChecker(Checker):
             if position in checked:
                 continue
             if seq not in pages:
-                self.fail(instance.name, f"{label} acknowledges page {seq}, which is not stored")
+                self.fail(
+                    instance.name, f"{label} wrongly acknowledges page {seq}, which is not stored"
+                )
             self._check_page_items(instance, position, *pages[seq], label)
             checked.add(position)
         row = instance.home.db.read_one(
@@ -363,7 +385,7 @@ class ReceiptChecker(Checker):
         if row is not None and row[0] is not None:
             self.fail(
                 instance.name,
-                f"{label} reports pages up to {entry['processed']} as processed, but page "
+                f"{label} wrongly reports pages up to {entry['processed']} as processed, but page "
                 f"{row[0]} is pending",
             )
         head = entry.get("head")
@@ -371,7 +393,7 @@ class ReceiptChecker(Checker):
         if head is not None and last in pages and pages[last][0] != head:
             self.fail(
                 instance.name,
-                f"{label} has a digest for page {last} that differs from the stored page",
+                f"{label} has the wrong hash for the stored page {last}",
             )
 
     def _check_page_items(
@@ -389,13 +411,13 @@ class ReceiptChecker(Checker):
         if ids is None:
             self.fail(
                 instance.name,
-                f"{label} acknowledges a page {position[3]} that its author never signed",
+                f"{label} wrongly acknowledges a page {position[3]} that its author never signed",
             )
         for item_id in ids:
             row = instance.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 0", item_id)
             if row is None:
                 self.fail(
                     instance.name,
-                    f"{label} acknowledges page {position[3]}, but item {item_id[:8]} is not "
-                    "stored",
+                    f"{label} wrongly acknowledges page {position[3]}, but item {item_id[:8]} is "
+                    "not stored",
                 )

@@ -64,7 +64,9 @@ class ForgeryChecker(Checker):
         own_address = instance.identity.address
         for name, epoch, seq, _ in instance.neighbours.values():
             if (name, epoch, seq, "") not in self._signed and self._is_honest(name):
-                self.fail(instance.name, f"accepted heartbeat {seq}, which {name} never signed")
+                self.fail(
+                    instance.name, f"accepted the forged heartbeat {seq}, which {name} never signed"
+                )
         if not instance.has_changed(self.name, "receipt"):
             return
         for recipient, epoch, number in db.read("SELECT reader, epoch, n FROM receipt"):
@@ -73,7 +75,10 @@ class ForgeryChecker(Checker):
             if (name, epoch, number, own_address) not in checker._signed and checker._is_honest(
                 name
             ):
-                self.fail(instance.name, f"accepted receipt {number}, which {name} never signed")
+                self.fail(
+                    instance.name,
+                    f"accepted the forged receipt {number}, which {name} never signed",
+                )
 
     def _get_checker_for(self, address: str) -> ForgeryChecker:
         """Return the checker that observes the signatures of the peer's cluster."""
@@ -96,24 +101,28 @@ class ForgeryChecker(Checker):
             self._check_item_genuine(instance, item_id, author, data)
             if (author, audience) != (writer, stream_audience):
                 self.fail(
-                    instance.name, f"item {item_id[:8]} of {author} came in a page of {writer}"
+                    instance.name,
+                    f"wrongly accepted item {item_id[:8]} of {author} from a page of {writer} "
+                    "with a different author or recipient",
                 )
             if audience not in (ALL, instance.identity.address):
                 self.fail(
                     instance.name,
-                    f"accepted item {item_id[:8]} of {author}, which is addressed to {audience}",
+                    f"wrongly accepted item {item_id[:8]} of {author}, which is addressed to "
+                    f"{audience}",
                 )
             if not self._was_admitted(strip_cluster(author), key):
                 self.fail(
                     instance.name,
-                    f"accepted item {item_id[:8]} under a key that was never admitted for {author}",
+                    f"wrongly accepted item {item_id[:8]} under a key that was never admitted for "
+                    f"{author}",
                 )
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         row = instance.home.db.read_one("SELECT mine, state FROM item WHERE id = ?", item_id)
         if row is None or row[0]:
             label = "its own item" if row else "an item that is not in its home"
-            self.fail(instance.name, f"processed {label}, {item_id[:8]}")
+            self.fail(instance.name, f"wrongly processed {label}, {item_id[:8]}")
 
     def _check_item_genuine(
         self, instance: Instance, item_id: str, author: str, data: bytes
@@ -121,7 +130,8 @@ class ForgeryChecker(Checker):
         if compute_item_id(data) != item_id or orjson.loads(data)["author"] != author:
             self.fail(
                 instance.name,
-                f"the content of item {item_id[:8]} does not match its id or author {author}",
+                f"accepted a forgery: the content of item {item_id[:8]} does not match its id or "
+                f"author {author}",
             )
         name = strip_cluster(author)
         message = self.world.ledger.messages.get(item_id)
@@ -129,20 +139,27 @@ class ForgeryChecker(Checker):
             if message.author != name:
                 self.fail(
                     instance.name,
-                    f"item {item_id[:8]} is attributed to {name} but was written by "
+                    f"item {item_id[:8]} is wrongly attributed to {name} but was written by "
                     f"{message.author}",
                 )
             if message.to not in (ALL, instance.name):
                 self.fail(
                     instance.name,
-                    f"accepted item {item_id[:8]} of {name}, which is addressed to {message.to}",
+                    f"wrongly accepted item {item_id[:8]} of {name}, which is addressed to "
+                    f"{message.to}",
                 )
             return
         writer = self.world.instances.get(name)
         if writer is None:
-            self.fail(instance.name, f"item {item_id[:8]} has an unknown author, {author}")
+            self.fail(
+                instance.name,
+                f"accepted a forgery: item {item_id[:8]} has an unknown author, {author}",
+            )
         if writer.honest and not self._has_written(name, item_id):
-            self.fail(instance.name, f"item {item_id[:8]} was never written by {author}")
+            self.fail(
+                instance.name,
+                f"accepted a forgery: item {item_id[:8]} was never written by {author}",
+            )
 
     def _has_written(self, name: str, item_id: str) -> bool:
         """Return whether the author's home has the item, which the ledger may not list yet."""
@@ -195,7 +212,10 @@ class SequenceNumberChecker(Checker):
             and sequence_key[2] not in instance.cloned_epochs
         ):
             label = " ".join(str(part)[:24] for part in sequence_key[:1] + sequence_key[2:])
-            self.fail(instance.name, f"wrote two different documents as {label}")
+            self.fail(
+                instance.name,
+                f"wrongly signed two different documents with the same sequence number: {label}",
+            )
 
 
 def _get_sequence_key(document_type: str, body: dict[str, Any]) -> tuple[Any, ...] | None:
@@ -245,12 +265,17 @@ class ReplayChecker(Checker):
                 if seq < last[1]:
                     self.fail(
                         instance.name,
-                        f"accepted heartbeat {seq} of {name} after heartbeat {last[1]}",
+                        f"wrongly accepted the outdated heartbeat {seq} from {name} after the "
+                        f"newer heartbeat {last[1]}",
                     )
             elif last is not None:
                 accepted.ended_epochs.add((name, last[0]))
             if accepted.ended_epochs and (name, epoch) in accepted.ended_epochs:
-                self.fail(instance.name, f"accepted a heartbeat of {name} from an ended epoch")
+                self.fail(
+                    instance.name,
+                    f"wrongly accepted an outdated heartbeat of {name}, from an epoch that has "
+                    "ended",
+                )
             accepted.heartbeats[name] = (epoch, seq)
         if not instance.has_changed(self.name, "receipt"):
             return
@@ -261,7 +286,8 @@ class ReplayChecker(Checker):
             if number < newest:
                 self.fail(
                     instance.name,
-                    f"accepted receipt {number} of {recipient} after receipt {newest}",
+                    f"wrongly accepted the outdated receipt {number} from {recipient} after the "
+                    f"newer receipt {newest}",
                 )
             accepted.receipts[recipient, epoch] = number
 
@@ -310,7 +336,8 @@ class ForkDetectionChecker(Checker):
             if row is None:
                 self.fail(
                     instance.name,
-                    f"saw two versions of page {seq} of {author} but recorded no evidence",
+                    f"saw two conflicting versions of page {seq} of {author} but failed to record "
+                    "the evidence",
                 )
 
     def _find_conflicting_heads(self, instance: Instance) -> list[tuple[bytes, str, str, int]]:
@@ -347,8 +374,8 @@ class ForkDetectionChecker(Checker):
                 author, _, seq = position
                 self.fail(
                     instance.name,
-                    f"did not freeze the feed of {author} although page {seq} differs from the "
-                    "announced head",
+                    f"failed to stop accepting the broadcasts of {author} although page {seq} "
+                    "differs from the hash in the author's heartbeat",
                 )
 
     def _list_accepted_heartbeats(self, instance: Instance) -> set[bytes]:
@@ -443,7 +470,9 @@ class FalseAccusationChecker(Checker):
         paused = db.read_one("SELECT value FROM self WHERE name = 'paused'")
         if paused is not None and instance.home.state.epoch not in instance.cloned_epochs:
             self.fail(
-                instance.name, f"paused itself although its epoch was never cloned: {paused[0]}"
+                instance.name,
+                "wrongly paused itself although its home was never cloned or restored: "
+                f"{paused[0]}",
             )
         if not instance.has_changed(self.name, "evidence", "stream", "concern"):
             return
@@ -458,7 +487,11 @@ class FalseAccusationChecker(Checker):
             "SELECT author, key, epoch, received, frozen FROM stream WHERE frozen IS NOT NULL"
         ):
             self._check_accusation(
-                instance, author, key, epoch, f"froze a stream at page {seq} under rule {rule}"
+                instance,
+                author,
+                key,
+                epoch,
+                f"stopped accepting that peer's pages at page {seq} under rule {rule}",
             )
         for (key,) in db.read(
             "SELECT key FROM concern WHERE resolved IS NULL AND key LIKE 'returned:%'"
@@ -468,7 +501,8 @@ class FalseAccusationChecker(Checker):
             if other is not None and other.honest and not other.cloned_epochs:
                 self.fail(
                     instance.name,
-                    f"reports that {author} was restored from a backup, which never happened",
+                    f"wrongly reports that {author} was restored from a backup, which never "
+                    "happened",
                 )
 
     def _check_accusation(
@@ -495,7 +529,9 @@ class WriteAheadChecker(Checker):
         if not instance.honest:
             return
         if instance.database.has_open_transaction:
-            self.fail(instance.name, f"wrote {path} inside an open transaction")
+            self.fail(
+                instance.name, f"wrongly wrote {path} before committing its database transaction"
+            )
         if parse_page_path(path) is not None:
             self._check_page(instance, path, data)
         elif is_heartbeat_path(path):
@@ -513,7 +549,7 @@ class WriteAheadChecker(Checker):
             *(page.body["epoch"], page.body["audience"], page.body["seq"]),
         )
         if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"wrote page {path} before storing it in its home")
+            self.fail(instance.name, f"wrongly wrote page {path} before storing it in its home")
 
     def _check_heartbeat(self, instance: Instance, path: str, data: bytes) -> None:
         heartbeat = parse_document(data)
@@ -526,7 +562,10 @@ class WriteAheadChecker(Checker):
             or heartbeat.body["seq"] > (seq or 0)
         ):
             label = None if heartbeat is None else f"heartbeat {heartbeat.body['seq']}"
-            self.fail(instance.name, f"wrote {label} while its stored counter is {seq}")
+            self.fail(
+                instance.name,
+                f"wrongly wrote {label} before storing it in its home, where the counter is {seq}",
+            )
 
     def _check_receipt(self, instance: Instance, path: str, data: bytes) -> None:
         receipt = parse_document(data)
@@ -535,9 +574,16 @@ class WriteAheadChecker(Checker):
         )
         count = row[0] if row else 0
         if receipt is None or receipt.body["n"] > count:
-            self.fail(instance.name, f"wrote {path} with a number above its stored counter {count}")
+            self.fail(
+                instance.name,
+                f"wrongly wrote receipt {path} before storing its number; the stored counter is "
+                f"{count}",
+            )
         if receipt.body["reader_epoch"] != self._read_counters(instance).get("epoch"):
-            self.fail(instance.name, f"wrote {path} with an epoch that differs from its home's")
+            self.fail(
+                instance.name,
+                f"wrote receipt {path} with the wrong epoch, not the one stored in its home",
+            )
 
     def _check_document(self, instance: Instance, path: str, data: bytes) -> None:
         document = parse_document(data)
@@ -545,7 +591,7 @@ class WriteAheadChecker(Checker):
             "SELECT data FROM document WHERE digest = ?", document.digest
         )
         if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"wrote document {path} before storing it in its home")
+            self.fail(instance.name, f"wrongly wrote document {path} before storing it in its home")
 
     def _read_counters(self, instance: Instance) -> dict[str, Any]:
         query = "SELECT name, value FROM self WHERE name = ?"

@@ -59,12 +59,14 @@ class TaskChecker(Checker):
             ):
                 self.fail(
                     instance.name,
-                    f"still runs task {agent.lease_id[:8]} although it cannot renew the lease",
+                    f"wrongly keeps running task {agent.lease_id[:8]} although it cannot renew "
+                    "the lease",
                 )
             self._agents.setdefault(agent.lease_id.partition(":")[0], set()).add(agent)
             if not instance.failure and self._was_cancelled(instance, agent):
                 self.fail(
-                    instance.name, f"still runs task {agent.lease_id[:8]} although it was cancelled"
+                    instance.name,
+                    f"wrongly keeps running task {agent.lease_id[:8]} although it was cancelled",
                 )
         if not instance.honest or not instance.has_changed(self.name, "task"):
             return
@@ -81,7 +83,7 @@ class TaskChecker(Checker):
             return
         for task_id, row in sorted(before.items()):
             if task_id not in rows:
-                self.fail(instance.name, f"lost task {task_id[:8]}")
+                self.fail(instance.name, f"data loss: task {task_id[:8]} disappeared from its home")
             if rows[task_id] != row:
                 self._check_transition(instance, task_id, row, rows[task_id])
 
@@ -101,20 +103,23 @@ class TaskChecker(Checker):
         state, attempt, worker, _ = before
         assignee = before[2] or instance.identity.address
         if state in ("done", "cancelled"):
-            self.fail(instance.name, f"task {task_id[:8]} changed to {after} after it was {state}")
+            self.fail(
+                instance.name, f"task {task_id[:8]} wrongly changed to {after} after it was {state}"
+            )
         if after[0] == "done":
             if after[3] != format_result(f"{task_id}:{attempt}", assignee):
                 self.fail(
                     instance.name,
-                    f"task {task_id[:8]} finished with result {after[3]!r}, which does not belong "
-                    f"to its current attempt {before}",
+                    f"task {task_id[:8]} finished with the wrong result {after[3]!r}, which does "
+                    f"not belong to its current attempt {before}",
                 )
             counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(task_id))[0]
             used = sum(agent.tokens for agent in self._agents.get(task_id, ()))
             if counted > used:
                 self.fail(
                     instance.name,
-                    f"charged {counted} tokens for task {task_id[:8]}, but agents used only {used}",
+                    f"overcharged a budget: charged {counted} tokens for task {task_id[:8]}, but "
+                    f"agents used only {used}",
                 )
         elif state == "running" != after[0] and worker:
             self._check_lease_expiry(instance, f"{task_id}:{attempt}", strip_cluster(worker))
@@ -139,8 +144,8 @@ class TaskChecker(Checker):
         if is_reliable and capacity and lease_id in capacity["holds"] and age_ms <= LEASE_FRESH_MS:
             self.fail(
                 instance.name,
-                f"expired the lease of {worker} on task {lease_id[:8]} although a heartbeat from "
-                f"{age_ms // 60_000} min ago renewed it",
+                f"wrongly expired the lease of {worker} on task {lease_id[:8]} although a "
+                f"heartbeat from {age_ms // 60000} min ago renewed it",
             )
 
     def on_round_end(self) -> None:
@@ -174,13 +179,15 @@ class TaskChecker(Checker):
                 if counterpart is None or strip_cluster(counterpart) in live_names:
                     self.fail(
                         name,
-                        f"task {task_id[:8]} is still {state} (attempt {attempt}, peer "
-                        f"{worker or counterpart}): {reason}",
+                        f"task {task_id[:8]} never finished and is still {state} (attempt "
+                        f"{attempt}, peer {worker or counterpart}): {reason}",
                     )
             if any(
                 strip_cluster(agent.attempt.task.options.keeper or name) in live_names
                 for agent in member.agents
             ):
                 self.fail(
-                    name, f"still runs task {member.agents[0].lease_id[:8]} after the quiet phase"
+                    name,
+                    f"still runs task {member.agents[0].lease_id[:8]}, which should have ended by "
+                    "now",
                 )

@@ -148,7 +148,7 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
         path = f"{layout.feed_folder(attacker.name)}/{layout.outbox_file_name(name)}"
     write_node(world, get_visible_store(world, recipient), path, data)
     target = ALL if audience == ALL else recipient.name
-    return f"{attacker.name} signs a conflicting page {second_header.seq} for {target}"
+    return f"the attacker {attacker.name} signs a conflicting page {second_header.seq} for {target}"
 
 
 @register_fault("false-receipt")
@@ -258,7 +258,10 @@ def inject_false_heads(world: World, instance: Instance, rng: SeededRng) -> str 
         lambda genuine: replace(genuine, **changes),  # type: ignore[arg-type]
         record_locally=rng.roll_permille(700),
     )
-    return f"{attacker.name} announces a false {'feed' if targets_feed else 'steward'} head"
+    return (
+        f"the attacker {attacker.name} lies in its heartbeat about the newest "
+        f"{'broadcast page' if targets_feed else 'steward document'}"
+    )
 
 
 def _make_false_feed_head(attacker: Instance, rng: SeededRng) -> dict[str, object]:
@@ -326,7 +329,10 @@ def inject_false_epochs(world: World, instance: Instance, rng: SeededRng) -> str
         lambda genuine: replace(genuine, epoch=epoch, earlier_epochs=tuple(ended_epochs)),
         record_locally=record_locally,
     )
-    return f"{attacker.name} falsely claims that {len(ended_epochs)} epochs have ended"
+    return (
+        f"the attacker {attacker.name} falsely claims that {len(ended_epochs)} of its epochs "
+        "(sequences of pages) have ended"
+    )
 
 
 MAX_FLOOD_MESSAGES = 400
@@ -358,7 +364,10 @@ def inject_message_flood(world: World, instance: Instance, rng: SeededRng) -> st
     items = [_make_flood_message(attacker, recipient, rng, number) for number in range(count)]
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         attacker.home.sent.add(items, audience, attacker.clock.wall_ms())
-    return f"{attacker.name} writes {count} messages to {audience.partition('@')[0]}"
+    return (
+        f"the attacker {attacker.name} sends a flood of {count} messages to "
+        f"{audience.partition('@')[0]}"
+    )
 
 
 def _make_flood_message(
@@ -414,7 +423,10 @@ def inject_false_relay(world: World, instance: Instance, rng: SeededRng) -> str 
     relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         attacker.home.sent.add([relay_item], ALL, now_ms)
-    return f"{attacker.name} relays {item.id[:8]}, which {author} never wrote"
+    return (
+        f"the attacker {attacker.name} forwards the forged item {item.id[:8]}, which {author} "
+        "never wrote"
+    )
 
 
 @register_fault("receipt-from-abroad")
@@ -477,7 +489,10 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
     relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         attacker.home.sent.add([relay_item], author.identity.address, now_ms)
-    return f"{attacker.name} tells {author.name} that {recipient} has page {seq}"
+    return (
+        f"the attacker {attacker.name} forges a receipt that tells {author.name} that {recipient} "
+        f"has page {seq}"
+    )
 
 
 @register_fault("withheld-mail")
@@ -533,4 +548,4 @@ def inject_duplicated_mail(world: World, instance: Instance, rng: SeededRng) -> 
         attacker.home.sent.add(
             [forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)], to, now_ms
         )
-    return f"{attacker.name} relays a duplicate to {to}"
+    return f"the attacker {attacker.name} forwards a duplicate message to {to}"

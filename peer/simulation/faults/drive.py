@@ -156,7 +156,7 @@ def inject_vanished_drive(world: World, instance: Instance, rng: SeededRng) -> s
     if rng.roll_permille(400):
         return _inject_empty_mount(world, instance, rng)
     views, affected = choose_affected_views(world, instance, rng)
-    fail_call = make_failing_interceptor(ShareUnavailableError, "the root is gone")
+    fail_call = make_failing_interceptor(ShareUnavailableError, "the shared folder is gone")
     interceptor, timing = maybe_delay_interceptor(instance, rng, fail_call)
     install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
     return f"the drive is unavailable for {affected}{timing}"
@@ -295,7 +295,7 @@ def inject_slow_drive(world: World, instance: Instance, rng: SeededRng) -> str |
         draw_duration_ms(world, rng, 4),
         lambda op, path: world.advance_time(1 + delay_rng.randrange(max_delay_ms)),
     )
-    return f"calls take up to {max_delay_ms} ms"
+    return f"calls to the drive take up to {max_delay_ms} ms"
 
 
 @register_fault("frozen")
@@ -316,13 +316,13 @@ def inject_hung_drive(world: World, instance: Instance, rng: SeededRng) -> str |
     if rng.roll_permille(500):
         step = 1 + rng.randrange(instance.expected_steps)
         instance.arm_action(step, lambda phase, op, path, data: _hang_until_killed(world))
-        return f"a call hangs at step {step}"
+        return f"a call to the drive hangs at step {step}"
     interceptor, timing = maybe_delay_interceptor(
         instance, rng, lambda op, path: _hang_until_killed(world)
     )
     ticks = 1 + rng.randrange(4)
     install_interceptor(world, [instance.view.owner], ticks * world.every_ms, interceptor)
-    return f"every call hangs{timing}, for {ticks} rounds"
+    return f"every call to the drive hangs{timing}, for {ticks} rounds"
 
 
 def _hang_until_killed(world: World) -> None:

@@ -296,7 +296,7 @@ def inject_clone(world: World, instance: Instance, rng: SeededRng) -> str | None
     clone.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
     slots = 1 + rng.randrange(6)
     world.schedule_recovery(slots * world.every_ms, lambda: world.stop_clone(instance.name))
-    return f"a second {instance.name} runs for {slots} slots"
+    return f"a clone of {instance.name} runs alongside it for {slots} rounds"
 
 
 def _is_rollback_detectable(world: World, instance: Instance) -> bool:
@@ -351,7 +351,7 @@ def inject_backup_restore(world: World, instance: Instance, rng: SeededRng) -> s
                 world.repair(instance)
 
     world.schedule(slots * world.every_ms, restore)
-    return f"backed up now, restored in {slots} slots"
+    return f"the home is backed up now and will be restored in {slots} rounds"
 
 
 MAX_UNHEALTHY_SLOTS = 24
@@ -391,4 +391,4 @@ def inject_health_issue(world: World, instance: Instance, rng: SeededRng) -> str
 
     instance.checks[CHECK_NAME] = run_check
     world.schedule_recovery(slots * world.every_ms, lambda: resolved.append(True))
-    return f"unhealthy for {slots} slots{', intermittently' if flickers else ''}"
+    return f"the peer is unhealthy for {slots} rounds{', intermittently' if flickers else ''}"

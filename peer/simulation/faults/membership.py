@@ -125,7 +125,7 @@ def crash_during_command(
         if rng.roll_permille(400):
             phase = rng.choice(("commit", "committed"))
             instance.arm_action(1, defer_until_commit(instance, phase, crash))
-            yield f"{cause} when it {'would have ' * (phase == 'commit')}committed"
+            yield f"{cause} just {'before' if phase == 'commit' else 'after'} a database commit"
         else:
             instance.arm_action(step, crash)
             yield f"{cause} at step {step}"
@@ -306,8 +306,8 @@ def inject_name_reuse(world: World, instance: Instance, rng: SeededRng) -> str |
     world.ledger.waive_messages_to(instance.name)
     world.schedule_recovery(draw_duration_ms(world, rng), lambda: try_admit(world, successor))
     return (
-        f"{instance.name} is a new peer with the same name from now "
-        f"on{'' if successor.is_member else ', once it has joined'}"
+        f"{instance.name} is replaced by a new peer with the same "
+        f"name{'' if successor.is_member else ', once it has joined'}"
     )
 
 

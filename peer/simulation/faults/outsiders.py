@@ -165,7 +165,7 @@ def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str
     data = forge_card(world, Signer(rng.random_bytes(32)), name)
     if not write_node(world, get_visible_store(world, instance), layout.card_path(name), data):
         return None
-    return f"a foreign card of {name}"
+    return f"an outsider forges the card (name and public key) of {name}"
 
 
 @register_fault("usurp")
@@ -245,7 +245,7 @@ def inject_file_flood(world: World, instance: Instance, rng: SeededRng) -> str |
         world.schedule_recovery(
             draw_duration_ms(world, rng, 8), lambda: _remove_junk(world, store, folder, [*files])
         )
-    return f"{count} {'well formed' if well_formed else 'odd'} names in {folder}"
+    return f"{count} {'well formed' if well_formed else 'odd'} junk file names appear in {folder}"
 
 
 def _make_junk_messages(
@@ -363,7 +363,7 @@ def inject_hidden_orders(world: World, instance: Instance, rng: SeededRng) -> st
 
     world.schedule_recovery(draw_duration_ms(world, rng, 8), stop_hiding)
     method = "overwritten" if overwrite else "deleted"
-    return f"{'all' if hide_all else 'new'} orders are {method}"
+    return f"{'all' if hide_all else 'new'} halt and resume orders are {method}"
 
 
 @register_fault("delete-receipts")
@@ -398,4 +398,4 @@ def inject_deleted_receipts(world: World, instance: Instance, rng: SeededRng) ->
             remove_node(world, store, path)
 
     install_interceptor(world, sorted(world.drive.views), draw_duration_ms(world, rng, 4), delete)
-    return f"all receipts of {affected}, for a while"
+    return f"all receipts of {affected} are deleted for a while"

@@ -18,7 +18,11 @@ _ANSWER_KEYS = ("result", "response", "answer", "text", "output")
 
 
 class CommandEngine:
-    """The `Engine` for a configured command. It has no sessions, so each turn starts afresh."""
+    """The `Engine` for a configured command, which is run once per turn.
+
+    The command has no session of its own, so each later turn resends the earlier prompts that this
+    engine was given, followed by the new one. The command's earlier answers are not resent.
+    """
 
     accepts_live_input = False
 
