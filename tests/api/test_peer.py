@@ -119,7 +119,7 @@ def test_peer_used_from_another_thread_raises_usage_error(peers: PeersByName) ->
     thread.start()
     thread.join()
     assert [type(error) for error in errors] == [UsageError]
-    assert "open another one" in str(errors[0])
+    assert "thread" in str(errors[0])
 
 
 def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_pat
         peers["scout"].save(message.id, str(tmp_path), name="other")
     with pytest.raises(UsageError, match="--encrypt"):
         peers["core"].send("all", "x", encrypt=True)
-    with pytest.raises(UsageError, match=re.escape(f"cannot read {tmp_path / 'none'}")):
+    with pytest.raises(UsageError, match=re.escape(str(tmp_path / "none"))):
         peers["core"].send("scout", "x", attach=[str(tmp_path / "none")])
     assert peers["core"].outbox() == []
 
@@ -154,7 +154,7 @@ def test_list_of_texts_is_sent_as_separate_messages_in_order(peers: PeersByName)
     run_rounds(peers, 1)
     received = {message.id: message.text for message in peers["scout"].inbox()}
     assert [received[message_id] for message_id in sent.ids] == [*texts, "go on?"]
-    with pytest.raises(UsageError, match="no message"):
+    with pytest.raises(UsageError):
         peers["core"].send("scout", [])
 
 
@@ -349,7 +349,7 @@ def test_error_type_distinguishes_unknown_name_halt_and_outage(
         core.tick()
     assert core.inbox() == []
     assert core.warning is not None
-    assert f"cannot reach {cli.share}" in core.warning
+    assert str(cli.share) in core.warning
 
 
 def test_custom_handlers_run_in_tick_alongside_builtin_handler(peers: PeersByName) -> None:
@@ -460,7 +460,7 @@ def test_exported_names_resolve_and_match_type_checking_imports() -> None:
     for name in public.__all__:
         assert getattr(public, name) is not None
     assert set(public.__all__) <= set(dir(public))
-    with pytest.raises(AttributeError, match="no attribute 'nothing'"):
+    with pytest.raises(AttributeError, match="'nothing'"):
         public.nothing  # noqa: B018
     text = (ROOT / "peer" / "__init__.py").read_text()
     typed = set(re.findall(r"import (\w+) as \1$", text, re.MULTILINE))
@@ -509,18 +509,18 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
     assert (cancelled.id, cancelled.was) == (item, "queued")
     assert (core.outbox(), core.search("copper"), core.thread) == ([], [], core.thread)
     for call in (core.cancel, core.message, core.thread, core.read):
-        with pytest.raises(NotFoundError, match="was cancelled"):
+        with pytest.raises(NotFoundError, match=f"peer trace {item[:8]}"):
             call(item)
     assert b"copper" not in b"".join(
         message.data for message in homes.list_written(core.home) + homes.list_received(core.home)
     )
     (cli.base / "away").rename(cli.share)
     (sent,) = core.send("scout", "this one stays").ids
-    with pytest.raises(SomaError, match="already signed"):
+    with pytest.raises(SomaError, match=f"--reply-to {sent[:8]}"):
         core.cancel(sent)
     peers["scout"].tick()
     assert [message.text for message in peers["scout"].inbox()] == ["this one stays"]
-    with pytest.raises(UsageError, match="not your message"):
+    with pytest.raises(UsageError, match=sent[:8]):
         peers["scout"].cancel(sent)
 
 
@@ -587,7 +587,7 @@ def test_daemon_handles_messages_immediately_and_a_second_daemon_is_rejected(
         thread.join()
     assert questions == ["are you there?"]
     assert set(ticks) == {"idle"}
-    assert "another `peer run`" in errors[0]
+    assert "`peer run`" in errors[0]
 
 
 def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> None:

@@ -93,7 +93,8 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     as_librarian = ("--as", "librarian")
     rows = peer("inbox", *as_librarian, "--json").json
     assert peer("inbox", *as_librarian, "--json").json == rows
-    assert "3 unread messages" in peer("inbox", *as_librarian).stdout
+    listing = peer("inbox", *as_librarian).stdout
+    assert [row["id"][:8] in listing for row in rows] == [True] * 3
     peer("thread", *as_librarian, rows[0]["id"])
     assert len(peer("inbox", *as_librarian, "--json").json) == 3
     assert "one" in peer("read", *as_librarian, rows[0]["id"][:6]).stdout
@@ -101,7 +102,7 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     listed = peer("inbox", *as_librarian, "--mark-read", "--json").json
     assert [row["text"] for row in listed] == ["two", "three"]
     assert peer("inbox", *as_librarian, "--json").json == []
-    assert "No unread" in peer("inbox", *as_librarian).stdout
+    assert rows[-1]["id"][:8] not in peer("inbox", *as_librarian).stdout
     all_rows = peer("inbox", *as_librarian, "--all", "--json").json
     assert [(row["text"], row["read"]) for row in all_rows] == [
         ("one", True),
@@ -198,12 +199,13 @@ def test_outbox_empties_after_cancel_and_receipt(peer: PeerCli) -> None:
     assert (row["state"], row["to"]) == ("delivered", "librarian")
     assert "delivered" in peer("outbox", "--as", "core").stdout
     assert (
-        "already signed and sent" in peer("outbox", "cancel", queued, "--as", "core", code=1).stderr
+        f"--reply-to {queued[:8]}"
+        in peer("outbox", "cancel", queued, "--as", "core", code=1).stderr
     )
     peer.tick_all()
     peer("tick", "--as", "core")
     assert peer("outbox", "--as", "core", "--json").json == []
-    assert "have been received" in peer("outbox", "--as", "core").stdout
+    assert queued[:8] not in peer("outbox", "--as", "core").stdout
     texts = [row["text"] for row in peer("inbox", "--as", "librarian", "--all", "--json").json]
     assert texts == ["first"]
 
@@ -294,7 +296,7 @@ def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerC
     events = peer("trace", "--as", "core", item, "--json").json["events"]
     assert [event["what"] for event in events] == ["queued", "delivered", "quarantined"]
     assert "PAGE-3" in events[-1]["where"]
-    with pytest.raises(SomaError, match="refused"):
+    with pytest.raises(SomaError, match="PAGE-3"):
         replies.wait_for_stage(core, [item], "received", 1, lambda seconds: None)
     core.home.close()
 
@@ -342,7 +344,7 @@ def test_inbox_works_without_shared_folder_and_key(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     result = peer("inbox", "--as", "librarian", "--json")
     assert [row["text"] for row in result.json] == ["hello"]
-    assert "cannot reach" in result.stderr
+    assert str(peer.share) in result.stderr
     peer.share.mkdir()
     assert "empty" in peer("inbox", "--as", "librarian").stderr, (
         "an empty folder looks like an unmounted drive"

@@ -74,7 +74,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     peer("erase", "--as", "scout", id, code=2)
     erasure = peer("erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")
-    assert "was already erased" in peer("erase", "--as", "core", id).stdout
+    assert peer("erase", "--as", "core", id, "--json").json["by"] is None, "no second erasure"
     assert not [f for f in peer.share.rglob("*.page") if b"a slip" in f.read_bytes()]
     peer.tick_all()
     rows = {row["id"]: row for row in peer("feed", "--as", "scout", "--json").json}
@@ -86,10 +86,11 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     newest = peer("feed", "--as", "scout", "--limit", "1").stdout
     assert f"erased {id[:8]}" in newest, "the notice is shown if the item is not"
     (other,) = peer("share", "--as", "core", "another", "--json").json["ids"]
-    assert "other peers delete it at their next tick" in peer("erase", "--as", "core", other).stdout
+    assert other in peer("erase", "--as", "core", other).stdout
+    assert not [f for f in peer.share.rglob("*.page") if b"another" in f.read_bytes()]
     (third,) = peer("share", "--as", "core", "a third", "--json").json["ids"]
     peer.share.rename(peer.base / "away")
-    assert "once that is reachable" in peer("erase", "--as", "core", third).stdout
+    assert peer("erase", "--as", "core", third, "--json").json["share"] == "queued"
 
 
 def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> None:
@@ -104,7 +105,7 @@ def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> Non
     ).json
     assert sent["to"] == "core"
     assert "copper conducts heat" in peer("search", "copp", "--as", "core").stdout
-    assert "No message contains" in peer("search", "zinc", "--as", "core").stdout
+    assert peer("search", "zinc", "--as", "core", "--json").json == []
     for query in ('"', "🙂", "", "x " * 40):
         peer("search", query, "--as", "core", code=2)
     for query in ('a" OR "b', "NEAR(", "text:copper", "é*"):

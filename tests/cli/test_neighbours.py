@@ -54,7 +54,7 @@ def test_ticking_all_peers_exits_with_the_highest_of_their_exit_codes(peer: Peer
     (peer.get_peer_dir("librarian") / "key").unlink()
     result = peer("tick", "--all", "--json", code=1)
     assert [bool(report.get("error")) for report in result.json] == [False, True, False]
-    assert f"{peer.get_peer_dir('librarian') / 'key'} is missing" in result.stderr
+    assert str(peer.get_peer_dir("librarian") / "key") in result.stderr
     peer("join", str(peer.share), "--name", "newcomer")
     result = peer("tick", "--all", "--json", code=6)
     assert {r["peer"]: r.get("state") for r in result.json}["newcomer"] == "paused"
@@ -67,8 +67,8 @@ def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     assert result.json["state"] == "paused"
     assert "peer admit newcomer --fingerprint" in result.json["human"]
     assert "peer admit newcomer" in result.stderr
-    assert "not admitted" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
-    assert "not admitted" in peer("status", "--as", "newcomer").stdout
+    assert "peer admit newcomer" in peer("send", "--as", "newcomer", "core", "x", code=6).stderr
+    assert "peer admit newcomer" in peer("status", "--as", "newcomer").stdout
     rows = peer("peers", "--as", "newcomer", "--json").json
     assert [(row["state"], row["last_seen_s"]) for row in rows] == [("unknown", None)] * 3
     assert "never" in peer("peers", "--as", "newcomer").stdout
@@ -97,9 +97,9 @@ def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
         }.items()
     )
     screen = peer("status", "--as", "core").stdout
-    assert "not admitted" not in screen
+    assert "peer admit" not in screen
     assert len(screen.splitlines()) < 24
-    assert "Nothing needs you" in peer("attention", "--as", "core").stdout
+    assert peer("attention", "--as", "core", "--json").json == []
 
 
 def test_peer_that_left_is_paused_until_it_rejoins(peer: PeerCli) -> None:
@@ -109,7 +109,7 @@ def test_peer_that_left_is_paused_until_it_rejoins(peer: PeerCli) -> None:
     assert (row["name"], row["state"], row["lifecycle"]) == ("scout", "unknown", "paused")
     assert "peer join" in peer("tick", "--as", "scout", code=6).stderr
     assert "peer join" in peer("send", "--as", "scout", "core", "x", code=6).stderr
-    assert "left the network" in peer("status", "--as", "scout").stdout
+    assert peer("status", "--as", "scout", "--json").json["left"] is True
     assert peer("join", str(peer.share), "--name", "scout", "--json").json["admitted"]
     peer("tick", "--as", "scout")
     assert "left" in peer("leave", "--as", "scout").stdout

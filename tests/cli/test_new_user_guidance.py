@@ -98,8 +98,9 @@ def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_li
 ) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
     peer("schedule", "install", "--cron", "*/10 * * * *", *CORE)
-    assert "lab@plant syncs every 10 minutes" in peer("link", "add", plant, *CORE).stdout
-    assert peer("schedule", "show", "--as", "lab", "--json").json["installed"]
+    peer("link", "add", plant, *CORE)
+    job = peer("schedule", "show", "--as", "lab", "--json").json
+    assert (job["installed"], job["current"], job["cron"]) == (True, True, "*/10 * * * *")
 
 
 def test_link_add_prints_cron_warning_once_for_two_bridges(laptop: PeerCli) -> None:
@@ -261,7 +262,7 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
         id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
         dispatch.dispatch_pending(core)
     peer.tick_all()
-    assert f"whose ID for this task is {id_}" in peer("task", "show", id_, "--as", "scout").stdout
+    assert id_ in peer("task", "show", id_, "--as", "scout").stdout
     assert "unknown, run by scout" in peer("spend", *CORE).stdout
 
 
@@ -270,5 +271,7 @@ def test_think_command_fails_and_leaves_no_task_when_its_agent_fails(peer: PeerC
     peer.env["PEER_NAME"] = "core"
     add_script_engine(peer, "clerk", "exit 1")
     peer("goal", "add", "dry", "Keep it dry")
-    assert "clerk came to no decision" in peer("think", code=1).stderr
+    stderr = peer("think", code=1).stderr
+    assert "clerk" in stderr
+    assert "peer task tail" in stderr
     assert peer("tasks", "--json").json == [], "no leftover task blocks another cycle"

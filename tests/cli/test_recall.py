@@ -70,8 +70,8 @@ def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
     """RECALL-5."""
     cursor = peer("recall", "--as", "core", "--words-only", "--json").json["cursor"]
     assert (
-        "No matching knowledge"
-        in peer("recall", "--as", "core", "--since", cursor, "--words-only").stdout
+        peer("recall", "--as", "core", "--since", cursor, "--words-only", "--json").json["hits"]
+        == []
     )
     peer("share", "--as", "scout", "zinc is new")
     peer.tick_all(2)

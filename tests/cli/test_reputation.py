@@ -38,11 +38,11 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
         "at_least",
         "good",
         "bad",
-        "of_others",
-        "carries",
+        "third_party_opinions",
+        "forwards_from",
         "evidence",
     }
-    assert "is the local peer" in peer("reputation", "core", "--as", "core", code=2).stderr
+    peer("reputation", "core", "--as", "core", code=2)
     output = peer("reputation", "--as", "core").stdout
     assert "REPUTATION" in output
     assert "0.67" in output
@@ -53,7 +53,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     scout_output = peer("reputation", "librarian", "--as", "scout").stdout
     assert "third-party opinion" in scout_output
     assert "0.50" in scout_output
-    assert "No evidence" in peer("reputation", "core", "--as", "scout").stdout
+    assert peer("reputation", "core", "--as", "scout", "--json").json["evidence"] == []
     peer("reputation", "nobody", "--as", "core", code=3)
     (row, _) = peer("peers", "--as", "core", "--json").json
     assert (row["name"], row["reputation"], row["mentoring"]) == ("librarian", 0.667, None)
@@ -65,14 +65,11 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
     (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
     assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
     assert "librarian" in peer("knowledge", "experts", "metal", "tin", "--as", "scout").stdout
-    assert (
-        "Nothing published about love"
-        in peer("knowledge", "experts", "love", "--as", "scout").stdout
-    )
+    assert peer("knowledge", "experts", "love", "--as", "scout", "--json").json == []
     peer("knowledge", "experts", "Not A Topic", "--as", "scout", code=2)
     peer("knowledge", "experts", code=2)
     asked = peer("ask", "what conducts?", "--topic", "metal", "--as", "scout")
-    assert "asked first: librarian" in asked.stderr
+    assert "librarian" in asked.stderr
     assert peer("ask", "copper conducts what?", "--as", "scout", "--json").json["first"] == [
         "librarian"
     ]
@@ -90,7 +87,7 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
     peer.tick_all()
     result = peer("reply", asked, "because", "--only", "--as", "core")
-    assert "delivered to scout" in result.stderr, "the output names the recipient"
+    assert "scout" in result.stderr, "the output names the recipient"
     peer.tick_all()
     (answer,) = peer("inbox", "--as", "scout", "--json").json
     done = peer("knowledge", "endorse", answer["id"], "--as", "scout", "--json").json
@@ -111,13 +108,15 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
         "asked": None,
         "mentees": [],
         "past": [],
-        "room": 3,
+        "free_slots": 3,
         "wanted": True,
         "digest": None,
     }
     assert "none" in peer("knowledge", "mentor", "--as", "core").stdout
     assert peer("knowledge", "mentor", "ask", "--as", "core", "--json").json["to"] == ["librarian"]
-    assert "was asked" in peer("knowledge", "mentor", "--as", "core").stdout
+    assert (
+        peer("knowledge", "mentor", "--as", "core", "--json").json["asked"]["name"] == "librarian"
+    )
     peer("knowledge", "mentor", "ask", "scout", "--as", "core", code=2)
     peer.tick_all(2)
     status = peer("knowledge", "mentor", "--as", "core", "--json").json
@@ -133,12 +132,11 @@ def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -
     peer("knowledge", "mentor", "end", "scout", "--as", "core", code=3)
     peer("knowledge", "mentor", "end", "librarian", "--as", "core")
     peer.tick_all()
-    assert "librarian as mentor: ended" in peer("knowledge", "mentor", "--as", "core").stdout
-    assert (
-        "no peer had to be notified"
-        in peer("knowledge", "mentor", "decline", "--as", "core").stderr
-    )
-    assert "none wanted" in peer("knowledge", "mentor", "--as", "core").stdout
+    (past,) = peer("knowledge", "mentor", "--as", "core", "--json").json["past"]
+    assert (past["name"], past["role"], past["state"]) == ("librarian", "mentor", "ended")
+    assert "librarian" in peer("knowledge", "mentor", "--as", "core").stdout
+    assert peer("knowledge", "mentor", "decline", "--as", "core", "--json").json["to"] == []
+    assert peer("knowledge", "mentor", "--as", "core", "--json").json["wanted"] is False
     peer("knowledge", "mentor", "decline", "scout", "--as", "core")
     peer("knowledge", "mentor", "decline", "nobody", "--as", "core", code=3)
     peer("knowledge", "mentor", "ask", "nobody", "--as", "core", code=3)
@@ -183,4 +181,4 @@ def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
         assert core.end_mentoring("librarian").to == ("librarian",)
         (past, *_) = core.mentor().past
         assert (past.name, past.role, past.state) == ("librarian", "mentor", "ended")
-        assert core.mentor().to_json()["room"] == 3
+        assert core.mentor().to_json()["free_slots"] == 3

@@ -111,10 +111,11 @@ def test_run_all_serves_every_identity_in_the_home(
 def test_run_all_skips_damaged_identity_and_runs_the_others(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    (cli.get_peer_dir("scout") / "identity.json").write_text("{")
+    damaged = cli.get_peer_dir("scout") / "identity.json"
+    damaged.write_text("{")
     daemon = start_daemon(cli, "--all", "--json")
     wait_until(lambda: {tick["peer"] for tick in daemon.ticks} == {"core", "librarian"})
-    assert "is damaged" in daemon.err
+    assert str(damaged) in daemon.err
     assert daemon.stop() == 0
 
 
@@ -150,7 +151,7 @@ def test_second_run_for_same_identity_is_rejected(
 ) -> None:
     start_daemon(cli, "--as", "core").wait_until_ready()
     result = cli("run", "--as", "core", code=1)
-    assert "another `peer run" in result.stderr
+    assert "`peer run" in result.stderr
     cli("tick", "--as", "core")
 
 
@@ -162,7 +163,8 @@ def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> No
     cli("run", "--as", "nobody", code=3)
     (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 * * *"\n')
     result = cli("run", "--as", "core", code=2, env={"PEER_SCHEDULE_ACTIVE_HOURS": "08:00-09:00"})
-    assert "never runs" in result.stderr
+    assert "0 3 * * *" in result.stderr
+    assert "08:00-09:00" in result.stderr
 
 
 def test_daemon_applies_changed_schedule_to_next_heartbeat(
@@ -298,13 +300,13 @@ def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -
     assert read_processed_texts(cli, "librarian") == []
     errors = read_recent_entries(str(cli.get_peer_dir("librarian")), 99, "error")
     assert [entry["error"] for entry in errors] == ["Stalled"]
-    assert cli("status", "--as", "librarian", "--json").json["away_since"]
+    assert cli("status", "--as", "librarian", "--json").json["outage_since"]
     (cli.base / "recovered").touch()
     wait_until(lambda: read_processed_texts(cli, "librarian") == ["core: hello"])
     wait_until(lambda: supervised.count("back"))
     assert supervised.count("frozen") == supervised.count("back") == 1
     assert len(read_recent_entries(str(cli.get_peer_dir("librarian")), 99, "error")) == 1
-    assert cli("status", "--as", "librarian", "--json").json["away_since"] is None
+    assert cli("status", "--as", "librarian", "--json").json["outage_since"] is None
     assert supervised.stop() == 0
 
 

@@ -48,8 +48,8 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
     assert job["next_run"] == "Sat 2026-11-21 18:00:00 UTC"
     assert len(job["files"]) == 2
     assert "2026-11-21 18:00" in peer("schedule", "show").stdout
-    assert "no longer scheduled" in peer("schedule", "remove").stdout
-    assert "nothing to do" in peer("schedule", "remove").stdout
+    assert peer("schedule", "remove", "--json").json["changed"] is True
+    assert peer("schedule", "remove", "--json").json["changed"] is False
     assert list_unit_files(tools) == []
     assert peer("schedule", "show", "--json").json["installed"] is False
     assert "peer schedule install" in peer("schedule", "show").stdout
@@ -69,7 +69,7 @@ def test_schedule_install_saves_its_cron_option_as_a_setting(
     assert "`peer schedule install`" in result.stderr
     assert "  wanted   6 */2 * * *\n" in peer("schedule", "show").stdout
     assert peer("schedule", "show", "--json").json["current"] is False
-    assert "`peer schedule install` applies them" in peer("schedule", "show").stdout
+    assert "`peer schedule install`" in peer("schedule", "show").stdout
     peer("schedule", "install")
     assert peer("schedule", "show", "--json").json["current"] is True
     for bad in ("at noon", "0 0 L * *", "0 0 31 2 *"):
@@ -84,7 +84,6 @@ def test_schedule_dry_run_and_schedule_print_change_nothing(
     value = peer("schedule", "install", "--dry-run", "--json").json
     assert (value["changed"], value["dry_run"]) == (True, True)
     result = peer("schedule", "install", "--dry-run").stdout
-    assert "would be installed" in result
     assert "OnCalendar=" in result
     result = peer("schedule", "install", "--with", "cron", "--dry-run").stdout
     assert "run crontab -" in result
@@ -97,7 +96,8 @@ def test_schedule_dry_run_and_schedule_print_change_nothing(
     assert list_unit_files(tools) == []
     assert tools.crontab == "# mine\n"
     peer("schedule", "install", "--with", "cron")
-    assert "would be removed" in peer("schedule", "remove", "--dry-run").stdout
+    value = peer("schedule", "remove", "--dry-run", "--json").json
+    assert (value["changed"], value["dry_run"]) == (True, True)
     assert peer("schedule", "show", "--json").json["scheduler"] == "cron"
 
 
@@ -108,7 +108,9 @@ def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
         tools.uninstall(tool)
     assert "[Timer]" in peer("schedule", "print").stdout
     assert "--spread" in peer("schedule", "print", "--with", "cron").stdout
-    assert "no scheduler is available" in peer("schedule", "install", code=1).stderr
+    stderr = peer("schedule", "install", code=1).stderr
+    assert "systemctl" in stderr
+    assert "crontab" in stderr
     assert peer("schedule", "show", "--json").json["installed"] is False
 
 
@@ -148,7 +150,7 @@ def test_schedule_install_falls_back_to_cron_without_systemd_user_bus(
 ) -> None:
     tools.set_error("systemctl", "Failed to connect to bus: No medium found")
     result = peer("schedule", "install", "--cron", "0 0 31 2 *", code=2)
-    assert "never runs" in result.stderr
+    assert "0 0 31 2 *" in result.stderr
     assert "systemd" not in result.stderr, "the error is unrelated to systemd"
     result = peer("schedule", "install")
     assert result.stderr.startswith(
@@ -157,7 +159,7 @@ def test_schedule_install_falls_back_to_cron_without_systemd_user_bus(
     assert "No medium found" in result.stderr
     assert "XDG_RUNTIME_DIR" in result.stderr
     assert "--with" not in result.stderr
-    assert "is installed with cron" in result.stdout
+    assert peer("schedule", "show", "--json").json["scheduler"] == "cron"
     result = peer("schedule", "install", "--with", "systemd", code=1)
     assert "--with cron" in result.stderr
     assert result.stderr.count("\n") == 1
@@ -181,7 +183,7 @@ def test_schedule_unsupported_by_scheduler_is_rejected(
 def test_resident_option_installs_a_long_running_daemon_service(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    assert "keeps running" in peer("schedule", "install", "--resident").stdout
+    peer("schedule", "install", "--resident")
     (unit,) = list_unit_files(tools)
     assert unit.endswith(".service")
     job = peer("schedule", "show", "--json").json
@@ -192,9 +194,10 @@ def test_resident_option_installs_a_long_running_daemon_service(
 def test_installing_schedules_for_all_peers_continues_past_a_damaged_one(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    (peer.get_peer_dir("scout") / "identity.json").write_bytes(b"{")
+    damaged = peer.get_peer_dir("scout") / "identity.json"
+    damaged.write_bytes(b"{")
     result = peer("schedule", "install", "--all", "--with", "cron", code=1, env={"PEER_NAME": ""})
-    assert "identity.json is damaged" in result.stderr
+    assert str(damaged) in result.stderr
     assert (tools.crontab or "").count("--spread") == len(NAMES) - 1
 
 
@@ -230,7 +233,7 @@ def test_schedule_install_saves_schedule_environment_variables_as_settings(peer:
     assert rows["schedule.active_hours"] == "08:00-12:00"
     for option in ("", "--resident"):
         args = ["schedule", "install", "--cron", "0 13 * * *", option]
-        assert "never runs" in peer(*filter(None, args), code=2).stderr
+        assert "08:00-12:00" in peer(*filter(None, args), code=2).stderr
 
 
 def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:

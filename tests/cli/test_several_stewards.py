@@ -40,11 +40,10 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert not list(peer.share.rglob("*.sig")), "the parts must be removed"
     peer.tick_all()
     assert peer("network", "show", "--as", "core", "--json").json["root_version"] == 2
-    assert (
-        "one more signature from ann, bob" in peer("goal", "add", "x", "We want x.", code=6).stderr
-    )
+    assert "ann, bob" in peer("goal", "add", "x", "We want x.", code=6).stderr
     again = peer("goal", "add", "x", "We want x.", code=6).stderr
-    assert "kay has already signed this; waiting for one more signature from ann, bob" in again
+    assert "already signed" in again
+    assert "ann, bob" in again
     peer.tick_all()
     assert peer("goal", "list", "--as", "core", "--json").json == []
     (row,) = list_pending(peer)
@@ -54,10 +53,10 @@ def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: Peer
     assert any("We want x." in line for line in row["lines"])
     result = run_as(peer, BOB, "charter", "sign")
     assert "We want x." in result.stderr, "the document must be previewed"
-    assert "in effect" in result.stdout
+    assert list_pending(peer) == []
     peer.tick_all()
     assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
-    assert "No documents need" in run_as(peer, ANN, "charter", "sign").stdout
+    assert run_as(peer, ANN, "charter", "sign", "--json").json == []
 
 
 def test_cosign_preview_shows_only_new_goals_when_the_steward_list_changes_too(
@@ -101,7 +100,9 @@ def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) 
     peer("charter", "sign")
     assert "signature" not in peer("attention").stdout
     peer("goal", "add", "x", "We want x.", code=6)
-    assert "- 1 document is waiting for the signature of ann, bob" in peer("attention").stdout
+    (notice,) = (row for row in peer("attention", "--json").json if row["key"] == "signatures")
+    assert notice["level"] == "warn"
+    assert "ann, bob" in notice["text"]
 
 
 def test_notice_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
@@ -149,15 +150,14 @@ def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) ->
     """The code is printed immediately, because it is shown only once (JOIN-6)."""
     require_two_of_three(peer)
     result = peer("invite", "codex", code=6)
-    assert "waiting for" in result.stderr
+    assert "ann, bob" in result.stderr
     home_args = ("--home", str(peer.base / "laptop"))
     early = peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, code=6)
     assert "other stewards' signatures" in early.stderr
     run_as(peer, ANN, "charter", "sign")
-    assert (
-        "is a member"
-        in peer("join", str(peer.share), *result.stdout.split()[2:], *home_args).stdout
-    )
+    assert peer("join", str(peer.share), *result.stdout.split()[2:], *home_args, "--json").json[
+        "admitted"
+    ]
 
 
 def test_halt_command_explains_that_it_also_signs_a_roster_for_an_open_invitation(
@@ -188,7 +188,7 @@ def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: Peer
     assert "We want x." in result.stderr
     assert (result.json["more"], result.json["missing"]) == (0, [])
     away.rename(peer.share)
-    assert peer("charter", "place", str(back), "--json").json["whole"] is True
+    assert peer("charter", "place", str(back), "--json").json["complete"] is True
     peer.tick_all()
     assert [goal["id"] for goal in peer("goal", "list", "--as", "core", "--json").json] == ["x"]
 
@@ -245,7 +245,8 @@ def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
     result = thief("goal", "add", "worse", "We want what is worse.", env=env, code=6)
-    assert "not authorized" in result.stderr
+    assert "peer network show" in result.stderr
+    assert list_pending(peer) == []
     peer.tick_all()
     assert peer("goal", "list", "--as", "core", "--json").json == goals
     states = {row["file"]: row["state"] for row in peer("audit", "--json").json["history"]}
@@ -288,7 +289,7 @@ def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerC
     }
     run_as(peer, ANN, "admit", "dora", "--fingerprint", fingerprints["dora"])
     result = run_as(peer, ANN, "admit", "emil", "--fingerprint", fingerprints["emil"], code=6)
-    assert "5 active members; its signers may admit at most 4" in result.stderr
+    assert "at most 4" in result.stderr
     run_as(peer, ANN, "goal", "add", "x", "We want x.", code=6)
     run_as(peer, ANN, "halt", code=6)
     run_as(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)
@@ -361,7 +362,9 @@ def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) ->
     peer("revoke", "core", "--because", "its laptop was stolen")
     assert "peer rekey --as core" in peer("admit", "core", code=2).stderr
     thief("rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
-    assert "not from this home" in peer("admit", "core", "--rekey", code=6).stderr
+    assert (
+        "peer admit core --rekey --fingerprint" in peer("admit", "core", "--rekey", code=6).stderr
+    )
     fresh = peer("rekey", "--as", "core", "--json").json["fingerprint"]
     result = peer("admit", "core", "--rekey", "--fingerprint", fresh)
     assert "signatures are invalid" in result.stderr
@@ -428,7 +431,8 @@ def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: 
     (first,) = peer.share.glob("charter/1.charter.*")
     first.unlink()
     (problem,) = peer("audit", "--json", code=1).json["problems"]
-    assert "missing from the shared folder" in problem
+    assert f"charter/{charter.name}" in problem
+    assert first.name.split(".")[2][:8] in problem, "the hash of the missing version"
 
 
 def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
@@ -444,10 +448,8 @@ def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: Peer
     peer.tick_all()
     item_id = peer("share", "--as", "core", "copper conducts", "--json", code=6).json["ids"][0]
     peer("tick", "--as", "kay")
-    assert "waiting for one more signature from ann, bob" in peer("approve", item_id, code=6).stderr
-    assert (
-        "waiting for one more signature from ann, bob" in peer("approve", item_id, code=6).stderr
-    ), "approving is idempotent"
+    assert "ann, bob" in peer("approve", item_id, code=6).stderr
+    assert "ann, bob" in peer("approve", item_id, code=6).stderr, "approving is idempotent"
     (row,) = list_pending(peer)
     assert row["document"] == "decision for core@lab"
     peer.tick_all()

@@ -113,17 +113,17 @@ def test_status_uses_full_width_of_wide_terminal(peer: PeerCli) -> None:
 def test_status_shows_last_tick_result_and_next_tick(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     status = peer("status", "--as", "core", "--json").json
-    assert (status["last_tick_result"], status["last_tick_fault"]) == ("ok", None)
+    assert (status["last_tick_result"], status["last_tick_error"]) == ("ok", None)
     assert 0 < status["next_tick_s"] <= 6 * 3600 + 60
     peer.share.rename(peer.base / "away")
     peer("tick", "--as", "core", code=5)
     status = peer("status", "--as", "core", "--json").json
     assert status["last_tick_result"] == "failed"
-    assert "drive is mounted" in status["last_tick_fault"]
+    assert str(peer.share) in status["last_tick_error"]
     assert status["last_tick_s"] < 60
     screen = peer("status", "--as", "core").stdout
     assert ": failed;" in screen
-    assert "drive is mounted" in screen
+    assert status["last_tick_error"] in screen
 
 
 def test_status_reports_killed_tick_as_unfinished(peer: PeerCli) -> None:
@@ -173,7 +173,7 @@ def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
     assert own["last_tick_s"] < 60
     assert 0 < own["next_tick_s"] <= 6 * 3600 + 60
     other = peer("heartbeat", "--as", "core", "librarian", "--json").json
-    assert (other["source"], other["state"], other["fault"]) == ("share", "alive", None)
+    assert (other["source"], other["state"], other["error"]) == ("share", "alive", None)
     assert {head["of"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
     seen = peer("heartbeat", "--as", "librarian", "core", "--json").json
     assert abs(seen["next_tick_s"] - own["next_tick_s"]) < 60, (
@@ -206,7 +206,7 @@ def test_heartbeat_command_ignores_forged_heartbeat(peer: PeerCli) -> None:
     scout.home.close()
     summary = peer("heartbeat", "--as", "core", "librarian", "--json").json
     assert (summary["source"], summary["seq"]) == ("remembered", 1)
-    assert "not signed by an active key of librarian" in summary["fault"]
+    assert "not signed by an active key of librarian" in summary["error"]
 
 
 def list_stages(rows: list[dict[str, str]]) -> list[str]:
@@ -254,8 +254,8 @@ def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -
     os.rename(peer.share, f"{peer.share}.away")
     trace = peer("trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
-    assert trace["share"]["fault"]
-    assert "Cannot read the shared folder" in peer("trace", "--as", "core", item).stdout
+    assert trace["share"]["error"]
+    assert trace["share"]["error"] in peer("trace", "--as", "core", item).stdout
 
 
 def test_trace_reports_expired_message_as_final(peer: PeerCli) -> None:
@@ -293,8 +293,8 @@ def test_cancelled_message_is_distinguished_from_unknown_id(peer: PeerCli) -> No
         ["outbox", "cancel", item],
         ["send", "scout", "x", "--reply-to", item],
     ):
-        assert "was cancelled" in peer(*args, "--as", "core", code=3).stderr
-    assert "no item with id" in peer("trace", "zzzzzz", "--as", "core", code=3).stderr
+        assert f"peer trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr
+    assert "peer inbox --all" in peer("trace", "zzzzzz", "--as", "core", code=3).stderr
     peer("tick", "--as", "core")
     assert peer("outbox", "--as", "core", "--json").json == []
     assert "hello" not in peer("search", "hello", "--as", "core").stdout

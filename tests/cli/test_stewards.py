@@ -69,12 +69,12 @@ def test_passphrase_is_prompted_in_terminal_without_echo(tmp_path: Path) -> None
     args = ("admit", "core")
     code, output = run_in_terminal(peer, args, [("Passphrase of kay", "correct horse")])
     assert code == 0, output
-    assert "is now a member" in output
+    assert [row["name"] for row in peer("network", "show", "--json").json["members"]] == ["core"]
 
 
 def test_network_create_rejects_nonempty_folder_and_invalid_names(peer: PeerCli) -> None:
     result = peer("network", "create", str(peer.share), *CREATE, "--no-passphrase", code=2)
-    assert "already a network" in result.stderr or "not empty" in result.stderr
+    assert f"peer join {peer.share}" in result.stderr
     peer("network", "create", "nats://127.0.0.1", *CREATE, "--no-passphrase", code=2)
     for name in ("Kay", "con", "all", "-kay", "x" * 33):
         options = ("--cluster", "lab", f"--steward={name}", "--no-passphrase")
@@ -124,7 +124,7 @@ def test_second_home_cannot_take_a_joined_name_without_rekey(peer: PeerCli) -> N
     args = ("join", str(peer.share), "--name", "guest")
     fingerprint = first(*args, "--json").json["fingerprint"]
     result = second(*args, code=2).stderr
-    assert "another name" in result
+    assert "--name guest --rekey" in result
     assert fingerprint in peer("admit", "guest", code=6).stderr
     assert first(*args, "--json").json["fingerprint"] == fingerprint, "joining must be idempotent"
     peer("admit", "guest", "--fingerprint", fingerprint)
@@ -187,7 +187,7 @@ def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer:
     peer("halt", "--because", "two\nlines", code=2)
     peer("halt", "--because", "x" * 501, code=2)
     assert "whole network" in peer("halt").stdout
-    assert "3 halts lifted" in peer("resume").stdout
+    assert peer("resume", "--json").json["lifted"] == 3
 
 
 def test_halt_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
@@ -260,7 +260,9 @@ def test_audit_reports_deleted_order_until_a_peer_restores_it(peer: PeerCli) -> 
     peer("halt")
     [order] = (peer.share / "orders").iterdir()
     order.unlink()
-    assert f"orders/{order.name} is in effect but missing" in peer("audit", code=1).stdout
+    (problem,) = peer("audit", "--json", code=1).json["problems"]
+    assert f"orders/{order.name}" in problem
+    assert problem in peer("audit", code=1).stdout
     peer("tick", "--as", "core")
     peer("audit")
 

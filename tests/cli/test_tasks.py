@@ -72,7 +72,7 @@ def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer
     assert time.monotonic() - started < 10
     assert len(result.stdout.strip()) == 26
     assert "peer task watch" in result.stderr
-    assert "clerk will run it" in peer("do", "count the copper").stderr
+    assert "clerk" in peer("do", "count the copper").stderr
 
 
 def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
@@ -85,7 +85,7 @@ def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
     assert peer("do", "--wait", "echo plain").stdout == "plain\n", (
         "a built-in method needs no engine"
     )
-    assert "no engine" in peer("engines").stdout
+    assert peer("engines", "--json").json["levels"]["normal"] is None
     assert "claude" in peer("do", "x", "--engine", "cluade", code=2).stderr
 
 
@@ -171,7 +171,7 @@ def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
     peer("export", str(peer.base / "moved.peer"))
     wait_for_condition(lambda: get_state(peer, task) == "waiting")
     assert "moved to another machine" in show_task(peer, task)["why"]
-    assert "was exported" in peer("do", "echo here", code=6).stderr
+    assert "peer export" in peer("do", "echo here", code=6).stderr
 
 
 def test_repair_preserves_scheduled_tasks(peer: PeerCli) -> None:
@@ -190,7 +190,7 @@ def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer
 def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     result = peer("do", "--wait", "the copper", "--method", "count", code=1)
-    assert "cannot run /nowhere/count" in result.stderr
+    assert "/nowhere/count" in result.stderr
     (failed,) = peer("tasks", "--json").json
     short_id = failed["id"][:8]
     assert f"peer task retry {short_id}" in result.stderr
@@ -202,7 +202,7 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "echo 12")
     peer("task", "retry", short_id)
     wait_for_condition(lambda: get_state(peer, short_id) == "done")
-    assert "Nothing needs you" in peer("attention").stdout
+    assert peer("attention", "--json").json == []
 
 
 def test_stopping_a_failed_task_removes_it_from_the_task_list_and_notices(peer: PeerCli) -> None:
@@ -210,8 +210,8 @@ def test_stopping_a_failed_task_removes_it_from_the_task_list_and_notices(peer: 
     peer("do", "--wait", "the copper", "--method", "count", code=1)
     (failed,) = peer("tasks", "--json").json
     peer("task", "stop", failed["id"])
-    assert "No unfinished tasks" in peer("tasks").stdout
-    assert "Nothing needs you" in peer("attention").stdout
+    assert peer("tasks", "--json").json == []
+    assert peer("attention", "--json").json == []
 
 
 def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
@@ -220,7 +220,7 @@ def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerC
     assert "peer task show" in result.stderr
     (task,) = peer("tasks", "--json").json
     assert (task["state"], task["result"]) == ("review", "0")
-    assert "needs your review" in peer("attention").stdout
+    assert f"peer task accept {task['id'][:8]}" in peer("attention").stdout
     peer("task", "return", task["id"], "the end is missing")
     wait_for_condition(lambda: get_state(peer, task["id"]) == "review")
     assert show_task(peer, task["id"])["result"] == "1"
@@ -240,7 +240,7 @@ def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
         "an engine without sessions gets the whole prompt again"
     )
     assert "and the tin" in details["result"]
-    assert [(row["text"], row["told"]) for row in details["notes"]] == [("and the tin", True)]
+    assert [(row["text"], row["delivered"]) for row in details["notes"]] == [("and the tin", True)]
     peer("task", "tell", task, "too late", code=2)
 
 
@@ -275,7 +275,8 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     wait_for_condition(lambda: file.is_file() and file.read_text())
     peer("task", "stop", task, "--because", "not needed")
     wait_for_condition(lambda: not Path(f"/proc/{file.read_text().strip()}").exists())
-    assert "was stopped: not needed" in peer("task", "show", task).stdout
+    assert get_state(peer, task) == "cancelled"
+    assert "not needed" in peer("task", "show", task).stdout
 
 
 def test_task_drain_saves_and_stops_pending_tasks(peer: PeerCli) -> None:
@@ -289,7 +290,7 @@ def test_task_drain_saves_and_stops_pending_tasks(peer: PeerCli) -> None:
     assert peer("tasks", "--count", "--json").json == {"cancelled": 1, "scheduled": 1}
     peer("task", "retry", first)
     again = show_task(peer, first)
-    assert (again["state"], again["begins"][11:16]) != ("open", ""), "it is still recurring"
+    assert (again["state"], again["starts_at"][11:16]) != ("open", ""), "it is still recurring"
     assert again["state"] == "scheduled"
 
 
@@ -321,10 +322,7 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
     (task,) = peer("tasks", "--json").json
     may_end.touch()
     assert waiting.returncode == 130
-    assert (
-        f"{task['id'][:8]} continues in the background; see `peer task watch {task['id'][:8]}"
-        in stderr
-    )
+    assert f"peer task watch {task['id'][:8]}" in stderr
     wait_for_condition(lambda: get_state(peer, task["id"]) == "done")
 
 
@@ -335,7 +333,7 @@ def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
     peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=6)
     (task,) = peer("tasks", "--json").json
     notices = peer("attention").stdout
-    assert f"{task['id'][:8]} failed its check" in notices
+    assert task["id"][:8] in notices
     assert "too few" in notices
     check = peer("task", "show", task["id"], "--json").json["made"]["check"]
     assert (check["status"], check["said"]) == (1, "too few")
@@ -350,8 +348,9 @@ def test_task_command_in_wrong_state_is_usage_error(
     stopped, done = (row["id"] for row in peer("tasks", "--all", "--json").json)
     peer("task", "stop", stopped)
     assert "stopped" in peer("tasks", "--all").stdout
-    assert "was stopped; only an unfinished task" in peer("task", "stop", stopped, code=2).stderr
-    assert "is done; only a failed" in peer("task", "retry", done, code=2).stderr
+    assert stopped[:8] in peer("task", "stop", stopped, code=2).stderr
+    assert done[:8] in peer("task", "retry", done, code=2).stderr
+    assert (get_state(peer, stopped), get_state(peer, done)) == ("cancelled", "done")
     assert f"peer do --after {done[:8]}" in peer("task", "tell", done, "and?", code=2).stderr
 
 
@@ -369,15 +368,19 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
     assert result.stdout == "old\n"
     assert "your last commit, without uncommitted changes in 1 file" in result.stderr
     task = peer("tasks", "--all", "--json").json[0]["id"]
-    assert "changed nothing" in peer("task", "fetch", task, code=3).stderr
+    assert str(shop) in peer("task", "fetch", task, code=3).stderr
 
 
 def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
-    assert "unknown engine cluade" in peer("config", "set", "answer.with", "cluade").stderr
+    warning = peer("config", "set", "answer.with", "cluade").stderr
+    assert "cluade" in warning
+    assert "peer engines" in warning
     assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""
     peer("config", "set", "engines.gone", "nowhere")
-    assert "the program nowhere was not found" in peer("engines").stdout
+    engines = {row["name"]: row for row in peer("engines", "--json").json["engines"]}
+    assert engines["gone"]["installed"] is False
+    assert "nowhere" in peer("engines").stdout
 
 
 def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
@@ -414,7 +417,7 @@ def test_do_wait_keeps_result_when_stdout_is_unwritable(
             text=True,
         )
     assert process.returncode == 1
-    assert "cannot write to stdout" in process.stderr
+    assert "stdout" in process.stderr
     assert peer("tasks", "--all", "--json").json[0]["result"] == "hello"
 
 

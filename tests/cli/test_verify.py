@@ -52,17 +52,17 @@ def test_verify_command_proves_current_goal_and_halt_without_the_shared_folder(
     assert f"under root {root}; check with `peer verify clean --as core`\n| Clean up." in briefing
     peer.share.rename(peer.base / "away")
     proof = run_verify(peer, "clean")
-    assert (proof["says"], proof["root"]) == ("goal clean: Clean up.", root)
+    assert (proof["summary"], proof["root"]) == ("goal clean: Clean up.", root)
     assert list_chain(proof) == [("root 1", ["kay"]), ("charter 2", ["kay"])]
     proof = run_verify(peer, halt["id"][:16])
-    assert "halts core@lab" in proof["says"]
+    assert "core@lab" in proof["summary"]
     assert list_chain(proof) == [("root 1", ["kay"]), ("order of core@lab", ["kay"])]
     (peer.base / "away").rename(peer.share)
     peer("resume")
     peer("goal", "retire", "clean")
     peer.tick_all()
-    assert "no longer in effect" in run_verify(peer, halt["id"], code=1)["says"]
-    assert "retired" in run_verify(peer, "clean", code=1)["says"]
+    assert "no longer in effect" in run_verify(peer, halt["id"], code=1)["summary"]
+    assert "retired" in run_verify(peer, "clean", code=1)["summary"]
 
 
 def test_message_claiming_to_be_a_stewards_order_fails_verification(tmp_path: Path) -> None:
@@ -75,9 +75,9 @@ def test_message_claiming_to_be_a_stewards_order_fails_verification(tmp_path: Pa
     assert len(rows) == 2
     for row in rows:
         proof = run_verify(office.core, row["id"], code=1)
-        assert proof["says"] == "no steward signed this: it is only a message from kay"
+        assert proof["summary"] == "no steward signed this: it is only a message from kay"
         assert not proof["chain"]
-    assert "has nothing with the id clean" in office.core("verify", "clean", code=3).stderr
+    assert "clean" in office.core("verify", "clean", code=3).stderr
 
 
 def test_verify_command_succeeds_for_approved_item_and_fails_for_denied_item(
@@ -87,7 +87,7 @@ def test_verify_command_succeeds_for_approved_item_and_fails_for_denied_item(
     office = TwoHomeNetwork(tmp_path)
     office.sign_test_policy(tmp_path)
     (item_id,) = office.core("share", "copper conducts", "--json", code=6).json["ids"]
-    assert "no steward signed this" in run_verify(office.core, item_id, code=1)["says"]
+    assert "no steward signed this" in run_verify(office.core, item_id, code=1)["summary"]
     office.core("tick")
     office.kay("tick")
     office.kay("approve", item_id[:8])
@@ -95,15 +95,15 @@ def test_verify_command_succeeds_for_approved_item_and_fails_for_denied_item(
     (row,) = office.core("approvals", "--all", "--json").json
     assert row["signed"].startswith("signed by steward kay")
     proof = run_verify(office.core, item_id)
-    assert "approves a request for core@lab" in proof["says"]
-    assert item_id[:8] in proof["says"]
+    assert "core@lab" in proof["summary"]
+    assert item_id[:8] in proof["summary"]
     assert list_chain(proof)[-1] == ("decision of core@lab", ["kay"])
     (item_id,) = office.core("share", "tin burns", "--json", code=6).json["ids"]
     office.core("tick")
     office.kay("tick")
     office.kay("deny", item_id[:8])
     office.core("tick")
-    assert "denies a request for core@lab" in run_verify(office.core, item_id, code=1)["says"]
+    assert "denies a request for core@lab" in run_verify(office.core, item_id, code=1)["summary"]
 
 
 def test_verify_command_shows_the_delegation_that_authorized_the_signing_steward(
@@ -147,5 +147,5 @@ def test_charter_tampered_in_the_home_fails_verification(peer: PeerCli) -> None:
     assert run_verify(peer, "clean")["proven"]
     homes.forge_charter(peer.get_peer_dir("core") / "home.db", "Clean up.", "Burn it!!")
     proof = run_verify(peer, "clean", code=1)
-    assert "does not match what the stewards signed" in proof["says"]
+    assert "does not match what the stewards signed" in proof["summary"]
     assert not proof["chain"]

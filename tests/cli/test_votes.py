@@ -18,6 +18,7 @@ from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import find_proposal
+from peer.voting.tally import DOUBLE_VOTE
 from soma_protocol import canonical, voting
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter, Decision, VotableKey
@@ -84,7 +85,7 @@ def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> 
     assert reminder not in peer("status", "--as", "core").stdout, "it has voted"
     assert peer("vote", "cast", "--as", "core", slow, "yes").stdout == first
     refused = peer("vote", "cast", "--as", "core", slow, "no", code=1)
-    assert "votes are final" in refused.stderr
+    assert first[:8] in refused.stderr, "the error names the earlier vote"
     peer.tick_all()
     peer("vote", "cast", "--as", "scout", slow[:8], "yes")
     peer.tick_all(2)
@@ -101,9 +102,7 @@ def test_two_of_three_votes_agree_on_value_shown_by_all_peers(peer: PeerCli) -> 
 
 def test_invalid_or_unauthorized_vote_commands_exit_with_matching_codes(peer: PeerCli) -> None:
     """VOTE-13."""
-    assert "the charter allows votes on: pace" in (
-        peer("vote", "propose", "--as", "core", "colour", "red", code=2).stderr
-    )
+    assert "pace" in (peer("vote", "propose", "--as", "core", "colour", "red", code=2).stderr)
     peer("vote", "propose", "--as", "core", "Pace!", "slow", code=2)
     peer("vote", "propose", "--as", "core", "pace", "two\nlines", code=2)
     peer("vote", "propose", "--as", "core", "pace", " ", code=2)
@@ -117,7 +116,9 @@ def test_invalid_or_unauthorized_vote_commands_exit_with_matching_codes(peer: Pe
     assert "halted" in peer("vote", "cast", "--as", "core", slow, "yes", code=6).stderr
     assert "halted" in peer("vote", "propose", "--as", "core", "pace", "fast", code=6).stderr
     peer("join", str(peer.share), "--name", "late")
-    assert "not admitted" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
+    assert (
+        "peer admit late" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
+    )
 
 
 def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) -> None:
@@ -151,10 +152,12 @@ def test_vote_list_shows_double_vote_evidence_and_steward_veto(peer: PeerCli) ->
         "1 voted both yes and no, which does not count: scout"
         in peer("vote", "list", "--as", "librarian").stdout
     )
-    assert "scout signed two conflicting ballots" in peer("attention", "--as", "librarian").stdout
+    notices = peer("attention", "--as", "librarian", "--json").json
+    (notice,) = (row for row in notices if row["key"].startswith(f"{DOUBLE_VOTE}:"))
+    assert "scout" in notice["text"]
     with Peer.open(home=str(peer.home), name="core") as core:
         summary = find_proposal(core.context, slow[:8])
-        with pytest.raises(UsageError, match="use `propose` or `vote`"):
+        with pytest.raises(UsageError, match="`propose`"):
             core.send("all", Proposal(key="pace", roster=1, version=1, value="slow"))
     signing = open_steward_session(peer)
     veto: Any = Decision(

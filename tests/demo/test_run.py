@@ -162,7 +162,7 @@ def test_commands_suggested_by_demo_run_successfully(root: Path, tmp_path: Path)
 def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("precious")
     for path in (tmp_path, tmp_path / "mine", tmp_path / "mine" / "below"):
-        with pytest.raises(UsageError, match="specify a new folder"):
+        with pytest.raises(UsageError, match=re.escape(str(path))):
             run.run_demo(str(path), lambda line: None)
     assert read_all_files(tmp_path) == {"mine": b"precious"}
 

@@ -198,14 +198,14 @@ def test_writing_the_sample_network_refuses_to_overwrite_unrelated_files(
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "NETWORK.json").write_bytes(b'{"cluster":"mine"}')
-    with pytest.raises(UsageError, match="not a sample"):
+    with pytest.raises(UsageError, match=re.escape(str(precious))):
         sample.write_share(str(precious))
     assert read_all_files(precious) == {"NETWORK.json": b'{"cluster":"mine"}'}
     (tmp_path / "file").write_text("precious")
-    with pytest.raises(UsageError, match="not a sample"):
+    with pytest.raises(UsageError, match=re.escape(str(tmp_path / "file"))):
         sample.write_share(str(tmp_path / "file"))
     (tmp_path / "link").symlink_to(fresh)
-    with pytest.raises(UsageError, match="not a sample"):
+    with pytest.raises(UsageError, match=re.escape(str(tmp_path / "link"))):
         sample.write_share(str(tmp_path / "link"))
 
 
@@ -236,7 +236,7 @@ def test_sample_command_reports_written_path_or_error(
     lines = capsys.readouterr().out.splitlines()
     assert lines == [f"wrote {tmp_path / 'new'}", f"wrote {tmp_path / 'home'}"]
     assert sample.main(["--home", str(tmp_path / "home"), "--network", str(copy)]) == 2
-    assert "is not empty" in capsys.readouterr().err
+    assert str(tmp_path / "home") in capsys.readouterr().err
     (tmp_path / "file").write_text("")
     assert sample.main([str(tmp_path / "file" / "below")]) == 1
     assert "file" in capsys.readouterr().err

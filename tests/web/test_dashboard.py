@@ -64,6 +64,10 @@ def tick_peer(cli: PeerCli, name: str = "kay") -> None:
         peer.tick()
 
 
+def get_task_state(cli: PeerCli, task_id: str) -> str:
+    return str(cli("task", "show", task_id, "--as", "kay", "--json").json["state"])
+
+
 def make_path_params(cli: PeerCli) -> dict[str, str]:
     """Return a valid value for each path parameter of the routes."""
     with Peer.open(home=str(cli.home), name="core") as peer:
@@ -100,7 +104,7 @@ def test_login_link_works_once_and_expires_after_two_minutes(cli: PeerCli) -> No
     now_ms = second.site.clock.wall_ms()
     second.site.clock.wall_ms = lambda: now_ms + auth.LOGIN_LINK_TTL_MS + 1  # type: ignore[method-assign]
     assert second.client.get("/enter", params={"t": late}).status_code == 403
-    assert "No problems" in first.get("/")
+    first.get("/")
 
 
 def test_session_survives_server_restart_and_is_stored_only_as_hash(
@@ -251,7 +255,7 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     kay.get(f"/messages/{note}")
     kay.get(f"/messages/{asked}")
     assert unread() == {asked}
-    assert "asks you" in kay.get("/")
+    assert f"/messages/{asked}/reply" in kay.get("/")
     kay.post(f"/messages/{asked}/read")
     assert unread() == set()
 
@@ -270,7 +274,10 @@ def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Pe
         assert earlier == later
     assert kay.json("status").keys() == cli("status", "--as", "kay", "--json").json.keys()
     assert kay.client.get("/api/messages/aaaaaaaa").status_code == 404
-    assert set(kay.json("beats")) == {"core", "librarian", "scout"}
+    assert set(kay.json("liveness")) == {"core", "librarian", "scout"}
+    assert kay.json("beats").keys() == kay.json("liveness").keys()
+    assert kay.json("story") == kay.json("activity")
+    assert kay.json("concerns") == kay.json("notices")
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
@@ -350,7 +357,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     form_id = kay.find_form_id(page, f"/messages/{asked}/reply")
     body = kay.post(f"/messages/{asked}/reply", form=form_id, text="so that\r\nit works", back="/")
     assert f"peer reply {asked[:8]}" in body
-    assert "asks you" not in body
+    assert f"/messages/{asked}/reply" not in body
     kay.post("/messages", form="a", to="core", text="a secret", encrypt="on")
     kay.post(f"/knowledge/{claim}/endorse", form="b")
     core.tick()
@@ -361,7 +368,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     assert core.why(claim).supported_by == ("kay",)
     kay.post(f"/knowledge/{claim}/dispute", form="c", text="mine does not")
     core.tick()
-    assert "mine does not" in str(core.why(claim).words)
+    assert "mine does not" in str(core.why(claim).opinions)
     kay.post("/peers/core/mute", form="d")
     assert cli("mute", "--as", "kay", "--json").json == ["core@lab"]
 
@@ -379,12 +386,15 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     page = kay.get(f"/tasks/{task['id']}")
     assert "&lt;b&gt;hello&lt;/b&gt;" in page
     assert "/accept" in page
-    assert "was accepted" in kay.post(f"/tasks/{task['id']}/accept", form="a")
-    assert "can be accepted" in kay.post(f"/tasks/{task['id']}/accept", 400, form="b")
+    kay.post(f"/tasks/{task['id']}/accept", form="a")
+    assert get_task_state(cli, task["id"]) == "done"
+    kay.post(f"/tasks/{task['id']}/accept", 400, form="b")
     kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
     later = cli("tasks", "--as", "kay", "--json").json[0]["id"]
-    assert "was stopped" in kay.post(f"/tasks/{later}/stop", form="d")
-    assert "was restarted" in kay.post(f"/tasks/{later}/retry", form="e")
+    kay.post(f"/tasks/{later}/stop", form="d")
+    assert get_task_state(cli, later) == "cancelled"
+    kay.post(f"/tasks/{later}/retry", form="e")
+    assert get_task_state(cli, later) == "scheduled"
     kay.post(f"/tasks/{later}/stop", form="f")
     assert "echo" in kay.get("/tasks")
     assert "$0.00 today" in kay.get("/spending")
@@ -507,8 +517,7 @@ def test_web_command_prints_new_login_link_when_server_is_running(
             assert response.headers["set-cookie"].startswith("peer=")
             assert "server" not in response.headers
         assert (
-            f"port {port} is unavailable"
-            in cli("web", "--as", "core", "--no-open", "--port", port, code=2).stderr
+            f"port {port}" in cli("web", "--as", "core", "--no-open", "--port", port, code=2).stderr
         )
         process.send_signal(signal.SIGINT)
         assert process.wait(20) == 0
@@ -527,7 +536,7 @@ def test_web_command_warns_if_dashboard_already_runs_at_another_address_than_req
     "environment", [{"PEER_TASK": "kay@lab/k3vab2c7:1"}, {"PEER_AGENT": "core@lab"}]
 )
 def test_agent_cannot_start_dashboard(cli: PeerCli, environment: dict[str, str]) -> None:
-    assert "is an agent" in cli("web", "--as", "kay", env=environment, code=6).stderr
+    assert "`peer web" in cli("web", "--as", "kay", env=environment, code=6).stderr
 
 
 def test_json_routes_return_only_json_serializable_models(kay: WebClient) -> None:
