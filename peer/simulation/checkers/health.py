@@ -160,8 +160,8 @@ class FalseDeathChecker(Checker):
         if age_ms <= LIVE_INTERVALS * heartbeat.next_ms:
             self.fail(
                 instance.name,
-                f"wrongly declared {name} dead although a heartbeat from {age_ms // 60000} min "
-                f"ago was visible, with an interval of {heartbeat.next_ms // 60000} min",
+                f"wrongly declared {name} dead although a heartbeat from {age_ms // 60_000} min "
+                f"ago was visible, with an interval of {heartbeat.next_ms // 60_000} min",
             )
 
     def _track_mass_failure(

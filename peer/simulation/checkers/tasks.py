@@ -145,7 +145,7 @@ class TaskChecker(Checker):
             self.fail(
                 instance.name,
                 f"wrongly expired the lease of {worker} on task {lease_id[:8]} although a "
-                f"heartbeat from {age_ms // 60000} min ago renewed it",
+                f"heartbeat from {age_ms // 60_000} min ago renewed it",
             )
 
     def on_round_end(self) -> None:
