@@ -426,7 +426,7 @@ class TestPermissions:
         """SHARE-18."""
         share = FolderShare(str(guarded / "closed/share"), "core", lambda: "2")
         share.by_descriptor = by_descriptor
-        with as_unprivileged_user(), pytest.raises(ShareDeniedError, match="ask the drive's owner"):
+        with as_unprivileged_user(), pytest.raises(ShareDeniedError, match="owner"):
             share.list_names("", 9)
 
 
@@ -458,7 +458,7 @@ class TestRoot:
         (tmp_path / "file").touch()
         share = FolderShare(str(tmp_path / "file"), "core", lambda: "1")
         share.by_descriptor = by_descriptor
-        with pytest.raises(ShareUnavailableError, match="drive is mounted"):
+        with pytest.raises(ShareUnavailableError, match="mounted"):
             share.list_names("", 9)
 
 

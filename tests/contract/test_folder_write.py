@@ -247,7 +247,7 @@ def test_write_with_path_traversal_in_its_temporary_file_name_raises_value_error
 ) -> None:
     """SHARE-1."""
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: "../x")
-    with pytest.raises(ValueError, match="unsafe shared-folder path"):
+    with pytest.raises(ValueError, match=r"\.\./x"):
         share.write("a", b"x")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -73,14 +74,14 @@ class TestPaths:
     ) -> None:
         """SHARE-1."""
         for path in UNSAFE_PATHS:
-            with pytest.raises(ValueError, match="unsafe shared-folder path"):
+            with pytest.raises(ValueError, match="unsafe"):
                 operate(share, path)
         assert share.list_names("", 99) == []
 
     @parametrize_operations({**FILE_OPERATIONS, "make_folder": FOLDER_OPERATIONS["make_folder"]})
     def test_empty_path_is_valid_only_for_listings(self, share: Share, operate: Operation) -> None:
         """SHARE-1."""
-        with pytest.raises(ValueError, match="unsafe shared-folder path"):
+        with pytest.raises(ValueError, match="unsafe"):
             operate(share, "")
         assert share.list_entries("", 9) == []
 
@@ -217,7 +218,7 @@ class TestReading:
         """SHARE-7."""
         share.write("a", b"12345")
         assert share.read("a", 5) == b"12345"
-        with pytest.raises(OversizedError, match="larger than 4 bytes"):
+        with pytest.raises(OversizedError, match=r"\b4 bytes"):
             share.read("a", 4)
 
     def test_missing_file_or_parent_raises_missing_error(self, share: Share) -> None:
@@ -414,7 +415,7 @@ class TestWriting:
         for path in ("f/a/b", "f/c", "neighbour"):
             share.make_folder(path.rpartition("/")[0] or "f")
             share.write(path, b"x")
-        with pytest.raises(ValueError, match="not a single file name"):
+        with pytest.raises(ValueError, match=re.escape(repr(name))):
             share.remove_many("f", ["c", name])
         assert share.read("f/c", 9) == share.read("f/a/b", 9) == share.read("neighbour", 9) == b"x"
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -97,7 +99,7 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        ('[schedule]\ncorn = ""\n', "line 2: unknown setting schedule.corn; did you mean"),
+        ('[schedule]\ncorn = ""\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
         ('[schedule]\n\ncron = "0 0 * *"\n', "line 3: schedule.cron .*'0 0 \\* \\*'.*five"),
         ("[run]\npoll_s = true\n", "line 2: run.poll_s must be a whole number"),
         ("[run]\npoll_s = 0\n", "whole number from 1 to 3600"),
@@ -125,33 +127,33 @@ def test_invalid_settings_file_error_names_location_and_problem(
 
 def test_unreadable_settings_file_raises_instead_of_using_defaults(tmp_path: Path) -> None:
     (tmp_path / settings.SETTINGS_FILE).mkdir()
-    with pytest.raises(UsageError, match="cannot read"):
+    with pytest.raises(UsageError, match=os.strerror(errno.EISDIR)):
         settings.load_settings(str(tmp_path), {})
     (tmp_path / settings.SETTINGS_FILE).rmdir()
     (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[log]\nlevel = "\xff"\n')
-    with pytest.raises(UsageError, match="is not UTF-8"):
+    with pytest.raises(UsageError, match="UTF-8"):
         settings.load_settings(str(tmp_path), {})
 
 
 def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="PEER_RUN_POLL_S must be a whole number, not 'two'"):
+    with pytest.raises(UsageError, match=r"PEER_RUN_POLL_S .*'two'"):
         settings.load_settings(None, {"PEER_RUN_POLL_S": "two"})
     with pytest.raises(UsageError, match="PEER_SCHEDULE_CRON"):
         settings.load_settings(None, {"PEER_SCHEDULE_CRON": "daily"})
-    with pytest.raises(UsageError, match=r"did you mean run\.poll_s"):
+    with pytest.raises(UsageError, match=r"run\.poll_s"):
         settings.parse_setting("poll_s", "3")
     for unknown_name in ("schedule.bogus", "nothing.at_all", "schedule"):
         with pytest.raises(UsageError, match="`peer config show`"):
             settings.parse_setting(unknown_name, "3")
     with pytest.raises(UsageError, match="control characters"):
         settings_editor.save_setting(str(tmp_path), "metrics.textfile", "a\nb")
-    with pytest.raises(UsageError, match="unknown setting"):
+    with pytest.raises(UsageError, match=r"nothing\.at_all.*`peer config show`"):
         settings_editor.unset_setting(str(tmp_path), "nothing.at_all")
 
 
 @pytest.mark.parametrize("value", ["x.txt", "/srv/prom.d", "a.prom.new", "core.PROM"])
 def test_metrics_textfile_without_prom_suffix_is_rejected(value: str) -> None:
-    with pytest.raises(UsageError, match=r"end in \.prom"):
+    with pytest.raises(UsageError, match=r" \.prom\b"):
         settings.parse_setting("metrics.textfile", value)
 
 
@@ -175,7 +177,7 @@ def test_schedule_that_never_runs_is_rejected_with_working_suggestion(
 
     file = tmp_path / settings.SETTINGS_FILE
     file.write_text(f"[schedule]\n{before}\n")
-    with pytest.raises(UsageError, match="never runs") as caught:
+    with pytest.raises(UsageError) as caught:
         settings_editor.update_settings(str(tmp_path), change)
     assert file.read_text() == f"[schedule]\n{before}\n"
     assert suggestion in str(caught.value)

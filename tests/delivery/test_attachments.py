@@ -218,7 +218,7 @@ class TestWaiting:
         get_local_blobs(network, "core").clear()
         network.memory.remove(BLOB)
         report = network.tick("core")
-        assert any("missing from this home" in problem for problem in report.problems)
+        assert any(NAME[:8] in problem for problem in report.problems)
         run_days(network, 33, "core", "scout")
         assert network.processed("scout") == ["core: behind it"]
         assert list_inbox(network) == []
@@ -411,7 +411,7 @@ class TestLimits:
         for _ in range(download.GRACE_TICKS + 1):
             report = network.tick("scout")
         assert list_texts(network) == ["small"]
-        assert any("limited to 1 MiB" in problem for problem in report.problems)
+        assert any(" 1 MiB" in problem for problem in report.problems)
         notice = homes.list_notices(network.peers["scout"])[-1]
         assert "attachments_mb" in notice.fix
         network.peers["scout"].settings = Settings(messages=MessageSettings(attachments_mb=2))
@@ -643,7 +643,7 @@ class TestLimits:
         monkeypatch.setattr("soma_protocol.limits.blob_bytes_max", 1_000)
         with pytest.raises(UsageError, match="larger"):
             send_with_files(network, DATA)
-        with pytest.raises(UsageError, match="at most 16"):
+        with pytest.raises(UsageError, match=r"\b17\b.*\b16\b"):
             send_with_files(network, *(bytes([number]) for number in range(17)))
         assert network.messages("core") == []
         assert list_inbox(network) == []

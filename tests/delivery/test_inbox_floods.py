@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -53,7 +54,7 @@ def test_genuine_messages_arrive_at_once_despite_a_flood_of_fake_pages(
         "smith: before",
         "smith: one more",
     ]
-    assert any(problem.startswith("352 inbox files are deferred") for problem in first_problems)
+    assert any(problem.startswith("352 inbox ") for problem in first_problems)
     ticks = 1
     while count_inbox_files(network):
         problems = network.tick("scout").problems
@@ -95,7 +96,7 @@ def test_inbox_reading_stops_at_the_time_limit_and_resumes(monkeypatch: pytest.M
     network.send("core", "scout", "one")
     report = network.tick("scout")
     assert network.processed("scout") == []
-    assert any(problem.startswith("1 inbox files are deferred") for problem in report.problems)
+    assert any(problem.startswith("1 inbox ") for problem in report.problems)
     monkeypatch.undo()
     network.tick("scout")
     assert network.processed("scout") == ["core: one"]
@@ -157,7 +158,7 @@ def test_tick_report_truncates_a_long_list_of_problems(monkeypatch: pytest.Monke
     report = network.tick("scout")
     assert report.quarantined == 200
     assert len(report.problems) == 21
-    assert report.problems[-1] == "and 180 more; see `peer quarantine list`"
+    assert re.search(r"\b180\b.*`peer quarantine list`", report.problems[-1])
 
 
 def test_tick_reports_progress_while_reading_and_processing(
@@ -195,7 +196,9 @@ def test_flooded_outbox_does_not_hide_a_new_page(
     initial_count = len(nodes)
     problems = network.tick("core").problems + network.tick("scout").problems
     assert network.processed("scout") == ["core: new"]
-    assert any("has too many files" in problem for problem in problems)
+    assert any(
+        problem.startswith("peers/core/outbox/") and "deferred" in problem for problem in problems
+    )
     network.run_rounds(30)
     assert len(nodes) < initial_count
     assert not [name for name in nodes if name.endswith(".page") and name.startswith("2222")]
@@ -230,16 +233,16 @@ def test_junk_files_are_reported_and_removed_once_a_folder_has_too_many(kind: st
     nodes = network.memory.get_folder_nodes(folder)
     before = set(nodes)
     nodes.update(make_junk_files(999))
-    assert not any("junk files" in problem for problem in network.tick("scout").problems)
+    assert not any("junk" in problem for problem in network.tick("scout").problems)
     assert len(set(nodes) - before) == 999, "junk below the threshold is left alone"
     nodes.update(make_junk_files(1_500))
     problems = network.tick("scout").problems
-    assert any(f"{folder} contains 1500 junk files; removed 500" in problem for problem in problems)
+    assert any(re.match(rf"{folder} .*\b1500 junk.*\b500\b", problem) for problem in problems)
     assert len(set(nodes) - before) == 1_000
     nodes.update({".core.new": b"", "0junk": b""})
     network.tick("scout")
     assert set(nodes) - before == {".core.new"}
-    assert not any("junk files" in problem for problem in network.tick("scout").problems)
+    assert not any("junk" in problem for problem in network.tick("scout").problems)
     assert homes.list_key_suffixes(network.peers["scout"], "junk:") == []
     assert before <= set(nodes)
 

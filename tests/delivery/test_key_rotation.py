@@ -182,7 +182,7 @@ def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
     memory_network.admit_next_key("core")
     memory_network.tick("core")
     memory_network.peers["core"].signer = memory_network.peers["scout"].signer
-    with pytest.raises(HomeError, match="is missing"):
+    with pytest.raises(HomeError, match=r"key \S{8}…"):
         memory_network.tick("core")
 
 
@@ -515,7 +515,7 @@ def test_home_restored_with_a_retired_key_pauses_and_reports_it(tmp_path: Path) 
     report = network.tick("core")
     assert report.state == "paused"
     assert report.human is not None
-    assert "is retired" in report.human
+    assert "retired" in report.human
 
 
 def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> None:
@@ -637,7 +637,7 @@ def test_thief_who_copies_a_key_rotation_proof_is_not_admitted_automatically(
 
 def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) -> None:
     """JOIN-4."""
-    with pytest.raises(HumanNeededError, match="confirm the fingerprint"):
+    with pytest.raises(HumanNeededError, match=r"`peer admit core .*--fingerprint "):
         admit_peer(
             _open_remote_steward(network),
             "core",
@@ -690,7 +690,7 @@ def test_former_key_cannot_endorse_a_new_key(network: FolderNetwork, compromised
     forged = sign_succession(replace(genuine, key=thief.key), former)
     assert find_predecessor_key(forged) == former.key
     card.write_bytes(peer_documents.sign_peer_document(forged, thief))
-    with pytest.raises(HumanNeededError, match="confirm the fingerprint"):
+    with pytest.raises(HumanNeededError, match=r"`peer admit core .*--fingerprint "):
         admit_peer(
             _open_remote_steward(network), "core", None, reuse=False, rekey=True, confirm=decline
         )
@@ -755,12 +755,20 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     """REKEY-1, REKEY-2, JOIN-4."""
     peer: PeerCli = make_cli_network(tmp_path)
     request = peer("rekey", "--as", "core", "--json").json
-    assert request.keys() == {"name", "former", "fingerprint", "again", "admit"}
+    assert request.keys() == {
+        "name",
+        "old_fingerprint",
+        "fingerprint",
+        "already_requested",
+        "admit",
+    }
     assert request["admit"] == f"peer admit core --rekey --fingerprint {request['fingerprint']}"
-    assert "already requested" in peer("rekey", "--as", "core").stdout
+    assert peer("rekey", "--as", "core", "--json").json == request | {"already_requested": True}
     assert request["fingerprint"] in peer("attention", "--as", "core").stdout
     peer("tick", "--as", "core")
-    assert peer("status", "--as", "core", "--json").json["fingerprint"] == request["former"]
+    assert (
+        peer("status", "--as", "core", "--json").json["fingerprint"] == request["old_fingerprint"]
+    )
     admitted = peer(*request["admit"].split()[1:], "--json").json
     assert (admitted["fingerprint"], admitted["changed"]) == (request["fingerprint"], True)
     assert "delivered" in peer("send", "--as", "core", "scout", "hello").stderr

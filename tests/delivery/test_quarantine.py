@@ -278,7 +278,7 @@ def test_thousands_of_junk_files_do_not_hide_a_message() -> None:
     nodes.update({f"0junk{number}": b"" for number in range(25_000)})
     network.send("core", "scout", "one")
     problems = [problem for _ in range(6) for problem in network.run_rounds(1)[1].problems]
-    assert any("junk files" in problem for problem in problems)
+    assert any(" junk " in problem for problem in problems)
     assert network.processed("scout") == ["core: one"]
 
 

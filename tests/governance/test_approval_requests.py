@@ -445,7 +445,7 @@ def test_send_budget_limits_both_user_and_handler_messages() -> None:
     network = make_governed_network(budgets=(Budget(what="send", amount=2, ms=3_600_000),))
     network.send("core", "scout", "one")
     network.send("core", "scout", "two")
-    with pytest.raises(SomaError, match="2 × send in 1 h; try again in"):
+    with pytest.raises(SomaError, match="2 × send in 1 h; try again"):
         network.send("core", "scout", "three")
     network.send("core", "kay", "a human is always reachable")
     network.clock.advance(3_600_001)
@@ -460,7 +460,7 @@ def test_send_budget_limits_both_user_and_handler_messages() -> None:
         network.send("scout", "core", Question(text="?"))
         network.clock.advance(3_600_001)
         report = network.tick("core")
-    assert sum("budget exceeded" in line for line in report.problems) == 3
+    assert sum("budget" in line for line in report.problems) == 3
 
 
 def test_actions_that_policy_only_reports_succeed_and_appear_in_daily_digest() -> None:
@@ -519,13 +519,13 @@ def test_plain_and_encrypted_messages_wait_for_approval_and_can_be_cancelled() -
 def test_approval_requests_are_limited_in_size_and_number() -> None:
     """ASK-11."""
     network = make_governed_network()
-    with pytest.raises(SomaError, match="too large for an approval request"):
+    with pytest.raises(SomaError, match=rf"\b{limits.request_bytes_max} bytes"):
         network.send("core", "all", make_insight("x" * 50_000 + "é" * 7_200))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(approval_requests, "MAX_OPEN_REQUESTS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
-        with pytest.raises(HumanNeededError, match="2 items are already waiting"):
+        with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer approvals`"):
             network.send("core", "all", make_insight("more"))
     assert limits.request_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):

@@ -197,12 +197,12 @@ def test_goal_changes_bump_charter_version_and_ids_cannot_be_reused(network: Net
     charter, changed = add_goal(signing, "*", "a", "A.")
     assert (charter.version, changed) == (2, True)
     assert add_goal(signing, "*", "a", "A.") == (charter, False)
-    with pytest.raises(UsageError, match="another id"):
+    with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")
     retired, changed = retire_goal(signing, "*", "a", "done")
     assert retired.goals == (Goal(id="a", text="A.", state="retired", because="done"),)
     assert retire_goal(signing, "*", "a", "") == (retired, False)
-    with pytest.raises(UsageError, match="another id"):
+    with pytest.raises(UsageError, match=r"'A\.'"):
         add_goal(signing, "*", "a", "B.")
     reactivated, changed = add_goal(signing, "*", "a", "A.")
     assert (reactivated.goals, reactivated.version, changed) == (
@@ -224,10 +224,10 @@ def test_add_goal_rejects_charter_over_goal_count_or_size_limit(network: Network
     network.signing.sign(
         Charter(network=network.network, version=2, prev=newest.digest, at=0, goals=goals)
     )
-    with pytest.raises(UsageError, match="at most 100 goals"):
+    with pytest.raises(UsageError, match=f"{limits.goals_max} goals"):
         add_goal(network.signing, "*", "more", "x")
     long = tuple(Goal(id=f"g{number}", text="x" * limits.text_chars_max) for number in range(15))
     network.signing.sign(Charter(network=network.network, scope="eu", version=1, at=0, goals=long))
     add_goal(network.signing, "eu", "last", "x" * limits.text_chars_max)
-    with pytest.raises(UsageError, match="shorten its texts"):
+    with pytest.raises(UsageError, match=r"\d+ bytes"):
         add_goal(network.signing, "eu", "over", "x" * limits.text_chars_max)

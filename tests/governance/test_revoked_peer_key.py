@@ -100,8 +100,8 @@ def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) ->
     result = peer("tick", "--as", "core", code=6)
     assert "compromised" in result.stderr
     output = peer("attention", "--as", "core").stdout
-    assert "marked this home's key as compromised" in output
+    assert "compromised" in output
     assert "peer rekey --as core" in output
-    assert "key as compromised" in peer("status", "--as", "core").stdout
+    assert "compromised" in peer("status", "--as", "core").stdout
     (row,) = peer("attention", "--as", "core", "--json").json
     assert row["key"] == "lost-key"

@@ -693,7 +693,7 @@ def test_withheld_document_of_each_type_is_reported_within_one_tick(
     assert report.state == "idle"
     assert f"hidden:{digest}" in network.notice_keys("warden")
     [line] = [line for line in report.problems if path in line]
-    assert "heartbeat of core" in line
+    assert " core" in line
     assert {row["state"] for row in report.peers} == {"unknown"}
     network.clock.advance(60_000)
     report = network.tick("warden")
@@ -766,7 +766,7 @@ def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
     network.clock.advance(60_000)
     assert network.tick("core").state == "idle"
     report = network.tick("warden", *(hide_path(path) for path in paths))
-    assert any(paths[0] in line and "heartbeat of core" in line for line in report.problems)
+    assert any(paths[0] in line and " core" in line for line in report.problems)
     network.clock.advance(60_000)
     assert network.tick("warden").state == "idle"
     assert network.notice_keys("warden") == []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import stat
 import zipfile
 from pathlib import Path
@@ -40,7 +42,7 @@ def test_messages_in_flight_arrive_once_after_export_and_import(
     peer("send", "--as", "librarian", "core", "under way")
     peer("send", "--as", "core", "librarian", "sent before")
     result = peer("export", file, "--as", "core")
-    assert "stopped here" in result.stdout
+    assert "peer import " in result.stdout
     assert stat.S_IMODE(Path(file).stat().st_mode) == 0o600
     new_home_args = ["--home", new_home, "--as", "core"]
     peer("import", file, "--home", new_home)
@@ -64,7 +66,7 @@ def test_exported_home_refuses_writes_but_stays_readable(peer: PeerCli, tmp_path
     peer("export", str(tmp_path / "core.peer"), "--as", "core")
     for args in (["tick"], ["send", "librarian", "no"], ["share", "no"], ["leave"]):
         result = peer(*args, "--as", "core", code=6)
-        assert "was exported" in result.stderr
+        assert "`peer export --as core`" in result.stderr
     assert list_inbox(peer, "--as", "core") == ["hello"]
     assert "moved" in peer("status", "--as", "core").stdout
     assert "exported" in peer("doctor", "--as", "core").stdout
@@ -76,7 +78,9 @@ def test_export_can_be_repeated_or_undone_by_repair(peer: PeerCli, tmp_path: Pat
     """MOVE-3."""
     file = tmp_path / "core.peer"
     peer("export", str(file), "--as", "core")
-    assert "already exists" in peer("export", str(file), "--as", "core", code=2).stderr
+    exported = file.read_bytes()
+    assert str(file) in peer("export", str(file), "--as", "core", code=2).stderr
+    assert file.read_bytes() == exported
     file.unlink()
     peer("export", str(file), "--as", "core")
     peer("repair", "--as", "core")
@@ -142,14 +146,14 @@ def test_import_refuses_to_overwrite_active_peer(peer: PeerCli, tmp_path: Path) 
     peer("export", file, "--as", "core")
     peer("import", file, "--home", new_home)
     result = peer("import", file, "--home", new_home, code=2)
-    assert "already exists in" in result.stderr
+    assert "`--home DIR`" in result.stderr
     peer("tick", "--home", new_home, "--as", "core")
 
 
 def test_import_rejects_malformed_or_malicious_archive(peer: PeerCli, tmp_path: Path) -> None:
     new_home = str(tmp_path / "there")
     file = tmp_path / "file"
-    assert "cannot read" in peer("import", str(file), "--home", new_home, code=2).stderr
+    assert os.strerror(errno.ENOENT) in peer("import", str(file), "--home", new_home, code=2).stderr
     file.write_bytes(b"nonsense")
     assert "peer export" in peer("import", str(file), "--home", new_home, code=2).stderr
     with zipfile.ZipFile(file, "w") as archive:
@@ -185,7 +189,7 @@ def test_send_racing_with_peer_export_is_refused_and_writes_nothing(
     files = network.list_files()
     for audience in ("scout", "all"):
         homes.set_value(network.peers["core"], "moved", None)
-        with pytest.raises(HumanNeededError, match="was exported"):
+        with pytest.raises(HumanNeededError, match=r"`peer export\b"):
             network.send("core", audience, make_insight("no"))
     assert network.list_files() == files
     assert network.count_queued_items("core", "scout") == 0

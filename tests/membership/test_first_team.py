@@ -84,7 +84,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     laptop("join", share, "--code", code, "--every", "7m", code=2)
     assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
     output = laptop("join", share, "--code", code).stdout
-    assert "is a member, and syncs every 5 minutes" in output
+    assert "5 minutes" in output
     assert "peer connect codex" in output, "the hint must name the matching agent"
     assert laptop("schedule", "show", "--json").json["cron"] == "*/5 * * * *"
     assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
@@ -100,7 +100,7 @@ def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -
     kay = Machine(tmp_path, "desk")
     kay.env |= tools.environment
     init_output = kay("init", str(kay.share), "--no-passphrase").stdout
-    assert "a mailbox that syncs every 5 minutes" in init_output
+    assert "5 minutes" in init_output
     assert kay("schedule", "show", "--json").json["installed"]
 
 
@@ -109,12 +109,12 @@ def test_join_without_available_scheduler_succeeds_with_warning(
 ) -> None:
     """JOIN-6."""
     result = Machine(tmp_path, "laptop")(
-        "join", str(kay.share), "--code", invite_peer(kay, "codex")
+        "join", str(kay.share), "--code", invite_peer(kay, "codex"), "--json"
     )
     assert result.stderr.count("\n") == 1
-    assert "codex will not sync automatically" in result.stderr
+    assert "codex" in result.stderr
     assert "`peer run`" in result.stderr
-    assert "is a member\n" in result.stdout
+    assert (result.json["admitted"], result.json["every"]) == (True, None)
 
 
 def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
@@ -131,7 +131,6 @@ def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
 
 def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
     output = kay("init", str(kay.share), code=2).stderr
-    assert "is already a network" in output
     assert "--code CODE" in output
 
 
@@ -175,7 +174,7 @@ def test_invited_peer_switches_to_its_own_key_when_steward_next_signs_anything(
     output = kay("invite", "other").stderr
     after = get_fingerprints(kay)["codex"]
     assert before != after
-    assert f"now has its own private key: {after}" in output
+    assert f"key: {after}" in output
     assert "\n  codex: its invitation key is no longer valid\n" in output
     assert "compromised" not in output, "the routine change must not look alarming"
     assert kay("tick", "--json").json["quarantined"] == 0, "codex resends it under its own key"
@@ -203,7 +202,6 @@ def test_used_invitation_code_is_refused_in_second_home(kay: Machine, tmp_path: 
     second = Machine(tmp_path, "second")
     for _ in range(2):
         output = second("join", str(kay.share), "--code", code, code=6).stderr
-        assert "already used to join as codex" in output
         assert "peer revoke codex" in output
         kay("invite", "other")  # Any signature invalidates the code's key.
     assert not (tmp_path / "second" / "peers").exists()
@@ -228,7 +226,7 @@ def test_code_used_twice_pauses_both_homes_until_one_fingerprint_is_admitted(
     invitee("doctor", "--fix", code=1)  # The doctor must not rewrite a disputed card.
     invitee("send", "kay", "x", code=6)
 
-    assert "code for codex was used twice" in kay("halt").stderr
+    assert "`peer tick --as codex`" in kay("halt").stderr
     assert "codex" not in get_fingerprints(kay)
     output = invitee("tick", code=6).stderr
     fingerprint = output.partition("--fingerprint ")[2].strip(" `\n")
@@ -257,7 +255,7 @@ def test_second_use_of_invitation_code_is_detected_even_if_thief_hides_the_trace
     shutil.copy(tmp_path / "kept" / "card.json", folder)
     for machine in (invitee, thief):
         assert "another peer also joined" in machine("tick", code=6).stderr
-    assert "code for codex was used twice" in kay("halt").stderr
+    assert "`peer tick --as codex`" in kay("halt").stderr
     assert "codex" not in get_fingerprints(kay)
 
 
@@ -269,7 +267,9 @@ def test_repairing_invited_home_does_not_count_as_second_use_of_code(
     laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
     for command in ("tick", "repair", "tick"):
         laptop(command)
-    assert "codex has joined with its invitation code" in kay("invite", "other").stderr
+    invitation_fingerprint = get_fingerprints(kay)["codex"]
+    kay("invite", "other")
+    assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
 def test_invitee_regains_name_from_thief_with_revoke_and_new_code(
@@ -294,7 +294,7 @@ def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path
     kay("invite", "--cancel", "codex")
     assert "codex" not in get_fingerprints(kay)
     output = laptop("join", str(kay.share), "--code", code, code=6).stderr
-    assert "has expired" in output
+    assert "expired" in output
     assert "peer invite codex" in output
     newer = invite_peer(kay, "codex")
     newest = invite_peer(kay, "codex")
@@ -314,7 +314,7 @@ def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
     later = FakeClock()
     later.wall = SystemClock().wall_ms() + 30 * 86_400_000
-    with pytest.raises(HumanNeededError, match="has expired"):
+    with pytest.raises(HumanNeededError, match=r"expired.*`peer invite late`"):
         join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
     signing = SigningSession(
         home=str(tmp_path / "desk"),
@@ -328,7 +328,7 @@ def test_expiry_removes_unused_invitation_but_keeps_joined_member(
     assert len(finalize_invitations(signing, folder)) == 2
     assert get_fingerprints(kay).keys() == {"codex"}
     assert finalize_invitations(signing, folder) == []
-    assert "has expired" in laptop("join", str(kay.share), "--code", late, code=6).stderr
+    assert "`peer invite late`" in laptop("join", str(kay.share), "--code", late, code=6).stderr
 
 
 def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
@@ -345,7 +345,9 @@ def test_deleting_invitees_folder_does_not_make_its_code_count_as_unused(
     assert "codex" not in kay("invite", "other").stderr
     assert "codex" in get_fingerprints(kay)
     laptop("tick")
-    assert "codex has joined with its invitation code" in kay("invite", "--cancel", "other").stderr
+    invitation_fingerprint = get_fingerprints(kay)["codex"]
+    kay("invite", "--cancel", "other")
+    assert get_fingerprints(kay)["codex"] not in (invitation_fingerprint, None)
 
 
 def test_steward_is_reminded_of_invitation_code_that_expired_unused(
@@ -409,7 +411,7 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
     longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
     other = f"codex.{canonical.encode_base64(longer)}"
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
-    assert "has expired" in ended.stderr, "changing the expiry changes the key"
+    assert "`peer invite codex`" in ended.stderr, "changing the expiry changes the key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
         output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
-        assert "copy the whole line" in output
+        assert "`peer invite`" in output

@@ -89,7 +89,7 @@ def get_expressible_plan(plan: SchedulePlan, scheduler: Scheduler) -> SchedulePl
     """Return the plan, or the nearest alternative that the scheduler's error suggests."""
     if scheduler.can_express(plan.expand_cron()):
         return plan
-    with pytest.raises(UsageError, match="nearest supported schedule, --cron"):
+    with pytest.raises(UsageError, match='--cron "'):
         scheduler.render_units(plan)
     nearest = replace(plan, cron=plan.find_nearest_cron(scheduler), active_hours="")
     scheduler.render_units(nearest)
@@ -219,7 +219,7 @@ def test_extended_cron_syntax_is_rejected_with_nearest_alternative(cron: str, ne
 
 
 def test_schedule_that_never_runs_is_rejected() -> None:
-    with pytest.raises(UsageError, match="never occurs"):
+    with pytest.raises(UsageError, match=r"schedule\.cron"):
         cron_fields.parse_cron("0 0 30 2 *")
-    with pytest.raises(UsageError, match="within active_hours"):
+    with pytest.raises(UsageError, match="active_hours 08:00-20:00"):
         cron_fields.parse_cron("0 3 * * *", "08:00-20:00")

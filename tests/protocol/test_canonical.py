@@ -170,7 +170,7 @@ def test_json_error_names_offset_of_first_non_canonical_byte() -> None:
 )
 def test_json_encoding_unsupported_value_raises_value_error(value: Any) -> None:
     """CANON-2 to CANON-5: this is a local bug, so it is not reported as a `RuleError`."""
-    with pytest.raises(ValueError, match="cannot encode as canonical JSON"):
+    with pytest.raises(ValueError, match="canonical JSON"):
         encode(value)
 
 

@@ -208,7 +208,7 @@ def test_document_digest_is_sha256_of_the_exact_bytes_that_are_signed() -> None:
     [
         (lambda: sign_envelope(PAGE, BODY, []), "signers"),
         (lambda: sign_envelope(PAGE, BODY, [CORE, CORE]), "signers"),
-        (lambda: sign_envelope(PAGE, {"type": "soma/card/1"}, [CORE]), "the body has type"),
+        (lambda: sign_envelope(PAGE, {"type": "soma/card/1"}, [CORE]), "soma/card/1"),
         (lambda: sign_envelope(PAGE, BODY, [CORE], {"signed": {}}), "rest"),
         (lambda: sign_envelope(PAGE, BODY, [CORE], {"signatures": []}), "rest"),
         (lambda: sign_envelope(PAGE, {"share": 0.5}, [CORE]), "CANON-2"),

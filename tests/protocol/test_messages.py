@@ -136,7 +136,7 @@ def test_building_oversized_item_raises_value_error() -> None:
     """ITEM-1: the limit counts bytes, not characters."""
     fits = (limits.item_bytes_max - len(make_item(Note(text="")).data)) // 2
     assert len(make_item(Note(text="é" * fits)).data) <= limits.item_bytes_max
-    with pytest.raises(ValueError, match=r"the item has \d+ bytes"):
+    with pytest.raises(ValueError, match=rf"\b{limits.item_bytes_max}\b"):
         make_item(Note(text="é" * (fits + 1)))
 
 
@@ -145,7 +145,7 @@ def test_building_item_with_overlong_text_raises_value_error(body_type: Any) -> 
     """ITEM-4: the limit counts characters, as readers do."""
     name = "text" if body_type is Note else "because"
     assert make_item(body_type(**{name: "x" * limits.text_chars_max})).body is not None
-    with pytest.raises(ValueError, match="the text is longer than"):
+    with pytest.raises(ValueError, match=rf"\b{limits.text_chars_max}\b"):
         make_item(body_type(**{name: "x" * (limits.text_chars_max + 1)}))
 
 

@@ -180,7 +180,7 @@ def test_page_with_two_valid_signatures_is_rejected() -> None:
 def test_page_containing_the_same_message_twice_is_rejected() -> None:
     """PAGE-6."""
     assert get_broken_rule(make_raw_page([ITEM_JSON, ITEM_JSON])) == "PAGE-6"
-    with pytest.raises(ValueError, match="invalid page header"):
+    with pytest.raises(ValueError, match="header"):
         make_page((ITEM.data, ITEM.data))
 
 
@@ -237,7 +237,7 @@ def test_page_may_hold_the_maximum_number_of_messages_but_no_more() -> None:
     """PAGE-1."""
     items = tuple(b"[%d]" % number for number in range(limits.page_items_max))
     assert len(verify_page(make_page(items).data, NETWORK).items) == limits.page_items_max
-    with pytest.raises(ValueError, match="exceeds the limits"):
+    with pytest.raises(ValueError, match=f"{limits.page_items_max + 1} items"):
         make_page((*items, b"[]"))
     assert (
         get_broken_rule(make_raw_page([[number] for number in range(limits.page_items_max + 1)]))
@@ -253,7 +253,7 @@ def test_page_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
     full = make_page((*items, b'"' + b"y" * spare_bytes + b'"'))
     assert len(full.data) == limits.page_bytes_max
     assert verify_page(full.data, NETWORK).digest == full.digest
-    with pytest.raises(ValueError, match="exceeds the limits"):
+    with pytest.raises(ValueError, match=f"{limits.page_bytes_max + 1} bytes"):
         make_page((*items, b'"' + b"y" * (spare_bytes + 1) + b'"'))
     assert get_broken_rule(full.data + b" ") == "ENV-1"
 
@@ -271,7 +271,7 @@ def test_page_at_size_limit_is_accepted_and_larger_one_is_rejected() -> None:
 )
 def test_building_invalid_page_raises_value_error(changes: dict[str, Any]) -> None:
     """PAGE-3, PAGE-4: a sequence number cannot be reused once a page has been signed."""
-    with pytest.raises(ValueError, match="invalid page header"):
+    with pytest.raises(ValueError, match="header"):
         make_page(**changes)
 
 

@@ -183,7 +183,7 @@ def test_signing_oversized_document_raises_value_error() -> None:
     fits = replace(HEARTBEAT, heads=heads)
     assert verify_heartbeat(peer_documents.sign_peer_document(fits, CORE), NETWORK, AUTHOR) == fits
     grown = tuple({**head, "more": "x" * 1_000} for head in heads)
-    with pytest.raises(ValueError, match="bytes; the limit is"):
+    with pytest.raises(ValueError, match=rf"\b{limits.document_bytes_max}\b"):
         peer_documents.sign_peer_document(replace(HEARTBEAT, heads=grown), CORE)
 
 
@@ -197,7 +197,7 @@ def test_peer_document_at_size_limit_is_accepted_and_larger_one_is_rejected() ->
     assert len(data) == limits.document_bytes_max
     assert verify_heartbeat(data, NETWORK, AUTHOR) == full
     oversized = replace(HEARTBEAT, heads=({"m": "x" * (spare - len('"m":""') + 1)},))
-    with pytest.raises(ValueError, match="bytes; the limit is"):
+    with pytest.raises(ValueError, match=rf"\b{limits.document_bytes_max}\b"):
         peer_documents.sign_peer_document(oversized, CORE)
     with pytest.raises(RuleError) as caught:
         verify_heartbeat(data + b" ", NETWORK, AUTHOR)

@@ -495,7 +495,7 @@ def test_steward_document_at_size_limit_is_accepted_and_larger_one_is_rejected()
     assert len(data) == limits.steward_bytes_max
     assert verify(data).body == full
     oversized = replace(many, goals=(*many.goals, Goal(id="g", text="x" * (spare - frame + 1))))
-    with pytest.raises(ValueError, match="bytes; the limit is"):
+    with pytest.raises(ValueError, match=rf"\b{limits.steward_bytes_max}\b"):
         sign_document(oversized, NETWORK, STEWARD)
     assert get_broken_rule(data + b" ") == "ENV-1"
 

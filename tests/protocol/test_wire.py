@@ -192,7 +192,7 @@ def test_fast_loader_for_trusted_json_skips_validation() -> None:
 
 
 def test_fast_loader_for_trusted_json_rejects_ambiguous_union_types() -> None:
-    with pytest.raises(TypeError, match="only supported union"):
+    with pytest.raises(TypeError, match=r"X \| None"):
         trusted(Muddle, {"either": {"colour": "red"}})
 
 

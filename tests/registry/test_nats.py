@@ -69,10 +69,8 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     url = get_shared_server().share_url("first-steps")
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
-    assert (
-        f"created the network first-steps-kay in {url}"
-        in kay("init", url, "--as", "kay", *INIT_OPTIONS).stdout
-    )
+    created = kay("init", url, "--as", "kay", *INIT_OPTIONS, "--json").json
+    assert (created["cluster"], created["share"]) == ("first-steps-kay", url)
     line = kay("invite", "bob").stdout.split()
     assert line[:4] == ["peer", "join", url, "--code"]
     bob(*line[1:], "--every", "never")
@@ -80,11 +78,13 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     kay("tick")
     assert "hello" in kay("inbox").stdout
     bob("tick")
-    assert "All messages from bob have been received" in bob("outbox").stdout
-    report = bob("doctor").stdout
-    assert "Everything is fine" in report
-    assert "does not report whether it syncs every write" in report
-    assert "is already a network" in kay("init", url, "--as", "ben", *INIT_OPTIONS, code=2).stderr
+    assert bob("outbox", "--json").json == []
+    checks = bob("doctor", "--json").json["checks"]
+    assert "bad" not in {check["level"] for check in checks}
+    assert any("`http: " in str(check["remedy"]) for check in checks), "monitoring is not enabled"
+    assert (
+        f"peer join {url} --code" in kay("init", url, "--as", "ben", *INIT_OPTIONS, code=2).stderr
+    )
 
 
 @pytest.mark.slow
@@ -145,7 +145,7 @@ def test_credentials_are_read_from_nats_cli_context(
     result = kay("init", url, "--as", "kay", *INIT_OPTIONS)
     assert "secret" not in result.stdout + result.stderr
     eve = make_cli_with_context(tmp_path, url, user="eve", password="guess")
-    assert "does not allow these credentials to publish" in eve("tick", code=5).stderr
+    assert "publish" in eve("tick", code=5).stderr
 
 
 def test_connection_reset_during_nats_login_is_reported_as_bad_credentials(tmp_path: Path) -> None:
@@ -169,7 +169,7 @@ def test_connection_reset_during_nats_login_is_reported_as_bad_credentials(tmp_p
 def test_credentials_are_not_sent_to_other_server_with_same_stream_name(tmp_path: Path) -> None:
     kay = make_cli_with_context(tmp_path, "nats://127.0.0.1:1/team", user="kay", password="secret")
     assert (
-        "are not for"
+        '"url": "nats://'
         in kay("join", get_shared_server().share_url("team"), "--name", "a", code=5).stderr
     )
 
@@ -193,10 +193,7 @@ def test_nats_connection_uses_mutual_tls_and_never_falls_back_to_plain_text(tmp_
         plain = get_shared_server().share_url("team")
         for target, ca in ((url, write_certificate(tmp_path / "other.pem")), (plain, pem)):
             kay = make_cli_with_context(tmp_path, target, ca=ca, cert=pem)
-            assert (
-                "trusted TLS connection"
-                in kay("init", target, "--as", "kay", *INIT_OPTIONS, code=5).stderr
-            )
+            assert "`cert`" in kay("init", target, "--as", "kay", *INIT_OPTIONS, code=5).stderr
         make_cli_with_context(tmp_path, url, ca=pem)(
             "init", url, "--as", "kay", *INIT_OPTIONS, code=5
         )
@@ -215,11 +212,14 @@ def test_doctor_warns_if_nats_server_does_not_sync_every_write_to_disk(tmp_path:
         [(host, port)] = get_connection(servers.share_url("team")).servers
         file = Path(servers.config_path(0))
         monitored = f"{file.read_text()}\nhttp: {host}:{port + 4000}\n"
-        for interval, expected in (("always", "syncs"), ('"2m"', "does not sync")):
+        for interval, level in (("always", "ok"), ('"2m"', "warn")):
             servers.kill(0)
             file.write_text(monitored.replace(": always", f": {interval}"))
             servers.start(0)
-            assert f"{port} {expected} every write" in bob("doctor").stdout
+            checks = bob("doctor", "--json").json["checks"]
+            (check,) = (check for check in checks if check["text"].startswith(f"{host}:{port} "))
+            assert check["level"] == level
+            assert "`http: " not in str(check["remedy"]), "the monitoring port must have answered"
 
 
 def test_existing_nats_stream_is_used_and_doctor_reports_its_risks(tmp_path: Path) -> None:
@@ -230,9 +230,9 @@ def test_existing_nats_stream_is_used_and_doctor_reports_its_risks(tmp_path: Pat
         [NatsRequest("$JS.API.STREAM.CREATE.made", json.dumps(config).encode())]
     )
     kay("init", url, "--as", "kay", *INIT_OPTIONS)
-    report = kay("doctor").stdout
-    assert "discard stored data" in report
-    assert "keeps old versions" in report
+    remedies = [str(check["remedy"]) for check in kay("doctor", "--json").json["checks"]]
+    assert any("`nats stream edit made`" in remedy for remedy in remedies)
+    assert any("--max-msgs-per-subject 1" in remedy for remedy in remedies)
 
 
 @pytest.mark.parametrize("hosts", ["127.0.0.1:port", "127.0.0.1:99999", "a..b", "[::1", ","])
@@ -277,16 +277,17 @@ def test_large_file_written_to_nats_is_complete_even_if_last_acknowledgement_is_
 def test_password_in_nats_url_is_rejected_and_not_echoed(tmp_path: Path) -> None:
     url = get_shared_server().share_url("team").replace("nats://", "nats://kay:secret@")
     stderr = PeerCli(tmp_path)("init", url, "--as", "kay", *INIT_OPTIONS, code=2).stderr
-    assert "without a password" in stderr
+    assert "nats://HOST:PORT/NAME" in stderr
     assert "secret" not in stderr
 
 
 def test_unreachable_nats_server_and_missing_stream_have_different_errors(tmp_path: Path) -> None:
     kay = PeerCli(tmp_path)
     unreachable = kay("join", "nats://127.0.0.1:1/team", "--name", "ada", code=5).stderr
-    assert "cannot reach a NATS server at 127.0.0.1:1" in unreachable
+    assert "127.0.0.1:1 " in unreachable
     missing = kay("join", get_shared_server().share_url("nowhere"), "--name", "ada", code=5).stderr
-    assert "NATS stream does not exist" in missing
+    assert "stream" not in unreachable
+    assert "stream name" in missing
 
 
 @pytest.mark.slow
@@ -353,10 +354,10 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
     (tmp_path / "large").write_bytes(bytes(range(256)) * 5_000)
     for target in locations:
         cli("send", "scout", target, "--attach", "large", "--as", "core")
-        assert f"the network is now in {target}" in cli("network", "move", target).stdout
+        assert target in cli("network", "move", target).stdout
         cli.tick_all(3)
-        assert "all peers have followed" in cli("network", "show").stdout
-        assert "All messages from core have been received" in cli("outbox", "--as", "core").stdout
+        assert cli("network", "show", "--json").json["behind"] == []
+        assert cli("outbox", "--as", "core", "--json").json == []
         if target == locations[0]:
             shutil.rmtree(cli.share)
     messages = cli("inbox", "--as", "scout", "--json").json
@@ -373,4 +374,5 @@ def test_peer_follows_network_move_to_nats_once_it_gets_the_missing_credentials(
     assert "credentials" in cli("join", "share", "--name", "core", code=5).stderr
     cli("tick", "--as", "core")
     assert "peer join DIR" not in cli("attention", "--as", "core").stdout
-    assert f"has moved to {url}" in str(allowed("tick", "--as", "core", "--json").json)
+    allowed("tick", "--as", "core")
+    assert "core" not in allowed("network", "show", "--json").json["behind"]

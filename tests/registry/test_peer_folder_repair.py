@@ -65,9 +65,9 @@ def test_peer_creates_nothing_in_the_empty_mount_point_of_an_unmounted_drive(
     """TICK-4."""
     share.remove(layout.MARKER)
     share.remove("peers")
-    with pytest.raises(ShareUnavailableError, match="drive may be unmounted"):
+    with pytest.raises(ShareUnavailableError, match=layout.MARKER):
         peer_folder.write_own_file(share, "core", PATH, b"mine")
-    with pytest.raises(ShareUnavailableError, match="drive may be unmounted"):
+    with pytest.raises(ShareUnavailableError, match=layout.MARKER):
         peer_folder.ensure_peer_folders(share, "core")
     with pytest.raises(MissingError):
         share.list_names("peers", 9)

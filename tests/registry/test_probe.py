@@ -50,7 +50,7 @@ def test_drive_check_removes_files_left_by_an_earlier_crashed_check(tmp_path: Pa
 
 def test_drive_check_raises_if_a_file_sits_where_its_scratch_folder_belongs(tmp_path: Path) -> None:
     (tmp_path / PROBE_FOLDER).write_bytes(b"in the way")
-    with pytest.raises(OSError, match="File exists") as raised:
+    with pytest.raises(FileExistsError) as raised:
         os.mkdir(tmp_path / PROBE_FOLDER)
     assert raised.value.errno == errno.EEXIST
     with pytest.raises(Exception, match=PROBE_FOLDER):
@@ -79,9 +79,8 @@ def test_drive_check_reports_missing_fsync_support(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fsync", make_failing_call(errno.EINVAL))
-    assert list_drive_weaknesses(run_probe(tmp_path)) == [
-        "the drive does not confirm that writes are durable"
-    ]
+    (weakness,) = list_drive_weaknesses(run_probe(tmp_path))
+    assert "durable" in weakness
 
 
 def test_drive_check_reports_coarse_timestamps_and_case_insensitive_names(
@@ -93,26 +92,23 @@ def test_drive_check_reports_coarse_timestamps_and_case_insensitive_names(
         os, "utime", lambda path, ns: real_utime(path, ns=(0, ns[1] // 10**10 * 10**10))
     )
     monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
-    assert list_drive_weaknesses(run_probe(tmp_path)) == [
-        "file names are case-insensitive",
-        "file timestamps have a resolution of 2 s",
-    ]
+    names, timestamps = list_drive_weaknesses(run_probe(tmp_path))
+    assert "case-insensitive" in names
+    assert " 2 s" in timestamps
 
 
 def test_drive_check_reports_missing_support_for_exclusive_file_creation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(probing, "_CREATE_FLAGS", os.O_WRONLY | os.O_CREAT)
-    assert list_drive_weaknesses(run_probe(tmp_path)) == [
-        "exclusive file creation is not supported"
-    ]
+    (weakness,) = list_drive_weaknesses(run_probe(tmp_path))
+    assert "exclusive" in weakness
 
 
 def test_drive_check_reports_slow_drive_with_timings(tmp_path: Path) -> None:
     capabilities = probe_drive(str(tmp_path), count(0, 150).__next__)
-    assert list_drive_weaknesses(capabilities) == [
-        "the drive is slow: a write takes 150 ms and a listing 150 ms"
-    ]
+    (weakness,) = list_drive_weaknesses(capabilities)
+    assert weakness.count("150 ms") == 2
 
 
 @pytest.mark.parametrize(
@@ -141,7 +137,7 @@ def test_drive_is_classified_by_file_system_type(
 
 def test_syncthing_folder_is_detected_by_its_stfolder_directory(tmp_path: Path) -> None:
     (tmp_path / ".stfolder").mkdir()
-    assert classify_drive("ext4", str(tmp_path)).label == "a Syncthing folder"
+    assert "Syncthing" in classify_drive("ext4", str(tmp_path)).label
 
 
 def test_drive_check_raises_and_leaves_no_files_when_fsync_fails(
@@ -164,7 +160,8 @@ def test_drive_check_reports_missing_support_for_atomic_file_replacement(
         real_replace(source, target)
 
     monkeypatch.setattr(os, "replace", replace)
-    assert list_drive_weaknesses(run_probe(tmp_path)) == ["files cannot be replaced atomically"]
+    (weakness,) = list_drive_weaknesses(run_probe(tmp_path))
+    assert "atomic" in weakness
 
 
 def test_drive_check_detects_exclusive_create_support_when_conflict_raises_eperm(

@@ -68,7 +68,7 @@ def test_listing_steward_documents_raises_if_their_folder_is_replaced_by_a_file(
     """HALT-6: treating it as empty could hide a halt."""
     share.remove(folder)
     share.write(folder, b"a file")
-    with pytest.raises(ShareUnavailableError, match=f"cannot list {folder}/"):
+    with pytest.raises(ShareUnavailableError, match=f"^[^(]* {folder}/"):
         list(steward_documents.iter_document_paths(share))
 
 
@@ -123,7 +123,7 @@ def test_empty_mount_point_and_unrelated_folder_raise_different_errors() -> None
     with pytest.raises(ShareUnavailableError, match="mount"):
         steward_documents.fetch_marker(share)
     share.write("holiday.jpg", b"x")
-    with pytest.raises(WrongShareError, match="is not a network"):
+    with pytest.raises(WrongShareError, match="`peer init`"):
         steward_documents.fetch_marker(share)
     share.write(layout.MARKER, b"{}")
     assert steward_documents.fetch_marker(share) == b"{}"

@@ -311,9 +311,9 @@ def test_slow_fault_waits_using_the_injected_sleep_function(memory: MemoryShare)
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
-        ({"name": "tron"}, "unknown fault"),
-        ({"name": "torn", "op": "read"}, "does not apply"),
-        ({"name": "torn", "op": "write"}, "does not apply"),
+        ({"name": "tron"}, "'tron'"),
+        ({"name": "torn", "op": "read"}, "'torn'.*'read'"),
+        ({"name": "torn", "op": "write"}, "'torn'.*'write'"),
         ({"name": "torn", "at": 0}, "not 0 and 1"),
         ({"name": "torn", "times": -2}, "not 1 and -2"),
     ],

@@ -27,7 +27,7 @@ def test_simulation_result_is_plotted_in_each_image_format(extension: str, tmp_p
 
 def test_plot_path_with_bad_extension_or_missing_folder_is_rejected(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
-    for path, message in (("run.doc", "unsupported file type"), ("no/run.png", "does not exist")):
+    for path, message in (("run.doc", r"run\.doc.*\.png"), ("no/run.png", "does not exist")):
         with pytest.raises(UsageError, match=message):
             plots.validate_plot_path(str(tmp_path / path))
 

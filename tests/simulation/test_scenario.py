@@ -135,10 +135,10 @@ def test_invalid_scenario_error_names_the_key_and_valid_values(
         ('about = "x"', "`peers` is missing"),
         ('about = "x"\npeers = 3', "`ticks` is missing"),
         ('about = ""\npeers = 3\nticks = 3', "`about`"),
-        ('about = "x"\npeers = 0\nticks = 3', "`peers` must be an integer from 1 to 1000"),
-        ('about = "x"\npeers = [3, 2]\nticks = 3', "`peers` must be an integer from 3 to 1000"),
+        ('about = "x"\npeers = 0\nticks = 3', "`peers` .* 1 to 1000"),
+        ('about = "x"\npeers = [3, 2]\nticks = 3', "`peers` .* 3 to 1000"),
         ('about = "x"\npeers = [3]\nticks = 3', "minimum, maximum"),
-        ('about = "x"\npeers = 3\nticks = "9"', "`ticks` must be an integer"),
+        ('about = "x"\npeers = 3\nticks = "9"', "`ticks` .*integer"),
     ],
 )
 def test_missing_or_invalid_required_scenario_key_is_rejected(text: str, message: str) -> None:
@@ -163,12 +163,12 @@ def test_scenario_file_is_loaded_by_path_and_bad_files_are_rejected(tmp_path: Pa
     file.write_bytes(b"#" * (scenario.MAX_FILE_BYTES + 1))
     with pytest.raises(UsageError, match="larger"):
         scenario.load_scenario(str(file))
-    with pytest.raises(UsageError, match="cannot be read"):
+    with pytest.raises(UsageError, match=r"other\.toml .*No such file"):
         scenario.load_scenario(str(tmp_path / "other.toml"))
 
 
 def test_unknown_scenario_error_suggests_closest_name() -> None:
-    with pytest.raises(UsageError, match="did you mean 'office-of-fifty'"):
+    with pytest.raises(UsageError, match="'office-of-fifty'"):
         scenario.load_scenario("office-of-fivty")
 
 

@@ -80,13 +80,13 @@ def test_peer_that_cannot_reach_new_folder_stays_and_gets_notice(
     new.rename(mount)
     cli("tick", "--as", "core")
     output = cli("attention", "--as", "core").stdout
-    assert "the shared folder was moved to" in output
+    assert str(new) in output
     assert "peer join DIR --name core" in output
     assert not (mount / "peers" / "core").exists()
     cli("join", str(mount), "--name", "core")
     cli("tick", "--as", "core")
     assert (mount / "peers" / "core" / "heartbeat.json").exists()
-    assert "was moved to" not in cli("attention", "--as", "core").stdout
+    assert cli("attention", "--as", "core", "--json").json == []
 
 
 def test_joining_through_old_folder_registers_peer_in_new_folder(cli: PeerCli) -> None:
@@ -119,11 +119,11 @@ def test_move_to_nonempty_or_invalid_destination_is_refused(cli: PeerCli) -> Non
     (full / "thesis.txt").write_text("mine")
     assert "not empty" in cli("network", "move", str(full), code=2).stderr
     assert "does not exist" in cli("network", "move", "no/such/folder", code=5).stderr
-    assert "plain name" in cli("network", "move", "two\nlines", code=2).stderr
-    assert "would be deleted" in cli("network", "move", "share/new", code=2).stderr
+    assert r"two\nlines'" in cli("network", "move", "two\nlines", code=2).stderr
+    assert "inside" in cli("network", "move", "share/new", code=2).stderr
     cli.tick_all()
     assert not list(full.glob("peers"))
-    assert "followed" not in cli("network", "show").stdout
+    assert cli("network", "show", "--json").json["behind"] is None
 
 
 def test_old_heartbeats_do_not_count_peers_as_moved_when_network_returns_to_a_folder(
@@ -146,7 +146,7 @@ def test_peer_that_missed_two_moves_follows_from_its_original_folder(cli: PeerCl
     shutil.rmtree(cli.base / "second")
     cli.tick_all()
     shutil.rmtree(cli.share)
-    assert "all peers have followed" in cli("network", "show", env=keys).stdout
+    assert cli("network", "show", "--json", env=keys).json["behind"] == []
 
 
 @pytest.mark.parametrize("writes", range(6))

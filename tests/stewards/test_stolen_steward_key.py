@@ -183,9 +183,7 @@ def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
         stewards.sign(stewards.roster("max"), "max")
     kay = stewards.signing("kay")
     key = stewards.keys["max"].key
-    with pytest.raises(
-        UsageError, match=f"run one of: `peer revoke -- {key}` for the steward of the"
-    ):
+    with pytest.raises(UsageError, match=f"`peer revoke -- {key}` for the steward"):
         resolve_keys(kay, kay.load_catalog(), "max")
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
 
@@ -240,7 +238,7 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     stewards.tick()
     kay = stewards.signing("kay")
     lee = {"lee": stewards.keys["lee"].key}
-    with pytest.raises(UsageError, match="no version can follow"):
+    with pytest.raises(UsageError, match=r"highest.*`peer audit`"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     assert not cosign_pending(kay)
@@ -361,7 +359,7 @@ def test_document_cannot_be_declared_forged_while_its_signer_remains_authorized(
     by_kay = stewards.sign(stewards.charter(), "kay")
     by_max = stewards.sign(stewards.charter(), "max")
     root = kay.load_catalog().trust.digest
-    for digest, message in ((by_kay, "with --remove"), (by_max, "`peer revoke`"), (root, "a root")):
+    for digest, message in ((by_kay, "--remove"), (by_max, "`peer revoke`"), (root, "a root")):
         with pytest.raises(UsageError, match=message):
             sign_next_root(kay, RootChange(add=change, disown=[digest]))
     assert kay.load_catalog().trust.root.version == 1

@@ -160,7 +160,7 @@ class TestSources:
         next(chunks)
         with file.open("ab") as writer:
             writer.write(b"more")
-        with pytest.raises(UsageError, match="changed while"):
+        with pytest.raises(UsageError, match=" changed "):
             list(chunks)
         peer = make_network().peers["core"]
         stored = store_attachments(peer, [make_file_source(str(file))], encrypted=False)
@@ -173,7 +173,7 @@ def test_concurrent_download_of_the_same_blob_is_refused(tmp_path: Path) -> None
     second = FolderBlobStore(str(tmp_path))
     download = first.open_partial(NAME, "core")
     download.append(DATA[:1_000])
-    with pytest.raises(HomeError, match="another process"):
+    with pytest.raises(HomeError, match=NAME[:8]):
         second.open_partial(NAME, "core")
     download.close()
     resumed = second.open_partial(NAME, "core")

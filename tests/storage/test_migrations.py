@@ -50,7 +50,7 @@ def test_database_from_a_newer_version_is_refused_but_not_called_damaged(
     with monkeypatch.context() as patch:
         add_migration(tmp_path, patch, LATER)
         Database(home).close()
-    with pytest.raises(HomeError, match="newer version; upgrade") as raised:
+    with pytest.raises(HomeError, match="upgrade soma-network") as raised:
         Database(home)
     assert not isinstance(raised.value, DamagedHomeError), "a repair must not replace it"
 
@@ -62,7 +62,7 @@ def test_unreadable_migration_script_is_not_reported_as_database_damage(
     script = max(tmp_path.rglob("*.sql"))
     script.unlink()
     script.mkdir()
-    with pytest.raises(HomeError, match=f"cannot read .*{script.name}") as raised:
+    with pytest.raises(HomeError, match=script.name) as raised:
         Database(home)
     assert not isinstance(raised.value, DamagedHomeError), "a repair must not replace it"
 

@@ -36,7 +36,7 @@ def test_write_on_a_read_only_disk_raises_home_error(
 
     monkeypatch.setattr(os, "open", refuse)
     monkeypatch.setattr(os, "unlink", refuse)
-    with pytest.raises(HomeError, match="the disk is read-only"):
+    with pytest.raises(HomeError, match="read-only"):
         write_private(str(tmp_path / "file"), b"")
 
 
@@ -50,7 +50,7 @@ def test_failed_private_write_raises_home_error_and_keeps_the_old_file(
     (tmp_path / "file").write_bytes(b"before")
     with monkeypatch.context() as patch:
         patch.setattr(os, call, refuse)
-        with pytest.raises(HomeError, match="cannot write"):
+        with pytest.raises(HomeError, match="Input/output error"):
             write_private(str(tmp_path / "file"), b"after")
     assert (tmp_path / "file").read_bytes() == b"before"
     assert os.listdir(tmp_path) == ["file"]
@@ -66,13 +66,13 @@ def test_private_write_accepts_a_name_without_a_directory(
 
 def test_unopenable_lock_file_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "lock").mkdir()
-    with pytest.raises(HomeError, match="cannot write"), try_acquire(str(tmp_path)):
+    with pytest.raises(HomeError, match=os.strerror(errno.EISDIR)), try_acquire(str(tmp_path)):
         pass
 
 
 def test_uncreatable_private_folder_raises_home_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
-    with pytest.raises(HomeError, match="cannot write"):
+    with pytest.raises(HomeError, match=os.strerror(errno.ENOTDIR)):
         make_private_folder(str(tmp_path / "file" / "folder"))
 
 
@@ -213,7 +213,7 @@ def test_restrictive_umask_does_not_remove_the_owners_permissions(tmp_path: Path
 
 
 def test_uncreatable_private_file_raises_home_error(tmp_path: Path) -> None:
-    with pytest.raises(HomeError, match="cannot write"):
+    with pytest.raises(HomeError, match=os.strerror(errno.ENOENT)):
         make_private_file(str(tmp_path / "no" / "file"))
 
 

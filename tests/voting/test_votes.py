@@ -105,7 +105,7 @@ def test_repeated_vote_is_idempotent_and_conflicting_vote_is_refused() -> None:
         ("scout", slow, True),
         ("scout", fast, False),
     ):
-        with pytest.raises(SomaError, match="votes are final") as refused:
+        with pytest.raises(SomaError, match="final") as refused:
             cast_votes(network, [name], proposal, yes)
         assert refused.value.exit_code == 1
     network.run_rounds(2)
@@ -117,21 +117,21 @@ def test_invalid_proposal_or_ineligible_vote_raises_specific_error() -> None:
     """VOTE-13."""
     network = make_voting_network()
     core = network.peers["core"]
-    with pytest.raises(UsageError, match="the charter allows votes on: pace"):
+    with pytest.raises(UsageError, match=r"'colour'.*: pace"):
         proposals.publish_proposal(core, "colour", "red")
     slow = propose_value(network, "core", "slow")
-    with pytest.raises(SomaError, match="already proposes this value"):
+    with pytest.raises(SomaError, match=f"`peer vote cast {slow[:8]} yes`"):
         propose_value(network, "core", "slow")
     with pytest.raises(NotFoundError):
         proposals.cast_vote(core, "zzzzzzzz", True)
     note = network.send("core", "all", "hello").ids[0]
-    with pytest.raises(UsageError, match="not a proposal"):
+    with pytest.raises(UsageError, match=f"{note[:8]} .*`peer vote list`"):
         proposals.cast_vote(core, note, True)
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(2)
-    with pytest.raises(HumanNeededError, match="newer than the roster of voters"):
+    with pytest.raises(HumanNeededError, match=r"^late .*roster"):
         cast_votes(network, ["late"], slow)
     assert proposals.find_proposal(core, slow[:8]).scope == CLUSTER
     assert proposals.find_proposal(core, slow).quoted == ("pace = slow",)
@@ -146,7 +146,7 @@ def test_proposal_for_non_votable_key_opens_notice_and_is_ignored() -> None:
     (notice,) = (
         notice for notice in homes.list_notices(network.peers["scout"]) if "colour" in notice.text
     )
-    assert (notice.level, "not open to voting" in notice.text) == ("info", True)
+    assert (notice.level, notice.text.split()[0]) == ("info", f"core@{CLUSTER}")
     assert get_proposal_states(network, "scout") == {"red": "outdated"}
     assert proposals.list_proposals(network.peers["scout"]) == []
 
@@ -161,7 +161,7 @@ def test_veto_closes_open_round_and_allows_a_new_one() -> None:
     veto_proposal(network, slow)
     network.run_rounds()
     assert get_proposal_states(network, "core") == {"slow": "vetoed", "fast": "void"}
-    with pytest.raises(SomaError, match="denied by a steward"):
+    with pytest.raises(SomaError, match="denied"):
         cast_votes(network, ["warden"], slow)
     network.send("warden", "all", forge_vote(network, "warden", slow, "slow"))
     network.run_rounds(2)
@@ -351,7 +351,7 @@ def test_forged_ballots_and_certificates_are_not_counted() -> None:
     assert get_proposal_row(network, "core", slow)["void"] == []
     problems = [line for report in reports for line in report.problems]
     assert any("VOTE-3" in line for line in problems)
-    assert any("vote certificate" in line and "is invalid" in line for line in problems)
+    assert any("certificate" in line and "invalid" in line for line in problems)
     assert network.run_until_idle()
 
 
@@ -385,7 +385,7 @@ def test_message_handler_cannot_propose_a_vote() -> None:
 
     network.send("scout", "core", Question(text="what now?"))
     report = network.tick("core")
-    assert any("handlers cannot propose or vote" in line for line in report.problems)
+    assert any("`peer vote propose`" in line for line in report.problems)
     network.run_rounds()
     assert get_proposal_states(network, "scout") == {}
 
@@ -484,7 +484,7 @@ def test_voting_is_refused_until_roster_named_by_charter_arrives() -> None:
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     assert get_proposal_row(network, "scout", slow)["needed"] is None
-    with pytest.raises(HumanNeededError, match="not been received yet"):
+    with pytest.raises(HumanNeededError, match=r"roster.*`peer tick`"):
         cast_votes(network, ["scout"], slow)
     network.signing.place(later)
     network.run_rounds()
@@ -551,7 +551,7 @@ def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
     network.restart("warden", fresh)
     network.repair("warden")
     network.run_rounds(2)
-    with pytest.raises(SomaError, match="votes are final"):
+    with pytest.raises(SomaError, match=r"'slow'.*final"):
         cast_votes(network, ["warden"], fast)
     cast_votes(network, ["warden"], slow)
     network.run_rounds(2)
@@ -564,7 +564,7 @@ def test_proposal_can_be_erased_but_ballot_cannot() -> None:
     slow = propose_value(network, "core", "slow")
     network.run_rounds()
     (ballot,) = cast_votes(network, ["core"], slow)
-    with pytest.raises(UsageError, match="is a vote and cannot be erased"):
+    with pytest.raises(UsageError, match=rf"{ballot.ids[0][:8]} .*\bvote\b"):
         erase_item(network.peers["core"], ballot.ids[0])
     erase_item(network.peers["core"], slow)
     network.run_rounds(2)

@@ -5,6 +5,7 @@ The reference implementation visits every minute of several days and does no tim
 
 from __future__ import annotations
 
+import re
 import time
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -245,7 +246,7 @@ def test_system_time_zone_is_used_when_none_is_configured(
 def test_schedule_that_matches_no_date_has_no_run_times() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")
-        with pytest.raises(ValueError, match="never runs"):
+        with pytest.raises(ValueError, match=re.escape(cron)):
             table.next_slot(0)
         assert table.last_slot(local_ms("2026-11-21T09:30", "UTC")) is None
         assert table.latest_completed(local_ms("2026-11-21T09:30", "UTC"), "") == ""
@@ -289,7 +290,7 @@ def test_announced_time_until_next_heartbeat_includes_the_schedules_inactive_hou
 @pytest.mark.parametrize("text", ["R * * * *", "0 r(1-5) * * *", "0 1,R * * *", "H/5 * * * *"])
 def test_randomized_cron_syntax_is_rejected(text: str) -> None:
     """RUN-1: slots must be deterministic."""
-    with pytest.raises(ValueError, match="five cron fields"):
+    with pytest.raises(ValueError, match=re.escape("0 */6 * * *")):
         check_cron(text)
 
 
