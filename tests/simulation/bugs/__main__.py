@@ -30,12 +30,12 @@ def main(arguments: list[str]) -> int:
         if "--keep" in arguments:
             return _save_runs(pool.imap_unordered(find_shortest_run, names))
         missed = 0
-        print(f"{'bug':30} {'caught by':14} {'seeds':>5}  violation")
+        print(f"{'bug':34} {'caught by':14} {'seeds':>5}  violation")
         for name, seeds, violation in pool.imap(search_seeds, names):
             checker, text = (
                 ("none", "") if violation is None else (violation.checker, violation.text)
             )
-            print(f"{name:30} {checker:14} {seeds:>5}  {text[:100]}", flush=True)
+            print(f"{name:34} {checker:14} {seeds:>5}  {text[:100]}", flush=True)
             missed += violation is None
     print(f"{len(names) - missed} of {len(names)} caught")
     return 1 if missed else 0
@@ -52,7 +52,7 @@ def _save_runs(results: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
             known: saved for known, saved in load_saved_runs().items() if known in load_bugs()
         } | {name: run}
         SAVED_RUNS_PATH.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
-        print(f"{name}: {run['ticks']} rounds of {run['weather']} {run['seed']}", flush=True)
+        print(f"{name}: {run['ticks']} rounds of {run['scenario']} {run['seed']}", flush=True)
     print(f"{len(load_saved_runs())} runs saved; not caught: {' '.join(missing) or 'none'}")
     return 1 if missing else 0
 

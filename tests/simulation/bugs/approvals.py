@@ -6,7 +6,7 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "yes-to-anything",
+        "approval-covers-all-requests",
         "Treats the approval of one request as approval of all requests from that peer.",
         (
             Edit(
@@ -15,10 +15,10 @@ BUGS = (
                 "decisions = [entry for group in self.decisions.values() for entry in group]",
             ),
         ),
-        scenario="asking",
+        scenario="approvals",
     ),
     Bug(
-        "freed-by-a-charter",
+        "charter-change-releases-held-items",
         "Releases items that await approval as soon as the charter stops requiring it.",
         (
             Edit(
@@ -27,10 +27,10 @@ BUGS = (
                 '== "open" and (is_approved or evaluation.verdict == "free") and',
             ),
         ),
-        scenario="asking",
+        scenario="approvals",
     ),
     Bug(
-        "not-judged-again",
+        "policy-not-rechecked",
         "Checks policy when an item is queued, but not again before it is sent.",
         (
             Edit(
@@ -39,10 +39,10 @@ BUGS = (
                 "if item.id:",
             ),
         ),
-        scenario="asking",
+        scenario="approvals",
     ),
     Bug(
-        "answers-from-what-waits",
+        "answer-uses-held-insight",
         "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
@@ -57,10 +57,10 @@ BUGS = (
                 "        return set()\n        rows = ",
             ),
         ),
-        scenario="asking",
+        scenario="approvals",
     ),
     Bug(
-        "half-is-enough",
+        "quorum-too-small",
         "Uses half of the electorate as the quorum instead of two thirds.",
         (
             Edit(

@@ -1,6 +1,6 @@
 """Simulation runs with a planted bug: full runs for the report and short ones for pytest.
 
-`kept.json` stores a short run for each bug; its "weather" field names the scenario.
+`kept.json` stores a short run for each bug.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")
 MAX_SEEDS = 40
 # Scenarios that expose these bugs in fewer rounds than the default one does.
 FASTER_SCENARIOS = {
-    "litter": ("item-hash-not-checked", "bad-file-ends-inbox", "audience-not-checked"),
-    "strikers": (
-        "struck-out-taken",
-        "receipt-not-owed-again",
-        "hole-breaks-chain",
-        "holes-skipped",
+    "junk-files": ("item-hash-not-checked", "bad-file-stops-inbox-scan", "audience-not-checked"),
+    "removed-items": (
+        "removed-item-accepted",
+        "lost-receipt-not-rewritten",
+        "gap-treated-as-broken-chain",
+        "missing-pages-skipped",
     ),
-    "islands": ("no-doubt-in-itself",),
-    "mortal": ("dead-too-soon", "batch-left-behind"),
-    "hiders": ("hidden-order-ignored", "orders-read-once"),
-    "restorers": (
-        "receipted-for-ever",
-        "own-work-not-looked-at",
-        "covers-all-epochs",
-        "repair-queues-nothing",
-        "new-epoch-not-heard",
+    "partitions": ("local-outage-not-detected",),
+    "crashes": ("dead-threshold-too-low", "only-first-item-processed"),
+    "hidden-orders": ("hidden-order-ignored", "orders-read-once"),
+    "restores": (
+        "no-resend-after-home-loss",
+        "clone-evidence-ignored",
+        "receipt-ignores-epoch",
+        "repair-does-not-requeue",
+        "recipient-new-epoch-missed",
     ),
 }
 # The numbers of fault rounds to try for a short run; the last is a full run.
@@ -50,36 +50,38 @@ MAX_SHORT_SEEDS = 12
 SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "any": {},
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
-    "mortal": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
-    "litter": {"faults": {"damaged": 100, "junk": 80, "duplicated": 60, "swap": 60, "torn": 40}},
-    "strikers": {"faults": {"struck-out": 150, "deleted": 60, "delete-receipts": 60}},
-    "islands": {"peers": (5, 5), "faults": {"partition": 60}},
-    "dark": {"faults": {"power-cut": 200, "kill": 20}},
+    "crashes": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
+    "junk-files": {
+        "faults": {"damaged": 100, "junk": 80, "duplicated": 60, "swap": 60, "torn": 40}
+    },
+    "removed-items": {"faults": {"struck-out": 150, "deleted": 60, "delete-receipts": 60}},
+    "partitions": {"peers": (5, 5), "faults": {"partition": 60}},
+    "power-cuts": {"faults": {"power-cut": 200, "kill": 20}},
     "clocks": {"faults": {"clock-jump": 150, "clock-skew": 60, "kill": 150, "reboot": 60}},
-    "hiders": {"faults": {"halt": 60, "hide-orders": 100, "deleted": 40}},
-    "restorers": {"faults": {"restored": 50, "replay": 150, "resurrected": 50}},
-    "flooders": {"peers": (5, 5), "faults": {"flood-messages": 60}},
-    "twins": {"peers": (5, 5), "faults": {"twin": 40, "double-use": 60, "restored": 20}},
-    "tight": {"faults": {"halt": 60, "full": 100, "read-only": 100}},
-    "rotten": {"faults": {"unreadable": 150, "vanished": 60, "frozen": 60}},
-    "signers": {"faults": {"half-signed": 60, "join": 40}},
-    "menders": {
+    "hidden-orders": {"faults": {"halt": 60, "hide-orders": 100, "deleted": 40}},
+    "restores": {"faults": {"restored": 50, "replay": 150, "resurrected": 50}},
+    "floods": {"peers": (5, 5), "faults": {"flood-messages": 60}},
+    "clones": {"peers": (5, 5), "faults": {"twin": 40, "double-use": 60, "restored": 20}},
+    "full-drive": {"faults": {"halt": 60, "full": 100, "read-only": 100}},
+    "unreadable-files": {"faults": {"unreadable": 150, "vanished": 60, "frozen": 60}},
+    "partial-signing": {"faults": {"half-signed": 60, "join": 40}},
+    "partial-writes": {
         "faults": {"half-done": 100, "full": 150, "read-only": 60},
         "traffic": {"note": 300, "insight": 60},
     },
     "forgers": {"faults": {"forge": 250, "kill": 20}},
     "receipt-forgers": {"faults": {"forge": 600}, "traffic": {"note": 120}},
-    "asking": {
+    "approvals": {
         "faults": {"asked": 100, "vanished": 150},
         "traffic": {"note": 60, "question": 60, "insight": 60},
     },
     "votes": {"peers": (5, 5), "faults": {"vote": 100, "kill": 20}},
-    "usurpers": {
+    "steward-impersonation": {
         "faults": {"usurp": 250, "asked": 60},
         "traffic": {"note": 60, "question": 20, "insight": 30},
     },
-    "talkers": {"peers": (4, 4), "faults": {"talkative": 500}, "traffic": {"question": 20}},
-    "unwell": {"faults": {"unwell": 150, "kill": 60}, "traffic": {"note": 20}},
+    "reply-loops": {"peers": (4, 4), "faults": {"talkative": 500}, "traffic": {"question": 20}},
+    "health-issues": {"faults": {"unwell": 150, "kill": 60}, "traffic": {"note": 20}},
     "linked": {
         "links": (("lab", "eu"),),
         "peers": (2, 2),
@@ -87,14 +89,14 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"restored": 60},
         "traffic": {"insight": 40},
     },
-    "false-carriers": {
+    "forging-bridges": {
         "links": (("lab", "eu"),),
         "peers": (2, 2),
         "quiet": 12,
         "faults": {"false-relay": 100},
         "traffic": {"insight": 20},
     },
-    "mail-abroad": {
+    "cross-cluster-mail": {
         "links": (("lab", "eu"), ("eu", "plant")),
         "peers": (2, 2),
         "quiet": 20,
@@ -122,7 +124,7 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"lost-machine": 60},
         "traffic": {"task": 60},
     },
-    "liars": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
+    "false-heads": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
 }
 
 
@@ -172,7 +174,7 @@ def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
         violation = run_with_bug(name, seed, ticks, scenario)
         if violation is not None and is_clean(scenario, seed, ticks):
             return name, {
-                "weather": scenario,
+                "scenario": scenario,
                 "seed": seed,
                 "checker": violation.checker,
                 # A violation during the fault rounds also occurs if the run ends right after it.
@@ -190,7 +192,7 @@ def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
     runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
     candidate_runs = chain([(saved["seed"], saved["ticks"])], runs)
     violations = (
-        run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in candidate_runs
+        run_with_bug(name, *run, saved["scenario"], saved["quiet"]) for run in candidate_runs
     )
     return next(filter(None, violations), None)
 
@@ -203,7 +205,7 @@ def list_control_runs() -> list[tuple[str, int, int, int | None]]:
     complete = dict[tuple[str, int], set[int]]()
     longest = dict[tuple[str, int], int]()
     for saved in load_saved_runs().values():
-        key = saved["weather"], saved["seed"]
+        key = saved["scenario"], saved["seed"]
         if saved["quiet"] is None:
             complete.setdefault(key, set()).add(saved["ticks"])
         else:

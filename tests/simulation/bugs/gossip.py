@@ -6,13 +6,13 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "brings-what-is-known",
+        "item-forwarded-twice",
         "Forwards items that another bridge has already forwarded.",
         (Edit("peer.gossip.forward:_Forwarder.forward", "if item_id in local_nodes", "if False"),),
         scenario="linked",
     ),
     Bug(
-        "cursor-outlives-a-home",
+        "cursor-kept-after-restore",
         "Keeps its cursor although the remote home was restored and reuses row ids.",
         (
             Edit(
@@ -24,13 +24,13 @@ BUGS = (
         scenario="linked",
     ),
     Bug(
-        "any-key-abroad",
+        "forwarded-key-not-checked",
         "Lets bridges forward items signed by a key that the author never had.",
         (Edit("peer.gossip.audit:_detect_forgery", "if state is None:", "if not author:"),),
-        scenario="false-carriers",
+        scenario="forging-bridges",
     ),
     Bug(
-        "given-is-received",
+        "remote-message-not-retried",
         "Gives a message for another cluster to one bridge and never retries.",
         (
             Edit(
@@ -39,10 +39,10 @@ BUGS = (
                 "",
             ),
         ),
-        scenario="mail-abroad",
+        scenario="cross-cluster-mail",
     ),
     Bug(
-        "any-receipt-from-abroad",
+        "remote-receipt-key-not-checked",
         "Accepts a receipt from another cluster regardless of who signed it.",
         (
             Edit(
@@ -51,10 +51,10 @@ BUGS = (
                 "is_active = not isinstance(document, Page) or _verify_remote_key(",
             ),
         ),
-        scenario="mail-abroad",
+        scenario="cross-cluster-mail",
     ),
     Bug(
-        "again-from-abroad",
+        "remote-duplicate-processed",
         "Processes a remote message again when another bridge delivers a duplicate.",
         (
             Edit(
@@ -66,6 +66,6 @@ BUGS = (
                 "                peer.home.db.write(sql, stream.row_id)\n",
             ),
         ),
-        scenario="mail-abroad",
+        scenario="cross-cluster-mail",
     ),
 )

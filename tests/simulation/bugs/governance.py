@@ -6,7 +6,7 @@ from tests.simulation.bugs import Bug, Constant, Edit
 
 BUGS = (
     Bug(
-        "acts-though-halted",
+        "tick-ignores-halt",
         "Checks for withheld orders before acting, but not for halts.",
         (
             Edit(
@@ -17,7 +17,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "sends-though-halted",
+        "send-ignores-halt",
         "Lets `send` ignore halts.",
         (
             Edit(
@@ -28,7 +28,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "folder-before-orders",
+        "failed-write-hides-halt",
         "Makes `send` create its folders before reading orders, so a failed write hides a halt.",
         (
             Edit(
@@ -38,10 +38,10 @@ BUGS = (
                 "        refresh.refresh_documents(",
             ),
         ),
-        scenario="tight",
+        scenario="full-drive",
     ),
     Bug(
-        "only-halts-by-name",
+        "global-halt-ignored",
         "Ignores halts that apply to all peers.",
         (
             Edit(
@@ -52,7 +52,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "resume-lifts-all",
+        "resume-lifts-all-halts",
         "Lets a resume order lift every halt instead of those that it names.",
         (
             Edit(
@@ -73,7 +73,7 @@ BUGS = (
         (Constant("peer.core.context:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
-        "halt-forgotten-with-its-file",
+        "deleting-file-lifts-halt",
         "Ends a halt when its file is removed from the shared folder.",
         (
             Edit(
@@ -89,7 +89,7 @@ BUGS = (
                 "    problems: list[str] = []\n",
             ),
         ),
-        scenario="hiders",
+        scenario="hidden-orders",
     ),
     Bug(
         "hidden-order-ignored",
@@ -103,7 +103,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "kept-before-placed",
+        "archived-before-published",
         "Archives a signed document before publishing it, and never republishes archived ones.",
         (
             Edit(
@@ -117,10 +117,10 @@ BUGS = (
                 "        return\n        documents = self.load_catalog()",
             ),
         ),
-        scenario="signers",
+        scenario="partial-signing",
     ),
     Bug(
-        "heads-not-heard",
+        "announced-documents-ignored",
         "Ignores the signed document heads in heartbeats.",
         (
             Edit(
@@ -131,7 +131,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "unsigned-head-believed",
+        "unsigned-head-accepted",
         "Trusts the document heads in a heartbeat because the heartbeat is signed.",
         (
             Edit(
@@ -145,7 +145,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "anybody-may-rule",
+        "steward-role-not-checked",
         "Checks that a steward document is signed, but not that the signer is a steward.",
         (
             Edit(
@@ -172,7 +172,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "root-signed-by-itself",
+        "self-signed-root-accepted",
         "Accepts a new root that only its own stewards signed.",
         (
             Edit(
@@ -181,10 +181,10 @@ BUGS = (
                 "if not document.keys:",
             ),
         ),
-        scenario="usurpers",
+        scenario="steward-impersonation",
     ),
     Bug(
-        "decisions-from-anybody",
+        "decision-signer-not-checked",
         "Accepts a decision without checking that its signer may approve requests.",
         (
             Edit(
@@ -193,10 +193,10 @@ BUGS = (
                 'granted = keys if grant.role == "approval" else grant.keys & keys',
             ),
         ),
-        scenario="usurpers",
+        scenario="steward-impersonation",
     ),
     Bug(
-        "revocations-from-anybody",
+        "revocation-signer-not-checked",
         "Accepts a revocation without checking that its signer may revoke keys.",
         (
             Edit(
@@ -205,6 +205,6 @@ BUGS = (
                 'granted = keys if grant.role == "revocation" else grant.keys & keys',
             ),
         ),
-        scenario="usurpers",
+        scenario="steward-impersonation",
     ),
 )

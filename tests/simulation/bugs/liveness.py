@@ -6,7 +6,7 @@ from tests.simulation.bugs import Bug, Constant, Edit
 
 BUGS = (
     Bug(
-        "dead-by-wall-clock",
+        "liveness-uses-wall-clock",
         "Measures heartbeat age with the wall clock, which users can change.",
         (
             Edit(
@@ -23,12 +23,12 @@ BUGS = (
         scenario="clocks",
     ),
     Bug(
-        "dead-too-soon",
+        "dead-threshold-too-low",
         "Uses the wrong threshold, so late peers are declared dead.",
         (Constant("soma_protocol.failure_detector:PHI_DEAD", 1.0),),
     ),
     Bug(
-        "no-doubt-in-itself",
+        "local-outage-not-detected",
         "Declares all peers dead when its own mount fails.",
         (
             Edit(
@@ -37,16 +37,16 @@ BUGS = (
                 "monitored_count >= 400 and",
             ),
         ),
-        scenario="islands",
+        scenario="partitions",
     ),
     Bug(
-        "patience-of-one-tick",
+        "grace-period-too-short",
         "Uses a grace period of one tick instead of three.",
         (Constant("peer.health.liveness:GRACE_CHECKS", 1),),
-        scenario="islands",
+        scenario="partitions",
     ),
     Bug(
-        "bad-beat-ends-listening",
+        "bad-heartbeat-stops-scan",
         "Stops reading heartbeats at the first unreadable one.",
         (
             Edit(
@@ -58,10 +58,10 @@ BUGS = (
                 "                    break",
             ),
         ),
-        scenario="rotten",
+        scenario="unreadable-files",
     ),
     Bug(
-        "foreign-beat-believed",
+        "heartbeat-key-not-checked",
         "Accepts a heartbeat signed by any key.",
         (
             Edit(
@@ -73,7 +73,7 @@ BUGS = (
         scenario="forgers",
     ),
     Bug(
-        "beats-by-tick",
+        "consecutive-heartbeat-ignored",
         "Ignores a heartbeat unless its number has advanced by at least two.",
         (
             Edit(
@@ -95,7 +95,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "never-alive-again",
+        "dead-peer-never-revived",
         "Never revives a peer that was declared dead.",
         (
             Edit(
@@ -106,7 +106,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "stale-beat-believed",
+        "stale-heartbeat-accepted",
         "Treats any heartbeat that differs from the last one as newer.",
         (
             Edit(
@@ -117,7 +117,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "never-dead",
+        "grace-period-never-ends",
         "Never ends the grace period, so silent peers are never declared dead.",
         (
             Edit(
@@ -129,7 +129,7 @@ BUGS = (
         scenario="clocks",
     ),
     Bug(
-        "death-told-nobody",
+        "dead-peer-not-reported",
         "Reports a dead peer only if it was already dead in the previous check.",
         (
             Edit(

@@ -6,7 +6,7 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "asks-for-a-mentor-again",
+        "mentor-request-repeated",
         "Asks the same peer to be its mentor in every tick.",
         (
             Edit(
@@ -22,7 +22,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "two-offers",
+        "duplicate-mentor-offer",
         "Answers a mentoring request twice.",
         (
             Edit(
@@ -33,7 +33,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "end-names-the-last",
+        "resolution-cites-wrong-alert",
         "Refers to the newest alert instead of the first when a health issue is resolved.",
         (
             Edit(
@@ -42,10 +42,10 @@ BUGS = (
                 "alert = ?",
             ),
         ),
-        scenario="unwell",
+        scenario="health-issues",
     ),
     Bug(
-        "trouble-told-each-tick",
+        "alert-repeated-every-tick",
         "Repeats the alert for an ongoing health issue in every tick, without limit.",
         (
             Edit(
@@ -54,10 +54,10 @@ BUGS = (
                 'return "remind"',
             ),
         ),
-        scenario="unwell",
+        scenario="health-issues",
     ),
     Bug(
-        "processed-in-two-steps",
+        "marked-after-effects",
         "Marks items as processed in a transaction after the one with their effects.",
         (
             Edit(
@@ -67,7 +67,7 @@ BUGS = (
                 "        peer.home.received.set_item_state(",
             ),
         ),
-        scenario="mortal",
+        scenario="crashes",
     ),
     Bug(
         "marked-before-effects",
@@ -83,10 +83,10 @@ BUGS = (
                 "    with peer.home.transaction(durable=False):\n",
             ),
         ),
-        scenario="mortal",
+        scenario="crashes",
     ),
     Bug(
-        "known-by-position",
+        "deduplicated-by-position",
         "Identifies items by stream position, so an item resent in a new epoch counts as new.",
         (
             Edit(
@@ -97,7 +97,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "batch-left-behind",
+        "only-first-item-processed",
         "Processes only the first item of each page.",
         (
             Edit(
@@ -108,13 +108,13 @@ BUGS = (
         ),
     ),
     Bug(
-        "auto-answers-auto",
+        "automatic-reply-loop",
         "Lets handlers reply to automatic messages.",
         (Edit("peer.tick.effects:_check_loop_rules", "if not item.head.auto or", "if True or"),),
-        scenario="talkers",
+        scenario="reply-loops",
     ),
     Bug(
-        "asks-for-ever",
+        "automatic-questions-unlimited",
         "Does not limit the automatic questions in one conversation.",
         (
             Edit(
@@ -123,10 +123,10 @@ BUGS = (
                 "False",
             ),
         ),
-        scenario="talkers",
+        scenario="reply-loops",
     ),
     Bug(
-        "answers-to-everybody",
+        "answer-broadcast",
         "Publishes an answer instead of sending it to the asker.",
         (
             Edit(
@@ -137,7 +137,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "answers-notes",
+        "reply-to-every-alert",
         "Replies to every alert with a note.",
         (
             Edit(

@@ -6,7 +6,7 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "files-not-awaited",
+        "attachments-not-awaited",
         "Stores a message whose attachments have not arrived yet.",
         (
             Edit(
@@ -33,7 +33,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "roster-not-asked",
+        "roster-not-checked",
         "Does not check whether the author's key was ever admitted.",
         (
             Edit(
@@ -63,10 +63,10 @@ BUGS = (
                 "soma_protocol.page:_verify_item", "if item_hash(data) != digest:", "if not digest:"
             ),
         ),
-        scenario="litter",
+        scenario="junk-files",
     ),
     Bug(
-        "struck-out-taken",
+        "removed-item-accepted",
         "Accepts a page from which an item was removed without an erasure.",
         (
             Edit(
@@ -77,7 +77,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "holes-skipped",
+        "missing-pages-skipped",
         "Advances `received` to the newest page even if earlier pages are missing.",
         (
             Edit(
@@ -88,7 +88,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "receipt-before-journal",
+        "acknowledged-but-not-stored",
         "Acknowledges every fifth page without storing its items.",
         (
             Edit(
@@ -99,7 +99,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "receipt-not-owed-again",
+        "lost-receipt-not-rewritten",
         "Neither acknowledges a duplicate page nor checks that its own receipts still exist.",
         (
             Edit(
@@ -122,7 +122,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "receipt-written-always",
+        "receipt-rewritten-every-tick",
         "Never records that a receipt was written.",
         (
             Edit(
@@ -133,7 +133,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "feed-cursor-off",
+        "feed-cursor-off-by-one",
         "Reads a feed only when it is at least two pages ahead.",
         (
             Edit(
@@ -144,7 +144,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "bad-file-ends-inbox",
+        "bad-file-stops-inbox-scan",
         "Stops reading the inbox at the first unreadable file.",
         (
             Edit(
@@ -171,10 +171,10 @@ BUGS = (
                 "        if is_done:\n",
             ),
         ),
-        scenario="litter",
+        scenario="junk-files",
     ),
     Bug(
-        "quarantine-ends-tick",
+        "quarantine-aborts-tick",
         "Aborts the tick when a page is quarantined.",
         (
             Edit(
@@ -196,7 +196,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "fork-told-nobody",
+        "fork-not-detected",
         "Drops a second page at the same position as a duplicate without comparing them.",
         (
             Edit(
@@ -205,10 +205,10 @@ BUGS = (
                 "return PageResult()",
             ),
         ),
-        scenario="twins",
+        scenario="clones",
     ),
     Bug(
-        "hole-breaks-chain",
+        "gap-treated-as-broken-chain",
         "Treats a page whose predecessor has not arrived yet as a broken hash chain.",
         (
             Edit(
@@ -219,7 +219,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "feed-fork-not-seen",
+        "feed-fork-not-detected",
         "Does not compare the feed head in a heartbeat with the stored page.",
         (
             Edit(
@@ -228,10 +228,10 @@ BUGS = (
                 "False",
             ),
         ),
-        scenario="liars",
+        scenario="false-heads",
     ),
     Bug(
-        "announced-not-compared",
+        "announced-head-not-compared",
         "Accepts a feed page that differs from the head that its author announced.",
         (
             Edit(
@@ -240,6 +240,6 @@ BUGS = (
                 "seq == -stream.announced and",
             ),
         ),
-        scenario="twins",
+        scenario="clones",
     ),
 )

@@ -6,12 +6,12 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "new-epoch-not-heard",
+        "recipient-new-epoch-missed",
         "Reads the receipt of a peer in a new epoch only if messages for it are pending.",
         (Edit("peer.delivery.send:deliver_pending", "_recheck_receipts(peer, report)", "pass"),),
     ),
     Bug(
-        "receipted-for-ever",
+        "no-resend-after-home-loss",
         "Never resends acknowledged pages, even if their recipient has lost its home.",
         (
             Edit(
@@ -20,10 +20,10 @@ BUGS = (
                 "not known_epochs",
             ),
         ),
-        scenario="restorers",
+        scenario="restores",
     ),
     Bug(
-        "old-epochs-return",
+        "ended-epochs-accepted",
         "Forgets a neighbour's ended epochs, so old receipts and heartbeats count again.",
         (
             Edit(
@@ -32,10 +32,10 @@ BUGS = (
                 "return () and tuple(",
             ),
         ),
-        scenario="restorers",
+        scenario="restores",
     ),
     Bug(
-        "repair-queues-nothing",
+        "repair-does-not-requeue",
         "Withdraws the open pages of the old epoch without requeueing their items.",
         (
             Edit(
@@ -46,7 +46,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "repair-in-two-steps",
+        "repair-not-atomic",
         "Requeues the old epoch's items and starts the new epoch in separate transactions.",
         (
             Edit(
@@ -57,10 +57,10 @@ BUGS = (
                 "        epoch = home.state.begin_epoch(",
             ),
         ),
-        scenario="menders",
+        scenario="partial-writes",
     ),
     Bug(
-        "own-work-not-looked-at",
+        "clone-evidence-ignored",
         "Ignores evidence of a clone, so a restored home continues to sign.",
         (
             Edit(
@@ -69,10 +69,10 @@ BUGS = (
                 "    if evidence:\n        return\n    with peer.home.transaction():",
             ),
         ),
-        scenario="restorers",
+        scenario="restores",
     ),
     Bug(
-        "old-beat-accuses",
+        "old-heartbeat-taken-for-clone",
         "Ignores the epoch of its own heartbeat, so after a repair the old one looks like"
         " a clone's.",
         (
@@ -84,12 +84,12 @@ BUGS = (
         ),
     ),
     Bug(
-        "feed-head-of-epoch",
+        "oldest-page-announced-as-head",
         "Announces the oldest page of its feed as the head instead of the newest.",
         (Edit("peer.storage.sent:SentStore.get_feed_head", "ORDER BY n DESC", "ORDER BY n"),),
     ),
     Bug(
-        "lives-not-called-over",
+        "unknown-epochs-not-ended",
         "Declares only the epochs that its own home knows as ended.",
         (
             Edit(
@@ -98,6 +98,6 @@ BUGS = (
                 "claims = []",
             ),
         ),
-        scenario="restorers",
+        scenario="restores",
     ),
 )

@@ -22,7 +22,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "resent-anew",
+        "resent-page-signed-again",
         "Signs a page again when resending it instead of reusing its bytes.",
         (
             Edit(
@@ -42,13 +42,13 @@ BUGS = (
         ),
     ),
     Bug(
-        "no-window",
+        "send-window-ignored",
         "Ignores the limit of 100 unacknowledged pages when building and writing pages.",
         (Constant("soma_protocol.limits:stream_pages_unreceipted_max", 100_000),),
         scenario="busy",
     ),
     Bug(
-        "receipts-over-and-over",
+        "excessive-receipt-writes",
         "Writes each receipt a thousand times, which overloads the drive.",
         (
             Edit(
@@ -59,7 +59,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "placed-before-commit",
+        "page-written-before-commit",
         "Writes pages inside the transaction that builds them.",
         (
             Edit(
@@ -70,7 +70,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "beat-before-commit",
+        "heartbeat-before-commit",
         "Writes the heartbeat inside the transaction that allocates its number.",
         (
             Edit(
@@ -81,7 +81,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "beat-number-not-durable",
+        "heartbeat-number-not-durable",
         "Allocates a heartbeat number in a transaction that a power loss rolls back.",
         (
             Edit(
@@ -90,10 +90,10 @@ BUGS = (
                 "peer.home.transaction(durable=False)",
             ),
         ),
-        scenario="dark",
+        scenario="power-cuts",
     ),
     Bug(
-        "beat-number-of-tick",
+        "heartbeat-numbered-by-tick",
         "Numbers heartbeats by tick, although `send` also writes heartbeats.",
         (
             Edit(
@@ -113,7 +113,7 @@ BUGS = (
                 "peer.home.transaction(durable=False)",
             ),
         ),
-        scenario="dark",
+        scenario="power-cuts",
     ),
     Bug(
         "message-not-durable",
@@ -125,10 +125,10 @@ BUGS = (
                 "peer.home.transaction(durable=False)",
             ),
         ),
-        scenario="dark",
+        scenario="power-cuts",
     ),
     Bug(
-        "queued-forgotten",
+        "queued-message-not-stored",
         "Reports success but stores no message while the shared folder is unreachable.",
         (
             Edit(
@@ -139,7 +139,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "covers-one-more",
+        "receipt-off-by-one",
         "Treats `received` as the first missing page instead of the last received page.",
         (
             Edit(
@@ -150,7 +150,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "covers-all-epochs",
+        "receipt-ignores-epoch",
         "Acknowledges pages by number alone, although each epoch restarts the numbering.",
         (
             Edit(
@@ -161,7 +161,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "any-receipt-believed",
+        "receipt-key-not-checked",
         "Does not check a receipt's signing key against the roster.",
         (
             Edit(
@@ -173,7 +173,7 @@ BUGS = (
         scenario="receipt-forgers",
     ),
     Bug(
-        "feed-not-put-back",
+        "feed-not-repaired",
         "Never checks whether its own feed is still in the shared folder.",
         (
             Edit(
@@ -184,7 +184,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "feed-offered-always",
+        "feed-rewritten-every-tick",
         "Rewrites feed pages in every tick without checking the existing files.",
         (
             Edit(
@@ -195,12 +195,12 @@ BUGS = (
         ),
     ),
     Bug(
-        "feed-read-whole",
+        "feed-audit-unbounded",
         "Audits every page of its feed in every tick instead of eight pages.",
         (Constant("peer.delivery.send:AUDITED_PAGES_PER_TICK", 1_000),),
     ),
     Bug(
-        "temporary-left",
+        "temporary-file-leaked",
         "Writes a message under a temporary name and never removes that file.",
         (
             Edit(

@@ -18,7 +18,7 @@ BUGS = (
         scenario="squads",
     ),
     Bug(
-        "never-taken-back",
+        "lease-never-expires",
         "Never expires a lease.",
         (
             Edit(
@@ -30,7 +30,7 @@ BUGS = (
         scenario="shrinking-squads",
     ),
     Bug(
-        "any-attempt-counts",
+        "stale-attempt-accepted",
         "Accepts the result of an earlier attempt.",
         (
             Edit(
@@ -42,7 +42,7 @@ BUGS = (
         scenario="cut-off-squads",
     ),
     Bug(
-        "unheard-goes-on",
+        "task-continues-without-lease",
         "Continues a remote task although it cannot write heartbeats to renew the lease.",
         (
             Edit(
@@ -66,7 +66,7 @@ BUGS = (
         scenario="squads",
     ),
     Bug(
-        "stop-not-heard",
+        "cancellation-ignored",
         "Continues a task that its coordinator has cancelled.",
         (
             Edit(
@@ -78,7 +78,7 @@ BUGS = (
         scenario="squads",
     ),
     Bug(
-        "billed-twice",
+        "usage-counted-twice",
         "Counts the usage of an assignee's earlier attempts again with each later attempt.",
         (
             Edit(
@@ -90,13 +90,13 @@ BUGS = (
         scenario="squads",
     ),
     Bug(
-        "result-told-nobody",
+        "coordinator-not-notified",
         "Finishes a remote task without notifying its coordinator.",
         (
             Edit(
                 "peer.tasks.queue:_notify_coordinator",
-                "if task.options.keeper:",
-                'if task.options.keeper and step != "done":',
+                "if task.options.coordinator:",
+                'if task.options.coordinator and step != "done":',
             ),
         ),
         scenario="squads",
