@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from peer.api.identity import PeerBase
+from peer.api.base import PeerBase
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.records import replace
 
@@ -126,7 +126,7 @@ class KnowledgeApi(PeerBase):
         from peer.gossip.status import list_forward_destinations
 
         return replace(
-            explanation, carried=list_forward_destinations(home, cluster, explanation.id)
+            explanation, forwarded=list_forward_destinations(home, cluster, explanation.id)
         )
 
     def muted(self) -> list[str]:

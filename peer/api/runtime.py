@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.api.identity import PeerBase
+from peer.api.base import PeerBase
 from soma_protocol.errors import ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
@@ -200,7 +200,7 @@ class RuntimeApi(PeerBase):
     def activity(self, since_ms: int) -> list[ActivityEntry]:
         """Summarize recent events in at most seven entries, oldest first.
 
-        An entry's `text` comes from a template. Its `said` field quotes another peer and is
+        An entry's `text` comes from a template. Its `quote` field quotes another peer and is
         untrusted.
 
         Args:

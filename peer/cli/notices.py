@@ -70,4 +70,4 @@ def _collect_mailbox_notices(invocation: Invocation) -> list[Notice]:
         f"{mailbox_peer.name}"
     )
     remedy = f"`peer attention --as {mailbox_peer.name}`"
-    return [replace(notice, key="steward", text=text, mend=remedy) for notice in urgent[:1]]
+    return [replace(notice, key="steward", text=text, remedy=remedy) for notice in urgent[:1]]

@@ -13,7 +13,7 @@ class Notice(JsonModel):
     Attributes:
         key: A stable identifier of the notice's subject.
         level: "info", "warn", or "human" if only the user can resolve it.
-        mend: The suggested remedy.
+        remedy: The suggested remedy.
         since: The time at which the notice was opened.
         sender: The peer that detected the problem, which may be the local one.
         id: The id of the item in which a remote peer reported it.
@@ -23,7 +23,7 @@ class Notice(JsonModel):
     key: str
     level: str
     text: str
-    mend: str
+    remedy: str
     since: str
     sender: str
     id: str | None = None

@@ -50,9 +50,9 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
 
 def _format_blockers(status: Status) -> Iterator[str]:
     """Yield the conditions that keep the peer from working."""
-    if status.away_since:
-        since = f"{format_minute(status.away_since)} UTC"
-        yield f"shared folder unreachable since {since}: {status.away_fault}"
+    if status.outage_since:
+        since = f"{format_minute(status.outage_since)} UTC"
+        yield f"shared folder unreachable since {since}: {status.outage_error}"
     if status.moved:
         yield "this peer was moved to another machine; use it there"
     elif status.paused:
@@ -84,8 +84,8 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
     if status.goals:
         yield f"  goals      {_fit_line(', '.join(goal.id for goal in status.goals), max_columns)}"
     yield f"  last tick  {_format_last_tick(status)}"
-    if status.last_tick_fault:
-        yield " " * FACT_INDENT + _fit_line(status.last_tick_fault, max_columns)
+    if status.last_tick_error:
+        yield " " * FACT_INDENT + _fit_line(status.last_tick_error, max_columns)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
     if status.tasks:
@@ -114,7 +114,7 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
 
 def _format_folder(status: Status) -> Iterator[str]:
     yield f"  folder     {output.sanitize_line(status.share)}"
-    if status.away_since:
+    if status.outage_since:
         yield " " * FACT_INDENT + f"if the folder has moved: `peer join DIR --name {status.peer}`"
 
 
@@ -154,7 +154,7 @@ def _format_message_counts(status: Status) -> str:
 
 def _format_task_counts(status: Status) -> str:
     """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
-    recent = status.tasks_lately
+    recent = status.recent_tasks
     current = status.tasks
     cost = f", for {format_dollars(round(recent['cost'] * 1_000_000))}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
@@ -237,7 +237,7 @@ def _format_notice(notice: Notice, columns: int | None) -> list[str]:
     mark = "!" if notice.level == "human" else "-"
     text_width = None if columns is None else columns - 4
     remedy_lines = wrap_advice(
-        f"    → {complete_hints(output.sanitize_line(notice.mend))}", columns
+        f"    → {complete_hints(output.sanitize_line(notice.remedy))}", columns
     )
     return [mark, _fit_line(notice.text, text_width), *remedy_lines]
 

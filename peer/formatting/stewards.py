@@ -30,7 +30,7 @@ def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:
 def _format_signers(names: list[str], threshold: int) -> str:
     """Describe how many of the named stewards must sign."""
     if len(names) < threshold:  # The other stewards were revoked.
-        return f"too few signers remain ({', '.join(names) or 'nobody'})"
+        return f"too few signers remain ({', '.join(names) or 'none'})"
     if len(names) == 1:
         return f"{names[0]} signs"
     required = "any one" if threshold == 1 else str(threshold)

@@ -41,7 +41,7 @@ _ACTIONS_BY_STATE = {
 
 def describe_task_state(task: Task) -> str:
     """Describe a task's state as a phrase to print after its ID, such as "is done"."""
-    start_time = f"{format_minute(task.begins)} UTC" if task.begins else ""
+    start_time = f"{format_minute(task.starts_at)} UTC" if task.starts_at else ""
     if task.state == "waiting":
         return _describe_waiting(task, start_time)
     if task.state == "open":
@@ -50,12 +50,12 @@ def describe_task_state(task: Task) -> str:
     progress = f"{sanitize_line(task.who)} {activity}" if task.agent else "is running"
     if task.is_taken_by_user:
         progress = "you are working on this task"
-    elif task.heard:
-        progress += f", last heartbeat {format_minute(task.heard)} UTC"
+    elif task.lease_renewed_at:
+        progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
     elif "@" in (task.agent or ""):
         progress = f"was assigned to {sanitize_line(task.who)}"
     reason = f": {sanitize_line(task.why)}" if task.why else ""
-    if task.keeper and task.state == "cancelled":
+    if task.coordinator and task.state == "cancelled":
         return f"is no longer assigned to this peer{reason}"
     return _STATE_TEXTS[task.state].format(progress=progress, start_time=start_time, reason=reason)
 
@@ -64,12 +64,13 @@ def _describe_open(task: Task) -> str:
     """Describe which worker or peer a ready task is waiting for."""
     if task.is_unassigned:
         return (
-            f"{sanitize_line(task.keeper or '')} submitted the task, and no eligible peer is free"
+            f"{sanitize_line(task.coordinator or '')} submitted the task, and no eligible peer is "
+            "free"
         )
     if task.is_taken_by_user:
         return (
-            f"{sanitize_line(task.keeper or '')} was asked to assign the task to you and replies "
-            "at its next tick"
+            f"{sanitize_line(task.coordinator or '')} was asked to assign the task to you and "
+            "replies at its next tick"
         )
     is_local = task.who in (task.agent, task.method)
     reason = f"; {sanitize_line(task.why)}" if task.why and not is_local else ""
@@ -131,7 +132,7 @@ def _format_assignee(task: Task) -> str:
     """Format the agent or peer that runs a task, noting a problem or a stale heartbeat."""
     if task.lifecycle in (*_LIFECYCLE_TEXTS, "paused"):
         return f"{task.who}, {task.lifecycle}"
-    age_s = _seconds_since(task.heard) if task.heard else 0
+    age_s = _seconds_since(task.lease_renewed_at) if task.lease_renewed_at else 0
     return f"{task.who}, last seen {format_age(age_s)}" if age_s > STALE_HEARTBEAT_S else task.who
 
 
@@ -154,9 +155,9 @@ def format_task_details(task: Task) -> Iterator[str]:
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
     yield f"  added      {format_minute(task.added)} UTC"
-    if task.keeper:
+    if task.coordinator:
         yield (
-            f"  for        {sanitize_line(task.keeper)}, whose ID for this task is "
+            f"  for        {sanitize_line(task.coordinator)}, whose ID for this task is "
             f"{_get_coordinator_task_id(details['key'])}"
         )
     if task.labels:
@@ -170,7 +171,7 @@ def format_task_details(task: Task) -> Iterator[str]:
         yield f"  file       {sanitize_line(name)}"
     yield from map(_format_attempt, details["attempts"])
     for note in details["notes"]:
-        delivery = "" if note["told"] else " (not delivered yet)"
+        delivery = "" if note["delivered"] else " (not delivered yet)"
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""
         yield (
             f"  note       {format_minute(note['at'])} "
@@ -221,7 +222,7 @@ def _format_attempt(attempt: Row) -> str:
     reason = f": {sanitize_line(attempt['why'])}" if attempt["why"] else ""
     usage = f"{format_count(attempt['tokens'], 'token')}{cost}"
     return (
-        f"  attempt {attempt['attempt']:<2} {engine}, {format_minute(attempt['began'])} UTC, "
+        f"  attempt {attempt['attempt']:<2} {engine}, {format_minute(attempt['started'])} UTC, "
         f"{usage}{reason}"
     )
 
@@ -241,7 +242,7 @@ def _format_next_actions(task: Task) -> Iterator[str]:
         actions = ("take",)
     elif task.is_taken_by_user and task.state == "running":
         actions = ("done {} TEXT", "fail {} WHY")
-    elif task.keeper and task.state in FINISHED_STATES:
+    elif task.coordinator and task.state in FINISHED_STATES:
         actions = ()
     commands = [
         f"peer task {action.format(short_id) if '{}' in action else f'{action} {short_id}'}"

@@ -46,7 +46,7 @@ def admit_bridges(
     """
     by_cluster = {side.cluster: side for side in sides}
     for end in list_link_ends(home, sides):
-        if end.admit is None and end.prove is None:
+        if end.admit is None and end.pin_command is None:
             continue
         root = format_root_fingerprint(by_cluster[end.source].network)
         try:
@@ -60,7 +60,7 @@ def admit_bridges(
 def _admit_bridge(signing: SigningSession, end: LinkStatus, root: str) -> tuple[Roster, bool]:
     """Admit a bridge of this home and pin the root of the cluster that it forwards from."""
     return admit_peer(
-        signing, end.carrier, None, reuse=False, confirm=lambda _: False, link=end.source, root=root
+        signing, end.bridge, None, reuse=False, confirm=lambda _: False, link=end.source, root=root
     )
 
 
@@ -77,8 +77,8 @@ def iter_unscheduled_bridges(
     networks = {side.cluster: side.network for side in sides}
     peers = list_identities(home, "peers", errors=[])
     for end in ends:
-        bridge = (end.carrier, end.cluster, networks[end.cluster])
+        bridge = (end.bridge, end.cluster, networks[end.cluster])
         for folder, identity in peers:
-            is_bridge = end.here and (identity.name, identity.cluster, identity.network) == bridge
+            is_bridge = end.local and (identity.name, identity.cluster, identity.network) == bridge
             if is_bridge and not find_tick_runner(folder, identity):
                 yield identity

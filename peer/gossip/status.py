@@ -40,37 +40,38 @@ class LinkStatus(JsonModel):
     Attributes:
         source: The cluster that items are forwarded from.
         cluster: The cluster that items are forwarded to.
-        carrier: The bridge's name in `cluster`.
+        bridge: The bridge's name in `cluster`.
         admit: The command that a steward of `cluster` must run first, or None if it is authorized.
         last: When the bridge last forwarded an item.
         left: How many more items this week's budget allows.
         waiting: Queued items, each with `id`, `kind`, `text`, `until` and `because`.
         more: The number of queued items omitted from `waiting`.
         others: Other bridges from the same source.
-        fault: The error that makes the shared folder unavailable, if any.
-        carries: Whether both directions are authorized, so that items are forwarded (LINK-8).
-        judge: A command that endorses the queued claim most worth reviewing, which speeds it up.
-        here: Whether the bridge is in this home. If not, only its authorization is known.
-        prove: The command that a steward of `cluster` must run before messages and receipts from
-            `source` can be verified.
-        away: When a tick first found the shared folder unavailable.
+        error: The error that makes the shared folder unavailable, if any.
+        active: Whether both directions are authorized, so that items are forwarded (LINK-8).
+        endorse_command: A command that endorses the queued claim most worth reviewing, which speeds
+            it up.
+        local: Whether the bridge is in this home. If not, only its authorization is known.
+        pin_command: The command that a steward of `cluster` must run before messages and receipts
+            from `source` can be verified.
+        outage_since: When a tick first found the shared folder unavailable.
     """
 
     source: str
     cluster: str
-    carrier: str
+    bridge: str
     admit: str | None
     last: str | None
     left: int
     waiting: tuple[Row, ...]
     more: int
     others: tuple[str, ...]
-    fault: str | None
-    carries: bool = False
-    judge: str | None = None
-    here: bool = True
-    prove: str | None = None
-    away: str | None = None
+    error: str | None
+    active: bool = False
+    endorse_command: str | None = None
+    local: bool = True
+    pin_command: str | None = None
+    outage_since: str | None = None
 
 
 def create_link(home: str, local: tuple[str, Identity], path: str, name: str | None) -> JoinResult:
@@ -180,23 +181,22 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
     return [
         replace(
             status,
-            carries={(status.source, status.cluster), (status.cluster, status.source)}
-            <= authorized,
+            active={(status.source, status.cluster), (status.cluster, status.source)} <= authorized,
         )
         for status in statuses
     ] + [
         LinkStatus(
             source=source,
             cluster=cluster,
-            carrier=names[0],
+            bridge=names[0],
             admit=None,
             last=None,
             left=0,
             waiting=(),
             more=0,
             others=tuple(names[1:]),
-            fault=None,
-            here=False,
+            error=None,
+            local=False,
         )
         for (source, cluster), names in sorted(external_bridges.items())
     ]
@@ -308,9 +308,9 @@ def _build_status(
     return LinkStatus(
         source=source,
         cluster=peer.identity.cluster,
-        carrier=peer.name,
+        bridge=peer.name,
         admit=None if is_authorized else command + fingerprint_option,
-        prove=pin_command,
+        pin_command=pin_command,
         last=None if last_forward_ms is None else format_timestamp(last_forward_ms),
         left=max(get_forwarding_budget(authorization, source) - used, 0) if is_authorized else 0,
         waiting=tuple(
@@ -320,9 +320,9 @@ def _build_status(
         ),
         more=max(len(queued) - MAX_LISTED_PENDING, 0),
         others=tuple(name for name in bridges if name != peer.name),
-        fault=folder_error,
-        away=format_timestamp(outage.since_ms) if folder_error and outage else None,
-        judge=next(
+        error=folder_error,
+        outage_since=format_timestamp(outage.since_ms) if folder_error and outage else None,
+        endorse_command=next(
             (
                 f"peer knowledge endorse {node.id[:8]} --as {remote.address}"
                 for remote in (remote_identities if queued else ())

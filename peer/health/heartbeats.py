@@ -60,7 +60,7 @@ def _describe_own_heartbeat(peer: Context) -> Row:
     return {
         "name": peer.name,
         "source": "home",
-        "fault": None,
+        "error": None,
         **_heartbeat_fields(heartbeat),
         **_format_tick_times(now_ms, last_ms, get_next_tick_ms(peer)),
     }
@@ -97,7 +97,7 @@ def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) ->
     return {
         "name": name,
         "source": "share" if heartbeat is not None else "remembered",
-        "fault": error,
+        "error": error,
         **fields,
         **_format_tick_times(now_ms, last_ms, next_ms),
         "state": health["state"],

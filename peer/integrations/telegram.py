@@ -135,9 +135,9 @@ def _list_notifications(peer: Context) -> Iterator[tuple[str, str]]:
     for action in list_pending_actions(peer):
         if action.level == "human":
             text = one_line(action.text, 500)
-            yield f"{action.key} {text}", f"! {text}\n→ {one_line(action.mend, 500)}"
+            yield f"{action.key} {text}", f"! {text}\n→ {one_line(action.remedy, 500)}"
     for task in reversed(peer.home.tasks.list_recent(peer.clock.wall_ms() - 7 * DAY_MS)):
-        if task.state == "done" and not task.options.keeper:
+        if task.state == "done" and not task.options.coordinator:
             if task.method == "report":
                 yield task.id, task.result or ""
             elif LABEL in task.options.labels:

@@ -111,13 +111,13 @@ class Digest(JsonModel):
         days: The length of the period.
         topics: The changes to each topic.
         more_topics: The number of omitted topics.
-        passed_over: The number of items beyond the scan limit.
+        unscanned: The number of items beyond the scan limit.
     """
 
     days: int
     topics: tuple[TopicDigest, ...]
     more_topics: int = 0
-    passed_over: int = 0
+    unscanned: int = 0
 
     def lines(self) -> Iterator[str]:
         """Yield the digest as lines of text."""
@@ -139,9 +139,9 @@ class Digest(JsonModel):
         if self.more_topics:
             yield ""
             yield f"and {self.more_topics} more topics; choose with --topic"
-        if self.passed_over:
+        if self.unscanned:
             yield ""
-            yield f"{self.passed_over} more items are not shown; search them with `peer recall`"
+            yield f"{self.unscanned} more items are not shown; search them with `peer recall`"
 
     def as_text(self) -> str:
         """Return the digest as text, for a user or as data for an agent."""

@@ -53,21 +53,21 @@ class ClaimExplanation(Claim):
     """A claim with its individual opinions, its sources and the items that build on it.
 
     Attributes:
-        words: The author's statement and each opinion, with its weight as evidence.
-        rests_on: The items that the claim derives from, answers or supersedes, recursively.
+        opinions: The author's statement and each opinion, with its weight as evidence.
+        sources: The items that the claim derives from, answers or supersedes, recursively.
         replaced_by: The items that supersede it.
         led_to: The items derived from it.
-        more: The number of rows omitted from `words`, `replaced_by` and `led_to`.
-        carried: The clusters to which this home's bridges forwarded it or may still forward it.
+        more: The number of rows omitted from `opinions`, `replaced_by` and `led_to`.
+        forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
             Each row has `to`, and `until` and `because` while the claim is queued.
     """
 
-    words: tuple[Row, ...]
-    rests_on: tuple[Row, ...]
+    opinions: tuple[Row, ...]
+    sources: tuple[Row, ...]
     replaced_by: tuple[Row, ...]
     led_to: tuple[Row, ...]
     more: Row
-    carried: tuple[Row, ...] = ()
+    forwarded: tuple[Row, ...] = ()
 
 
 class Provenance:
@@ -166,12 +166,12 @@ class Provenance:
         statements, omitted = self._list_statements(node, belief, edges)
         return ClaimExplanation(
             **self._build_claim_fields(node, belief, topics, edges),
-            words=tuple(statements),
-            rests_on=tuple(self._trace_sources(node, seen)),
+            opinions=tuple(statements),
+            sources=tuple(self._trace_sources(node, seen)),
             replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
             led_to=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
             more={
-                "words": omitted,
+                "opinions": omitted,
                 "replaced_by": max(len(replacement_ids) - MAX_LISTED_ITEMS, 0),
                 "led_to": max(len(derived_ids) - MAX_LISTED_ITEMS, 0),
             },
@@ -300,9 +300,9 @@ class Provenance:
             was_seen = source_id in seen
             source = self._knowledge.get(source_id)
             seen.add(source_id)
-            row = self._summarize(source_id) | {"link": link, "rests_on": []}
+            row = self._summarize(source_id) | {"link": link, "sources": []}
             if source is not None and not was_seen and len(seen) < MAX_SOURCES:
-                row["rests_on"] = self._trace_sources(source, seen)
+                row["sources"] = self._trace_sources(source, seen)
             rows.append(row)
         return rows
 

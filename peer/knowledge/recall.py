@@ -48,14 +48,14 @@ class RecallHit(models.KnowledgeItem):
         re: The id of the item that this one replies to.
         words: The query words that occur in the item.
         meaning: The cosine similarity to the query, or None if semantic search did not find it.
-        cut: Whether the text was truncated to fit the budget.
+        truncated: Whether the text was truncated to fit the budget.
     """
 
     score: float
     re: str | None
     words: tuple[str, ...]
     meaning: float | None
-    cut: bool
+    truncated: bool
 
 
 @record
@@ -327,7 +327,7 @@ class KnowledgeSearch:
             re=hit.node.item.head.re,
             words=tuple(words),
             meaning=None if cosine is None else round(cosine, 3),
-            cut=False,
+            truncated=False,
         )
 
 
@@ -375,7 +375,7 @@ def _truncate_hit(
     """Truncate a hit's text to fit `max_bytes`, or return None if under `min_chars` remain."""
 
     def truncate_to(chars: int) -> RecallHit:
-        return replace(hit, text=hit.text[:chars] + _TRUNCATION_MARKER, cut=True)
+        return replace(hit, text=hit.text[:chars] + _TRUNCATION_MARKER, truncated=True)
 
     if measure_hit(truncate_to(0)) > max_bytes:
         if min_chars:

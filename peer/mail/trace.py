@@ -79,9 +79,9 @@ class FolderFact(JsonModel):
 
 @record
 class FolderInspection(JsonModel):
-    """The state of a message in the shared folder, or the error (`fault`) in reading it."""
+    """The state of a message in the shared folder, or the error in reading it."""
 
-    fault: str | None
+    error: str | None
     facts: tuple[FolderFact, ...]
 
 
@@ -96,7 +96,7 @@ class Trace(JsonModel):
             clusters there are also `published` and `carried` (handled by a bridge).
         other_sides: The events of other identities in the same home.
         share: The state of the shared folder, or None if it was not inspected.
-        way: For an item from another cluster, its author and the bridges that forwarded it, as
+        route: For an item from another cluster, its author and the bridges that forwarded it, as
             reported by the last bridge.
     """
 
@@ -107,7 +107,7 @@ class Trace(JsonModel):
     events: tuple[Event, ...]
     other_sides: tuple[PeerTrace, ...]
     share: FolderInspection | None
-    way: tuple[str, ...] = ()
+    route: tuple[str, ...] = ()
 
 
 def trace_message(home: Home, identity: Identity, message: StoredMessage) -> Trace:
@@ -139,7 +139,7 @@ def trace_message(home: Home, identity: Identity, message: StoredMessage) -> Tra
         events=events,
         other_sides=(),
         share=None,
-        way=route,
+        route=route,
     )
 
 

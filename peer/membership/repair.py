@@ -95,15 +95,15 @@ class RepairResult:
 
     Attributes:
         epoch: The id of the new epoch.
-        queued_again: The number of unacknowledged items that were requeued.
+        requeued: The number of unacknowledged items that were requeued.
         salvaged: The number of rows recovered, or None if the database was intact.
-        set_aside: The path of the archived corrupt database, if there was one.
+        archived_database: The path of the archived corrupt database, if there was one.
     """
 
     epoch: str
-    queued_again: int
+    requeued: int
     salvaged: int | None
-    set_aside: str | None
+    archived_database: str | None
 
 
 def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> RepairResult:

@@ -98,8 +98,8 @@ def plot_result(result: RunResult, path: str) -> None:
 
 def _plot_faults(panel: Axes, result: RunResult) -> None:
     """Draw one row per fault type, with a bar for the duration of each injection."""
-    names = sorted({fault.fault for fault in result.strikes}, reverse=True)
-    for fault in result.strikes:
+    names = sorted({fault.fault for fault in result.injected_faults}, reverse=True)
+    for fault in result.injected_faults:
         duration_rounds = ((fault.until_ms or fault.at_ms) - fault.at_ms) / result.every_ms
         row = names.index(fault.fault)
         panel.plot(

@@ -108,10 +108,10 @@ class RunResult:
         ticks: The number of rounds with faults.
         quiet: The number of fault-free rounds after them.
         every_ms: The length of a round.
-        strikes: The injected faults.
-        answers: For each fault type, how often each peer reaction was observed in the round of an
+        injected_faults: The injected faults.
+        reactions: For each fault type, how often each peer reaction was observed in the round of an
             injection and the next.
-        waits: The delivery latency in rounds of every processed message, in ascending order.
+        latencies: The delivery latency in rounds of every processed message, in ascending order.
         totals: Event counts over the whole run.
         digest: A hex BLAKE2b hash of everything that happened.
     """
@@ -124,10 +124,10 @@ class RunResult:
     quiet: int
     every_ms: int
     violations: tuple[Violation, ...]
-    strikes: tuple[InjectedFault, ...]
-    answers: dict[str, dict[str, int]]
+    injected_faults: tuple[InjectedFault, ...]
+    reactions: dict[str, dict[str, int]]
     rounds: tuple[RoundStats, ...]
-    waits: tuple[int, ...]
+    latencies: tuple[int, ...]
     totals: dict[str, int]
     digest: str
 
@@ -178,19 +178,19 @@ def merge_results(results: Sequence[RunResult]) -> RunResult:
     longest = max(len(result.rounds) for result in results)
     reactions: dict[str, Counter[str]] = {}
     for result in results:
-        for fault, counts in result.answers.items():
+        for fault, counts in result.reactions.items():
             reactions.setdefault(fault, Counter()).update(counts)
     digests = "".join(result.digest for result in results)
     return replace(
         results[0],
         names=tuple(name for result in results for name in result.names),
-        strikes=tuple(
+        injected_faults=tuple(
             sorted(
-                (fault for result in results for fault in result.strikes),
+                (fault for result in results for fault in result.injected_faults),
                 key=lambda fault: fault.round,
             )
         ),
-        answers={
+        reactions={
             fault: dict(sorted(counts.items())) for fault, counts in sorted(reactions.items())
         },
         # A violation can end the run before every cluster has finished the last round.
@@ -198,7 +198,7 @@ def merge_results(results: Sequence[RunResult]) -> RunResult:
             merge_rounds([result.rounds[min(number, len(result.rounds) - 1)] for result in results])
             for number in range(longest)
         ),
-        waits=tuple(sorted(wait for result in results for wait in result.waits)),
+        latencies=tuple(sorted(wait for result in results for wait in result.latencies)),
         totals=dict(sorted(sum((Counter(result.totals) for result in results), Counter()).items())),
         digest=blake2b(digests.encode(), digest_size=32).hexdigest(),
     )

@@ -342,7 +342,7 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
         for fault, numbers in sorted(affected_rounds.items())
     }
     totals = world.totals + Counter(
-        strikes=len(world.injected_faults),
+        injected_faults=len(world.injected_faults),
         promised=world.ledger.promised,
         processed=world.ledger.promised - len(world.ledger.waiting) - world.ledger.waived,
     )
@@ -355,10 +355,10 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
         quiet=quiet,
         every_ms=world.every_ms,
         violations=tuple(violations),
-        strikes=tuple(world.injected_faults),
-        answers={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
+        injected_faults=tuple(world.injected_faults),
+        reactions={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
         rounds=tuple(_pad_liveness(stats, names) for stats in rounds),
-        waits=tuple(sorted(world.ledger.latencies)),
+        latencies=tuple(sorted(world.ledger.latencies)),
         totals=dict(sorted(totals.items())),
         digest=world.digest(),
     )

@@ -180,8 +180,8 @@ def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
 
 def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     loop.commit_outcome(peer, task, outcome)
-    if task.options.keeper:
-        updates.flush_outbox(peer, [task.options.keeper])
+    if task.options.coordinator:
+        updates.flush_outbox(peer, [task.options.coordinator])
 
 
 def format_result(lease_id: str, worker: str) -> str:

@@ -158,7 +158,7 @@ def _describe_request(author: str, effect: str, kind: str, audience: str, item_i
     """Describe an approval request in one phrase."""
     if effect == RUN_EFFECT:
         return f"the request by {author} to run a task with method {kind} ({item_id[:8]})"
-    recipient = "everybody" if audience == ALL else audience
+    recipient = "all peers" if audience == ALL else audience
     return (
         f"the request by {author} to {effect} an item of kind {kind} to {recipient} ({item_id[:8]})"
     )
@@ -254,7 +254,7 @@ def _format_row(
         "number": document.number or None,
         "signed_by": sorted(names.get(key, f"{key[:8]}…") for key in document.keys),
         "state": _get_document_state(document, catalog),
-        "says": lines[0] if subject is None else f"{lines[0]}; {lines[1]}",
+        "summary": lines[0] if subject is None else f"{lines[0]}; {lines[1]}",
         "details": lines[1:],
         "because": getattr(document.body, "because", "") or None,
         "about": subject,

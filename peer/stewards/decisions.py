@@ -115,7 +115,7 @@ def _list_request_notices(peer: Context, remedy: str) -> list[Notice]:
             level="human",
             since=row["at"],
             text=_summarize_request(row),
-            mend=remedy.format(row["id"][:8]),
+            remedy=remedy.format(row["id"][:8]),
             sender=row["from"],
             id=row["request"],
         )
@@ -300,7 +300,7 @@ def _describe_request(peer: Context, body: Request, request: ParsedRequest) -> t
     """Return the generated lines that tell a steward exactly what a request would allow."""
     kind = request.item.head.kind
     encrypted = request.item.head.kind == Encrypted.kind
-    recipient = "everybody" if request.effect == "publish" else request.audience
+    recipient = "all peers" if request.effect == "publish" else request.audience
     action = f"requests approval to {request.effect} this {kind} to {recipient}"
     if isinstance(request.item.body, TaskOffer):
         action = (

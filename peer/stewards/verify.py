@@ -76,14 +76,14 @@ class SignatureProof(JsonModel):
         id: The id that was checked.
         proven: Whether stewards signed it and it is in effect. An item that needed approval is
             proven by an approval, never by a denial.
-        says: A summary of what was signed, or the reason why it is not proven.
+        summary: A summary of what was signed, or the reason why it is not proven.
         root: The fingerprint of the root that this home pinned.
         chain: The documents from that root to the subject, or none if no steward signed it.
     """
 
     id: str
     proven: bool
-    says: str
+    summary: str
     root: str
     chain: tuple[ChainLink, ...]
 

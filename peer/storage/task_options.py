@@ -10,6 +10,9 @@ from soma_protocol.tasks import Level
 
 Json = dict[str, Any]
 
+# Existing homes and SQL queries use this key for `TaskOptions.coordinator`.
+_STORED_COORDINATOR_KEY = "keeper"
+
 
 @record(kw_only=True)
 class TaskOptions:
@@ -33,7 +36,7 @@ class TaskOptions:
             permissions.
         on: The peer that should run the task.
         squad: The squad of which one member should run the task.
-        keeper: For a received task, the full address of its coordinator.
+        coordinator: For a received task, the full address of its coordinator.
         lease: For a received task, the lease duration in milliseconds.
         tokens: For a received task, the token limit that its coordinator set.
         no_sandbox: Whether the user wants this local task to run unconfined.
@@ -55,7 +58,7 @@ class TaskOptions:
     question: str = ""
     on: str = ""
     squad: str = ""
-    keeper: str = ""
+    coordinator: str = ""
     lease: int = 0
     tokens: int = 0
     no_sandbox: bool = False
@@ -70,7 +73,7 @@ class TaskOptions:
     @property
     def needs_postprocessing(self) -> bool:
         """Whether the result must be committed, checked, packed or unpacked before it counts."""
-        return bool(self.repo or self.check or self.keeper or self.is_remote)
+        return bool(self.repo or self.check or self.coordinator or self.is_remote)
 
     def to_json_text(self) -> str:
         """Return the options that differ from the defaults, as JSON."""
@@ -82,6 +85,8 @@ class TaskOptions:
             for name, value in fields.items()
             if value != getattr(DEFAULT_TASK_OPTIONS, name)
         }
+        if "coordinator" in changed:
+            changed[_STORED_COORDINATOR_KEY] = changed.pop("coordinator")
         return canonical.encode(changed).decode() if changed else "{}"
 
     @classmethod
@@ -89,8 +94,15 @@ class TaskOptions:
         """Parse options from the output of `to_json_text`."""
         if text == "{}":
             return DEFAULT_TASK_OPTIONS
-        fields: Json = canonical.decode(text.encode())
-        return cls(**{name: _list_to_tuple(value) for name, value in fields.items()})
+        return cls(**{name: _list_to_tuple(value) for name, value in decode_options(text).items()})
+
+
+def decode_options(text: str) -> Json:
+    """Decode stored task options into a JSON object keyed by `TaskOptions` attribute names."""
+    fields: Json = canonical.decode(text.encode())
+    if _STORED_COORDINATOR_KEY in fields:
+        fields["coordinator"] = fields.pop(_STORED_COORDINATOR_KEY)
+    return fields
 
 
 def _list_to_tuple(value: Any) -> Any:

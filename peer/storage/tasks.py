@@ -85,7 +85,7 @@ class Task(NamedTuple):
     @property
     def lease_id(self) -> str:
         """The `ID:ATTEMPT` by which the task's coordinator identifies the current attempt."""
-        is_local = not self.options.keeper
+        is_local = not self.options.coordinator
         return f"{self.id}:{self.attempt}" if is_local else (self.key or "").partition("/")[2]
 
     @property
@@ -829,7 +829,7 @@ class TaskStore:
 
         For a received task, all of its attempts count.
         """
-        key_prefix = f"{(task.key or '').rpartition(':')[0]}:" if task.options.keeper else None
+        key_prefix = f"{(task.key or '').rpartition(':')[0]}:" if task.options.coordinator else None
         rows = self._db.read_cached(
             "WITH RECURSIVE tree (n, id) AS"
             " (SELECT n, id FROM task WHERE n = ? OR (key >= ? AND key < ?)"

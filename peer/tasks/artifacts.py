@@ -87,7 +87,7 @@ def _export_commits(peer: Context, task: Task, bundle_path: str) -> list[Attachm
     with open_branch(peer, task) as branch:
         if not branch.write_bundle(bundle_path):
             return []
-        rules = GitRules() if task.options.keeper else branch.read_rules()
+        rules = GitRules() if task.options.coordinator else branch.read_rules()
     offsets = range(0, os.path.getsize(bundle_path), limits.blob_bytes_max)
     sources = [
         AttachmentSource(_BUNDLE, partial(_read_chunk, bundle_path, offset)) for offset in offsets
@@ -120,7 +120,7 @@ def unpack_artifacts(peer: Context, task: Task) -> None:
         ChangeRefusedError: A result changes a filtered file or a submodule.
         SomaError: The commits are invalid, or git failed.
     """
-    is_result = not task.options.keeper
+    is_result = not task.options.coordinator
     message_id = (
         canonical.decode(task.metadata_json.encode()).get("message") if is_result else task.cause
     )

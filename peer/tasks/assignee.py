@@ -1,6 +1,6 @@
 """Accept tasks from other peers and track them: the assignee's side of `dispatch`.
 
-A received task is stored like a local one, with its coordinator's address in the option `keeper`.
+A received task is stored like a local one, with its coordinator's address in its options.
 It is added in the same transaction as the message that offered it, and ends in the same transaction
 that queues the report. Only its coordinator can cancel it remotely.
 """
@@ -130,7 +130,7 @@ def _build_options(peer: Context, item: Item, offer: TaskOffer, task_id: str) ->
     repo = os.path.join(get_task_dir(peer, task_id), WORKSPACE) if has_commits(files) else ""
     tokens, micro_usd = _total_budgets(peer, coordinator, offer)
     return TaskOptions(
-        keeper=coordinator,
+        coordinator=coordinator,
         level=level,
         budget=micro_usd,
         tokens=tokens,
@@ -210,7 +210,7 @@ def cancel_unauthorized_tasks(peer: Context) -> None:
     authorization = get_authorization(peer)
     tasks = peer.home.tasks
     for task in tasks.list_received():
-        coordinator = task.options.keeper
+        coordinator = task.options.coordinator
         is_member = authorization.admits(coordinator)
         if "@" in peer.short_name(coordinator) or (
             is_member and not authorization.get_halts_for(coordinator)

@@ -40,7 +40,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
     permissions.check_can_modify(peer, task)
     if not _can_claim(peer, task):
         raise UsageError(
-            f"task {task.id[:8]} belongs to {task.options.keeper}, which shares no squad with "
+            f"task {task.id[:8]} belongs to {task.options.coordinator}, which shares no squad with "
             "you; a steward must approve it before you can take it"
         )
     with peer.home.transaction():
@@ -50,7 +50,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
         if task.state == "open" and task.assignee:
             tasks.set_assignee(task, peer.address)
             updates.report_to_coordinator(peer, task, "claim", "")
-        elif (task.options.keeper and task.is_finished) or not _start_claimed_task(peer, task):
+        elif (task.options.coordinator and task.is_finished) or not _start_claimed_task(peer, task):
             raise queue.wrong_state_error(task, "claimed")
     updates.flush_task_updates(peer, task)
     return tasks.get_by_row_id(task.row_id)
@@ -58,7 +58,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
 
 def _can_claim(peer: Context, task: Task) -> bool:
     """Return whether a task may be claimed; an agent task's rules apply, whatever its method."""
-    coordinator = task.options.keeper
+    coordinator = task.options.coordinator
     return bool(
         not coordinator
         or permissions.list_shared_squads(peer, coordinator)
@@ -165,7 +165,7 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
         advertised.id if advertised else canonical.encode_base32(peer.entropy.random_bytes(16))
     )
     options = TaskOptions(
-        keeper=coordinator, lease=offer.lease, budget=offer.budget, tokens=offer.tokens or 0
+        coordinator=coordinator, lease=offer.lease, budget=offer.budget, tokens=offer.tokens or 0
     )
     tasks.add(
         task_id,

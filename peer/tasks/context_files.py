@@ -18,7 +18,7 @@ CHECK_OUTPUT = "check-output"
 
 def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
     """Return a task's context files as a mapping from safe names, without a suffix, to texts."""
-    if task.options.keeper:
+    if task.options.coordinator:
         return _read_from_offer(peer, task)
     files = {
         f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"

@@ -111,7 +111,7 @@ def authorize_task(
             "a shell task that needs approval cannot have attachments, because the steward would "
             "not see them; put everything into the command"
         )
-    if options.keeper:
+    if options.coordinator:
         _check_remote_task(peer, method, options, decision)
     return decision
 
@@ -198,8 +198,8 @@ def _evaluate_run_policy(
             "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
         )
     # No steward is asked about a shell task while shell tasks are disabled.
-    may_need_approval = options.keeper and (method != SHELL or is_shell_enabled)
-    if may_need_approval and (reason := _get_approval_reason(peer, method, options.keeper)):
+    may_need_approval = options.coordinator and (method != SHELL or is_shell_enabled)
+    if may_need_approval and (reason := _get_approval_reason(peer, method, options.coordinator)):
         return PolicyDecision("approve", RUN_EFFECT, methods[-1], reason)
     if method != SHELL or is_remote:
         return decision
@@ -296,7 +296,9 @@ def list_involved_peers(peer: Context, task: Task) -> set[str]:
     """Return the addresses of the other peers that submitted or worked on a task."""
     runners = [session.engine for session in peer.home.tasks.list_sessions(task)]
     return {
-        name for name in (task.options.keeper, *runners) if "@" in name and name != peer.address
+        name
+        for name in (task.options.coordinator, *runners)
+        if "@" in name and name != peer.address
     }
 
 

@@ -136,7 +136,7 @@ def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool =
     """
     failures = task.failed_attempts + 1
     now_ms = peer.clock.wall_ms()
-    is_final = is_permanent or failures >= tasks.MAX_ATTEMPTS or task.options.keeper
+    is_final = is_permanent or failures >= tasks.MAX_ATTEMPTS or task.options.coordinator
     with peer.home.db.atomic(durable=True):
         if is_final:
             is_applied = peer.home.tasks.apply_event(
@@ -199,7 +199,7 @@ def release_task(
     if interruptions and task.interruptions:
         until_ms = now_ms + tasks.retry_backoff_ms(task.interruptions)
     until_ms = min(until_ms, now_ms + _MAX_COOLDOWN_MS)
-    if task.options.keeper and until_ms > now_ms and not interruptions:
+    if task.options.coordinator and until_ms > now_ms and not interruptions:
         # Another peer may be able to start the task at once.
         with peer.home.db.atomic(durable=True):
             is_applied = peer.home.tasks.apply_event(task, "cancelled", now_ms, why=reason)
@@ -237,7 +237,7 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
 
 def _notify_coordinator(peer: Context, task: Task, step: str, text: str) -> bool:
     """Report on a task if another peer assigned it, and return True. Call inside a transaction."""
-    if task.options.keeper:
+    if task.options.coordinator:
         report_to_coordinator(peer, task, step, text)
     return True
 
@@ -291,9 +291,9 @@ def retry_task(peer: Context, prefix: str) -> Task:
     permissions.check_can_modify(peer, task)
     now_ms = peer.clock.wall_ms()
     cron = task.options.every
-    if task.options.keeper:
+    if task.options.coordinator:
         raise UsageError(
-            f"task {task.id[:8]} belongs to {task.options.keeper}; only that peer can retry it"
+            f"task {task.id[:8]} belongs to {task.options.coordinator}; only that peer can retry it"
         )
     with peer.home.transaction():
         task = peer.home.tasks.get_by_row_id(task.row_id)

@@ -69,7 +69,7 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
     target_branch = ""
     if branch_source is not None:
         # Another peer's task has no repository of this user, so the default is the current one.
-        target_repo = folder if into or task.options.keeper else repo
+        target_repo = folder if into or task.options.coordinator else repo
         target_branch = branch or name_branch(task.id)
         UserRepository(target_repo).copy_branch(branch_source, name_branch(task.id), target_branch)
     for source, target in copies:

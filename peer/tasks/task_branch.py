@@ -263,7 +263,7 @@ def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
     folder = get_task_dir(peer, task.id)
     with _lock_task(folder):
         state = load_state(folder)
-        repository = None if task.options.keeper else UserRepository(task.options.repo)
+        repository = None if task.options.coordinator else UserRepository(task.options.repo)
         if state is not None:
             if not os.path.isdir(_open_mirror(peer, state.mirror).path):
                 raise UsageError(
@@ -296,7 +296,7 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
         with open_staging_repository(folder, bundle.object_format, GitRules(), None) as staging:
             unpack_bundle(staging, bundle, strict=False)
             root = staging.git.run("rev-list", "--first-parent", "--max-parents=0", bundle.commit)
-            mirror = _open_mirror(peer, name_mirror(task.options.keeper, root))
+            mirror = _open_mirror(peer, name_mirror(task.options.coordinator, root))
             if state is None or state.mirror != mirror.name or not os.path.isdir(mirror.path):
                 state = BranchState(mirror=mirror.name, base=bundle.commit, tip=bundle.commit)
             mirror.register_task(task.id, bundle.object_format)
@@ -311,7 +311,7 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
 
 def find_branch_source(peer: Context, task: Task) -> str | None:
     """Return the git directory from which the user can fetch a task's branch, if there is one."""
-    if task.options.keeper:
+    if task.options.coordinator:
         state = load_state(get_task_dir(peer, task.id))
         return None if state is None else _open_mirror(peer, state.mirror).path
     repository = UserRepository(task.options.repo)

@@ -53,7 +53,7 @@ def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> No
     tokens, micro_usd = peer.home.tasks.sum_task_usage(task)
     send_update(
         peer,
-        task.options.keeper,
+        task.options.coordinator,
         TaskUpdate(
             task=task_id,
             attempt=int(attempt),
@@ -116,7 +116,7 @@ def notify_assignee(peer: Context, task: Task, step: str, text: str) -> None:
         step: `cancelled` or `note`.
         text: The reason or the note.
     """
-    if not task.assignee or task.assignee == peer.address or task.options.keeper:
+    if not task.assignee or task.assignee == peer.address or task.options.coordinator:
         return
     update = TaskUpdate(
         task=task.id, attempt=task.attempt, step=step, text=truncate_for_message(text)
@@ -138,6 +138,6 @@ def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
 
 def flush_task_updates(peer: Context, task: Task) -> None:
     """Deliver queued updates to a task's remote assignee or coordinator right away."""
-    addresses = {task.assignee, task.options.keeper} - {None, "", peer.address}
+    addresses = {task.assignee, task.options.coordinator} - {None, "", peer.address}
     if addresses:
         flush_outbox(peer, [address for address in addresses if address])

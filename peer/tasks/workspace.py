@@ -143,7 +143,7 @@ def release_workspace(peer: Context, task: Task) -> None:
     Raises:
         SomaError: The folder or the mirror holds work that the user's repository lacks.
     """
-    if task.options.keeper:
+    if task.options.coordinator:
         return  # The submitter has received everything that counts.
     folder = get_task_dir(peer, task.id)
     state = load_state(folder)

@@ -44,20 +44,20 @@ class ActivityEntry(JsonModel):
     Attributes:
         at: The time of the event.
         text: A sentence generated from a template.
-        said: An untrusted quotation from another peer or an agent, or "".
+        quote: An untrusted quotation from another peer or an agent, or "".
         about: The kind of the subject: "task", "message", "claim", "peer" or "".
         id: The subject's id or name.
     """
 
     at: str
     text: str
-    said: str = ""
+    quote: str = ""
     about: SubjectKind = ""
     id: str = ""
 
     def to_entry(self) -> Entry:
         """Convert the event to an entry of a text summary, with its quotation marked."""
-        return Entry(self.text, f"| {self.said}" if self.said else "")
+        return Entry(self.text, f"| {self.quote}" if self.quote else "")
 
 
 RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # (importance, time in ms, entry)

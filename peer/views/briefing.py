@@ -79,17 +79,17 @@ class BriefingEntry(JsonModel):
         line: A description generated from a template.
         id: The id of the item that the entry is about, or "".
         sender: The author of the quotation, or "".
-        said: An untrusted quotation, or "".
+        quote: An untrusted quotation, or "".
     """
 
     line: str
     id: str = ""
     sender: str = ""
-    said: str = ""
+    quote: str = ""
 
     def to_entry(self) -> Entry:
         """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
-        return Entry(self.line, quote_untrusted(self.said) if self.said else "")
+        return Entry(self.line, quote_untrusted(self.quote) if self.quote else "")
 
 
 @record
@@ -308,7 +308,7 @@ class _EntryCollector:
         )
         if (paused := self._home.state.get_text("paused")) is not None:
             yield BriefingEntry(
-                "you are paused and cannot send anything", said=_to_single_line(paused)
+                "you are paused and cannot send anything", quote=_to_single_line(paused)
             )
         for halt in list_signed_halts(peer):
             yield BriefingEntry(

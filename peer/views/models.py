@@ -104,12 +104,12 @@ class Task(JsonModel):
         why: The reason for the current state.
         agent: The agent that last ran the task.
         who: The past, current or planned runner: an agent, a peer, a squad, "you" or "nobody".
-        keeper: The coordinator, if the task was received from another peer.
-        heard: The time at which a remote assignee last renewed its lease.
+        coordinator: The coordinator, if the task was received from another peer.
+        lease_renewed_at: The time at which a remote assignee last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
         since: The time at which the task entered its current state.
-        begins: The time before which it will not start.
+        starts_at: The time before which it will not start.
         waits_for: The ids of its unfinished dependencies.
         held: Whether it is waiting for a steward's approval.
         cost: The cost of all attempts, in US dollars.
@@ -125,14 +125,14 @@ class Task(JsonModel):
     result: str | None
     agent: str | None
     who: str
-    keeper: str | None
-    heard: str | None
+    coordinator: str | None
+    lease_renewed_at: str | None
     lifecycle: str | None
     priority: int
     labels: tuple[str, ...]
     added: str
     since: str
-    begins: str | None
+    starts_at: str | None
     waits_for: tuple[str, ...]
     held: bool
     tokens: int
@@ -166,9 +166,9 @@ class Status(JsonModel):
         hidden_orders: The number of halt or resume orders that are known to exist but are withheld.
         agreed: The values that the members have agreed on by vote.
         last_tick_result: One of ok, halted, paused, failed or unfinished.
-        last_tick_fault: The error of the last tick, if it failed.
-        away_since: The start of the current shared-folder outage, or None.
-        away_fault: The error that caused the outage.
+        last_tick_error: The error of the last tick, if it failed.
+        outage_since: The start of the current shared-folder outage, or None.
+        outage_error: The error that caused the outage.
         outbox: The number of unacknowledged messages.
         waiting: The same messages, counted by delivery state.
         peers: The number of neighbours in each liveness state.
@@ -177,7 +177,7 @@ class Status(JsonModel):
         votes: The number of open proposals waiting for this peer's vote.
         notices: Informational lines about unconfirmed halts and escalation digests.
         tasks: The number of tasks in each state.
-        tasks_lately: The task outcomes, tokens and dollars of the last day.
+        recent_tasks: The task outcomes, tokens and dollars of the last day.
         concerns: The open notices.
     """
 
@@ -201,9 +201,9 @@ class Status(JsonModel):
     last_tick_s: int | None
     last_tick_ms: int | None
     last_tick_result: str | None
-    last_tick_fault: str | None
-    away_since: str | None
-    away_fault: str | None
+    last_tick_error: str | None
+    outage_since: str | None
+    outage_error: str | None
     last_report: Row | None
     next_tick: str | None
     next_tick_s: int | None
@@ -219,5 +219,5 @@ class Status(JsonModel):
     notices: tuple[str, ...]
     mentoring: MentoringStatus
     tasks: dict[str, int]
-    tasks_lately: Row
+    recent_tasks: Row
     concerns: tuple[Notice, ...]

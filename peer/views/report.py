@@ -113,7 +113,7 @@ def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> 
     entries = [
         Entry(
             one_line(notice.text, _MAX_QUOTE_CHARS),
-            f"→ {one_line(notice.mend, _MAX_REMEDY_CHARS)}",
+            f"→ {one_line(notice.remedy, _MAX_REMEDY_CHARS)}",
             bullet,
         )
         for notice in notices[:MAX_SECTION_ENTRIES]
@@ -138,8 +138,8 @@ def build_report(peer: Context, hours: float) -> WorkReport:
         tasks += _list_task_rows(other, since_ms, include_received=False)
         usage.append(other.home.tasks.sum_usage(since_ms, include_received=False))
         for notice in list_task_notices(other):
-            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", notice.mend)
-            notices.append(replace(notice, mend=remedy))
+            remedy = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", notice.remedy)
+            notices.append(replace(notice, remedy=remedy))
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
@@ -184,7 +184,7 @@ def _list_task_rows(
         if (
             task.method not in ROUTINE_METHODS
             and not task.awaiting_approval
-            and (include_received or not task.options.keeper)
+            and (include_received or not task.options.coordinator)
         ):
             yield {
                 "id": task.id,

@@ -40,7 +40,7 @@ class EvidenceSummary(JsonModel):
         of: The id of the rated item, or the key that a proof is about.
         counts: Whether it affects the score.
         left: Its weight after decay, or 0 if it does not count.
-        why_not: Why it does not count.
+        ignored_reason: Why it does not count.
     """
 
     kind: str
@@ -51,7 +51,7 @@ class EvidenceSummary(JsonModel):
     age_days: int
     counts: bool
     left: float
-    why_not: str
+    ignored_reason: str
 
 
 @record
@@ -64,8 +64,8 @@ class ReputationSummary(JsonModel):
         at_least: Its 5 % lower bound; 0.05 for an unknown peer.
         good: The weight of positive experiences after decay.
         bad: The weight of negative experiences after decay.
-        of_others: The number of third-party opinions, which do not affect the score.
-        carries: The clusters from which it forwards items, for which it is accountable.
+        third_party_opinions: The number of third-party opinions, which do not affect the score.
+        forwards_from: The clusters from which it forwards items, for which it is accountable.
         evidence: The individual evidence; filled only by `describe_reputation`.
     """
 
@@ -75,8 +75,8 @@ class ReputationSummary(JsonModel):
     at_least: float
     good: float
     bad: float
-    of_others: int
-    carries: tuple[str, ...] = ()
+    third_party_opinions: int
+    forwards_from: tuple[str, ...] = ()
     evidence: tuple[EvidenceSummary, ...] = ()
 
 
@@ -168,8 +168,8 @@ def _summarize_reputation(
         at_least=round(reputation.lower_bound, 3),
         good=round(reputation.good, 3),
         bad=round(reputation.bad, 3),
-        of_others=scorer.count_third_party_opinions(address),
-        carries=linked_clusters(member.roles if member else ()),
+        third_party_opinions=scorer.count_third_party_opinions(address),
+        forwards_from=linked_clusters(member.roles if member else ()),
     )
 
 
@@ -183,7 +183,7 @@ def _summarize_evidence(peer: Context, entry: Evidence) -> EvidenceSummary:
         age_days=entry.age_days,
         counts=entry.counts,
         left=round(entry.remaining_weight, 3),
-        why_not=entry.ignored_reason,
+        ignored_reason=entry.ignored_reason,
     )
 
 

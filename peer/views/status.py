@@ -116,7 +116,7 @@ def build_status(peer: Context) -> Status:
         notices=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
-        tasks_lately=tasks.summarize_last_day(peer),
+        recent_tasks=tasks.summarize_last_day(peer),
         concerns=tuple(list_attention_items(peer)),
     )
 
@@ -172,7 +172,7 @@ def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
     if started_ms > (ended_ms or 0):
         result = "unfinished"
         error = f"the tick started at {format_timestamp(started_ms)} and has not finished"
-    return {"last_tick_result": result, "last_tick_fault": error}
+    return {"last_tick_result": result, "last_tick_error": error}
 
 
 def list_neighbours(peer: Context) -> list[Neighbour]:
@@ -182,7 +182,7 @@ def list_neighbours(peer: Context) -> list[Neighbour]:
 
 def _list_neighbour_rows(peer: Context, outage: Row) -> list[Row]:
     rows = liveness.build_liveness_table(peer, get_authorization(peer))
-    if outage["away_since"]:  # Without the shared folder, no peer is known to be alive.
+    if outage["outage_since"]:  # Without the shared folder, no peer is known to be alive.
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows
 
@@ -197,7 +197,10 @@ def _check_outage(peer: Context) -> Row:
         except ShareError as error:
             since_ms = peer.clock.wall_ms()
             message = str(error)
-    return {"away_since": format_timestamp(since_ms) if since_ms else None, "away_fault": message}
+    return {
+        "outage_since": format_timestamp(since_ms) if since_ms else None,
+        "outage_error": message,
+    }
 
 
 def list_attention_items(peer: Context) -> list[Notice]:
@@ -312,7 +315,7 @@ def _list_admission_notices(peer: Context) -> list[Notice]:
     ]
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
     rekey_remedies = [
-        notice.mend for notice in _list_escalation_notices(peer) if notice.key.endswith(":rekey")
+        notice.remedy for notice in _list_escalation_notices(peer) if notice.key.endswith(":rekey")
     ]
     invited_names = {reminder.name for reminder in invited}
     applicant_notices = []
@@ -354,7 +357,7 @@ def _make_admission_notice(
         key=f"admit:{name}",
         level=level,
         text=text,
-        mend=remedy,
+        remedy=remedy,
         since=since,
         sender=peer.name,
     )
@@ -370,7 +373,7 @@ def list_notices(peer: Context) -> list[Notice]:
             key=stored.key,
             level=stored.level,
             text=stored.text,
-            mend=stored.fix,
+            remedy=stored.fix,
             since=format_timestamp(stored.since_ms),
             sender=_get_reporter_name(peer, stored.author),
         )
@@ -401,7 +404,7 @@ def _list_escalation_notices(peer: Context) -> list[Notice]:
             key=f"{author}:{body.key}",
             level="human" if body.level == "human" else "warn",
             text=f"{author}: {' '.join(body.text.split())}",
-            mend=f"{author} suggests: {' '.join(body.mend.split())}",
+            remedy=f"{author} suggests: {' '.join(body.mend.split())}",
             since=format_timestamp(message.stored_at),
             sender=author,
             times=body.times,

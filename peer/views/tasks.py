@@ -10,6 +10,7 @@ from peer.core.lock import is_held
 from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.storage import statistics
+from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
@@ -47,14 +48,14 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         result=task.result,
         agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
         who=_describe_assignee(peer, task, sessions),
-        keeper=task.options.keeper or None,
-        heard=_get_last_renewal(peer, task),
+        coordinator=task.options.coordinator or None,
+        lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, sessions),
         priority=task.priority,
         labels=task.options.labels,
         added=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
-        begins=format_timestamp(task.not_before_ms) if has_start_time else None,
+        starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in dependencies if other.state not in FINISHED_STATES),
         held=bool(task.awaiting_approval),
         tokens=sum(session.tokens for session in sessions),
@@ -107,10 +108,9 @@ def _get_last_renewal(peer: Context, task: Task) -> str | None:
 
 def get_task_details(peer: Context, task: Task) -> Row:
     """Return a task's non-default options, dependencies, attempts, notes and result metadata."""
-    options = canonical.decode(task.options_json.encode())
+    options = decode_options(task.options_json)
     metadata = canonical.decode(task.metadata_json.encode())
-    assert isinstance(options, dict)
-    has_commits = task.state == "done" and metadata.get("changed") and not task.options.keeper
+    has_commits = task.state == "done" and metadata.get("changed") and not task.options.coordinator
     if has_commits and (
         branches := list_branches_containing(task.options.repo, metadata["commit"])
     ):
@@ -127,7 +127,7 @@ def get_task_details(peer: Context, task: Task) -> Row:
                 "at": format_timestamp(note.timestamp_ms),
                 "from": note.sender,
                 "text": note.text,
-                "told": bool(note.delivered),
+                "delivered": bool(note.delivered),
             }
             for note in peer.home.tasks.list_notes(task)
         ],
@@ -142,7 +142,7 @@ def _summarize_session(session: Session) -> Row:
         "engine": session.engine,
         "model": session.model,
         "session": session.handle,
-        "began": format_timestamp(session.started_ms),
+        "started": format_timestamp(session.started_ms),
         "ended": format_timestamp(session.ended_ms) if session.ended_ms else None,
         "tokens": session.tokens,
         "cost": session.micro_usd / 1_000_000,
@@ -188,7 +188,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
                 f"{short_id}` or `peer task return {short_id} REASON`"
             )
-        elif task.open_dependencies or task.options.keeper:
+        elif task.open_dependencies or task.options.coordinator:
             # The dependency or the coordinator determines the next step.
             continue
         else:
@@ -237,7 +237,7 @@ def _build_attention_item(
         key=f"task:{key}",
         level=level,
         text=text,
-        mend=remedy,
+        remedy=remedy,
         since=format_timestamp(since_ms),
         sender=peer.name,
     )

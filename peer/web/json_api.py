@@ -25,12 +25,12 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
     return int(text) if text.isdecimal() and len(text) < 9 else default
 
 
-JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
+_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
     ("peers", lambda peer, query: peer.peers()),
-    ("beats", lambda peer, query: peer.liveness_history()),
-    ("story", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
-    ("concerns", lambda peer, query: peer.notices()),
+    ("liveness", lambda peer, query: peer.liveness_history()),
+    ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
+    ("notices", lambda peer, query: peer.notices()),
     ("approvals", lambda peer, query: peer.approvals()),
     ("proposals", lambda peer, query: peer.proposals()),
     ("inbox", _get_inbox),
@@ -40,3 +40,8 @@ JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),
 )
+
+# Former route names, which keep working for existing clients.
+_ALIASES = {"beats": "liveness", "story": "activity", "concerns": "notices"}
+
+JSON_ROUTES = (*_ROUTES, *((alias, dict(_ROUTES)[name]) for alias, name in _ALIASES.items()))

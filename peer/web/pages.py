@@ -174,8 +174,8 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
 
 def _list_headline_problems(status: Status) -> list[str]:
     """Return sentences that describe the current problems, the most serious first."""
-    if status.away_since:
-        return [f"The shared folder cannot be used: {status.away_fault}."]
+    if status.outage_since:
+        return [f"The shared folder cannot be used: {status.outage_error}."]
     problems = [f"You are halted: {halt['because']}." for halt in status.halts]
     unresponsive = [
         neighbour.name for neighbour in status.neighbours if neighbour.state in _UNHEALTHY_STATES
@@ -392,7 +392,7 @@ def build_claim_page(peer: Peer, request: PageRequest) -> Page:
     claim = peer.why(request.path["id"])
     supporters: list[charts.OpinionLine] = []
     opponents: list[charts.OpinionLine] = []
-    for opinion in claim.words:
+    for opinion in claim.opinions:
         side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
         if len(side) < MAX_OPINIONS_PER_SIDE:
             weight = max(opinion["support"], opinion["dispute"])

@@ -42,6 +42,6 @@ def _describe_link(
     between = [
         end for end in link_ends if {end.source, end.cluster} == {local_cluster, remote_cluster}
     ]
-    if any(end.carries for end in between):
+    if any(end.active for end in between):
         return "linked", True
     return ("link pending" if between else "not linked"), False

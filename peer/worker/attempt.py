@@ -139,7 +139,9 @@ class Attempt:
             self._last_check_ms += elapsed_ms
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
                 # A future retry time declines a remote task, so that it can be reassigned at once.
-                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.options.keeper else 0
+                retry_at_ms = (
+                    self.peer.clock.wall_ms() + HOUR_MS if self.task.options.coordinator else 0
+                )
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
         return None
 

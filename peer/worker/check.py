@@ -110,7 +110,7 @@ def _commit_and_check(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
         }
         if head.omitted:
             metadata["omitted"] = head.omitted
-    if task.options.keeper:
+    if task.options.coordinator:
         _pack_result(attempt, metadata, head, None if outcome.error else outcome.result)
     if outcome.error:
         return outcome

@@ -33,7 +33,7 @@ def describe_engines(peer: Context) -> list[dict[str, Any]]:
             {
                 "name": name,
                 "program": engine.program,
-                "here": select_engine.is_engine_installed(peer, name),
+                "installed": select_engine.is_engine_installed(peer, name),
                 "install": engine.install_hint,
                 "login": engine.login_command,
                 "api_key_notice": billing.describe_api_keys(peer, name, engine),

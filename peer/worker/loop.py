@@ -83,8 +83,8 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         if not permissions.authorize_start(peer, task):
             continue
         commit_outcome(peer, task, runner(peer, task))
-        if task.options.keeper:
-            updates.flush_outbox(peer, [task.options.keeper])
+        if task.options.coordinator:
+            updates.flush_outbox(peer, [task.options.coordinator])
         if task.options.labels:  # Every task that is reported to Telegram has a label.
             _sync_telegram(peer)
         count += 1

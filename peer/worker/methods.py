@@ -188,7 +188,7 @@ def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
         )
     # A configured command may contain a secret, so other peers see only its method name.
     execution = {"command": task.text if task.method == SHELL else task.method, "status": exit_code}
-    metadata = execution if task.options.keeper else {}
+    metadata = execution if task.options.coordinator else {}
     if _is_command_confined(task):
         metadata["sandbox"] = attempt.weakest_sandbox_mode()
     return AttemptOutcome(result=output, metadata=canonical.encode(metadata).decode())

@@ -103,7 +103,7 @@ def _describe_task(attempt: Attempt) -> Iterator[str]:
     if attempt.is_trusted:
         yield task.text
     else:
-        submitter = options.keeper or attempt.peer.address
+        submitter = options.coordinator or attempt.peer.address
         heading = (
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )

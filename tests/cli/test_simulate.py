@@ -60,9 +60,9 @@ def test_simulate_json_is_reproducible_from_replay_command(peer: PeerCli) -> Non
 @pytest.mark.slow
 def test_simulate_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
     outcome = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
-    assert {injection["fault"] for injection in outcome["strikes"]} == {"kill", "torn"}
+    assert {injection["fault"] for injection in outcome["injected_faults"]} == {"kill", "torn"}
     off = peer("simulate", "steward-on-holiday", "--ticks=12", "--faults", "none", "--json")
-    assert off.json["strikes"] == [], "scripted faults are disabled too"
+    assert off.json["injected_faults"] == [], "scripted faults are disabled too"
     assert off.json["replay"].endswith("--faults none")
 
 

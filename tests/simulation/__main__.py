@@ -94,7 +94,7 @@ def run_replay(seed_or_path: str, shrink: bool) -> int:
     if shrink and not result.ok:
         file = replay.save_plan(plan, result.violations, suffix="-small")
         replay_command = f"python -m tests.simulation replay {file}"
-        descriptions = {fault.key: fault.text for fault in result.strikes}
+        descriptions = {fault.key: fault.text for fault in result.injected_faults}
         for key in sorted(plan.only or (), key=lambda key: int(key.split(":")[1])):
             print(f"{key}  {descriptions.get(key, 'reported as not injected')}")
         print(f"messages in {'all' if plan.messages is None else sorted(plan.messages)}")
@@ -104,7 +104,7 @@ def run_replay(seed_or_path: str, shrink: bool) -> int:
 
 
 def _print_progress(runs: int, best: RunResult) -> None:
-    size = f"{len(best.names)} peers, {len(best.rounds)} rounds, {len(best.strikes)} faults"
+    size = f"{len(best.names)} peers, {len(best.rounds)} rounds, {len(best.injected_faults)} faults"
     print(f"run {runs}: {size}", file=sys.stderr)
 
 

@@ -68,10 +68,10 @@ def make_result(
         quiet=quiet,
         every_ms=EVERY_MS,
         violations=tuple(violations),
-        strikes=faults,
-        answers={},
+        injected_faults=faults,
+        reactions={},
         rounds=rounds,
-        waits=(1, 1, 2),
+        latencies=(1, 1, 2),
         totals={"promised": 3, "processed": 3},
         digest=f"{plan.seed:064}",
     )

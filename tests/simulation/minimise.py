@@ -167,7 +167,7 @@ def _shrink_faults(search: _Search) -> None:
 
     # A fault that changes something but reports None is only in the list of possible keys.
     for keys in (
-        [fault.key for fault in search.result.strikes],
+        [fault.key for fault in search.result.injected_faults],
         _list_possible_fault_keys(search),
     ):
         if fails(keys):

@@ -22,6 +22,6 @@ def test_previously_failing_simulation_now_has_no_violation(path: Path) -> None:
     plan = replay.load_plan(path)
     result = run_simulation(plan)
     assert result.violations == ()
-    assert frozenset(fault.key for fault in result.strikes) == plan.only, (
+    assert frozenset(fault.key for fault in result.injected_faults) == plan.only, (
         "the plan no longer injects the same faults"
     )

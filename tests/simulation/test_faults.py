@@ -112,7 +112,7 @@ def test_each_fault_can_be_injected_and_network_recovers_once_faults_stop(
     scenario = replace(make_scenario(8), links=(("lab", "eu"),) if fault in BRIDGE_FAULTS else ())
     for seed in range(1, 5):  # Some faults need another one to have been injected first.
         result = run.run_simulation(Plan(scenario, seed, faults=rates))
-        if injected := [entry for entry in result.strikes if entry.fault == fault]:
+        if injected := [entry for entry in result.injected_faults if entry.fault == fault]:
             break
     assert injected
     assert all(entry.text.strip() for entry in injected)

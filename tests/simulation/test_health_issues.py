@@ -35,7 +35,7 @@ def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
     """CHECK-1, CHECK-3, CHECK-4, CHECK-7."""
     result = run.run_simulation(Plan(load_scenario(SCENARIO), seed, ticks=50))
     assert not result.violations
-    assert sum(fault.fault == "unwell" for fault in result.strikes) > 2
+    assert sum(fault.fault == "unwell" for fault in result.injected_faults) > 2
     alerts = [
         canonical.decode(entry.data)
         for member in worlds[0].list_honest_members()

@@ -31,7 +31,7 @@ def test_squad_finishes_each_task_once_despite_faults() -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
     result = run_simulation(Plan(load_scenario(SCENARIO), 1, ticks=12))
     assert not result.violations
-    assert result.strikes
+    assert result.injected_faults
     assert result.totals["agents_rounds"] > 10
     assert f"{result.totals['agents_rounds']} " in _find_tasks_line(result)
 

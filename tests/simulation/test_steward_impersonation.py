@@ -17,7 +17,7 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
     )
     result = run_simulation(plan)
     assert result.violations == ()
-    assert sum(fault.fault == "usurp" for fault in result.strikes) > 15
+    assert sum(fault.fault == "usurp" for fault in result.injected_faults) > 15
     assert not any(stats.paused for stats in result.rounds)
 
 
@@ -26,5 +26,7 @@ def test_simulation_with_approvals_denials_and_votes_violates_no_invariant() -> 
     """ASK-2, VOTE-18."""
     result = run_simulation(Plan(load_scenario("ask-first"), 3, ticks=20, quiet=8))
     assert result.violations == ()
-    assert {"asked", "vote", "usurp"} <= {fault.fault for fault in result.strikes}
-    assert "denied" in {reaction for reactions in result.answers.values() for reaction in reactions}
+    assert {"asked", "vote", "usurp"} <= {fault.fault for fault in result.injected_faults}
+    assert "denied" in {
+        reaction for reactions in result.reactions.values() for reaction in reactions
+    }

@@ -77,7 +77,7 @@ def test_audit_describes_request_only_in_homes_of_requester_and_steward(tmp_path
     late = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "lates")})
     late("join", str(office.share), "--name", "late")
     description = (
-        f"the request by core@lab to publish an item of kind insight to everybody ({item_id[:8]})"
+        f"the request by core@lab to publish an item of kind insight to all peers ({item_id[:8]})"
     )
     for cli, about in ((office.kay, description), (office.core, description), (late, None)):
         (row,) = [

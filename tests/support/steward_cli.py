@@ -42,7 +42,7 @@ def require_two_of_three(peer: PeerCli) -> None:
         "charter of the whole network, version 1",
         "members of lab, version 4",
     ]
-    assert [row["waits"] for row in rows] == [None] * 3
+    assert [row["waits_for"] for row in rows] == [None] * 3
 
 
 def run_in_terminal(

@@ -16,7 +16,9 @@ def get_history(network: Network, observer: str, neighbour: str) -> str:
 
 
 def summarize(network: Network, since_ms: int, name: str = "core") -> list[tuple[str, str]]:
-    return [(entry.text, entry.said) for entry in summarize_activity(network.peers[name], since_ms)]
+    return [
+        (entry.text, entry.quote) for entry in summarize_activity(network.peers[name], since_ms)
+    ]
 
 
 def test_liveness_history_keeps_worst_state_per_six_hours() -> None:

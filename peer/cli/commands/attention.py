@@ -32,4 +32,4 @@ def _format_notices(notices: list[Notice]) -> Iterator[str]:
         mark = output.style_error("!") if notice.level == "human" else "-"
         yield f"  {mark} {output.sanitize_line(notice.text)}"
         since = format_minute(notice.since)
-        yield output.dim(f"    → {output.sanitize_line(notice.mend)} (since {since} UTC)")
+        yield output.dim(f"    → {output.sanitize_line(notice.remedy)} (since {since} UTC)")

@@ -54,7 +54,7 @@ def _format_history(history: AuditHistory, details: bool) -> Iterator[str]:
         signers = ", ".join(row["signed_by"])
         signed_at = format_minute(row["at"])
         signature = output.dim(f"{signers}, {row['hash'][:8]}")
-        yield f"{signed_at}  {output.sanitize_line(row['says'])}  {styled_state}  {signature}"
+        yield f"{signed_at}  {output.sanitize_line(row['summary'])}  {styled_state}  {signature}"
         if details:
             yield from (f"    {output.sanitize_line(text)}" for text in row["details"])
     yield from (

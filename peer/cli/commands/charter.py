@@ -185,11 +185,13 @@ def _sign_pending(
         {
             "document": format_title(result.document.body),
             "hash": result.document.digest,
-            "waits": result.waits_for,
+            "waits_for": result.waits_for,
         }
         for result in results
     ]
-    lines = [f"{row['document']}: {row['waits'] or 'fully signed and in effect'}" for row in rows]
+    lines = [
+        f"{row['document']}: {row['waits_for'] or 'fully signed and in effect'}" for row in rows
+    ]
     output.print_committed(invocation, rows, lambda: lines or ["No documents need your signature"])
 
 
@@ -249,7 +251,11 @@ def publish_document(invocation: Invocation, file: str) -> None:
         document, is_complete = publish_signed_file(open_signing(invocation, None), data)
     except RuleError as error:
         raise UsageError(f"peers would reject this document: {error}") from error
-    value = {"document": format_title(document.body), "hash": document.digest, "whole": is_complete}
+    value = {
+        "document": format_title(document.body),
+        "hash": document.digest,
+        "complete": is_complete,
+    }
     outcome = (
         "in effect; peers see it at their next tick" if is_complete else "needs more signatures"
     )
@@ -274,7 +280,7 @@ def _format_pending(rows: list[Json]) -> Iterator[str]:
         needed = "the new root (list of stewards) to take effect"
         if row["more"]:
             needed = f"{row['more']} more from {', '.join(row['missing'])}"
-        signers = ", ".join(row["signed"]) or "nobody"
+        signers = ", ".join(row["signed"]) or "no steward yet"
         heading = f"{row['document']}  {row['hash'][:8]}"
         yield output.bold(output.sanitize_line(heading))
         yield f"  signed by {signers}; waiting for {needed}"

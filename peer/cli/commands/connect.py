@@ -180,7 +180,7 @@ def _connect_agent(
     return _summarize_changes(agent, name, changes, dry_run) | {
         "every": cron,
         "notes": notes,
-        "made": not exists,
+        "created": not exists,
     }
 
 

@@ -48,7 +48,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
         "checks": [_finding_to_json(finding) for finding in findings],
     }
     if fix:
-        value["mended"] = [result._asdict() for result in fix_results]
+        value["fixes"] = [result._asdict() for result in fix_results]
     output.print_result(invocation, value, lambda: _format_findings(findings, fix_results, fix))
     raise click.exceptions.Exit(code)
 
@@ -74,7 +74,7 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
         "check": finding.check,
         "level": finding.level,
         "text": finding.text,
-        "mend": finding.remedy,
+        "remedy": finding.remedy,
         "safe": finding.fix is not None,
     }
 

@@ -36,7 +36,7 @@ def _format_engines(summary: Json) -> Iterator[str]:
     for engine in summary["engines"]:
         name = f"{engine['name']:<8}"
         state = output.style_success("ready")
-        if not engine["here"]:
+        if not engine["installed"]:
             state = f"not installed: {output.sanitize_line(engine['install'])}"
         elif engine["rests_until"]:
             state = (
@@ -44,9 +44,9 @@ def _format_engines(summary: Json) -> Iterator[str]:
                 f"{output.sanitize_line(engine['why'])}"
             )
         yield f"{output.bold(name)}  {state}"
-        if engine["here"] and engine["login"]:
+        if engine["installed"] and engine["login"]:
             yield output.dim(f"          if the engine is not logged in: {engine['login']}")
-        if engine["here"] and engine["api_key_notice"]:
+        if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
     yield ""
     for level, selected in summary["levels"].items():

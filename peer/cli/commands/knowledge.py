@@ -325,7 +325,9 @@ def _format_mentorship(mentorship: MentoringStatus) -> Iterator[str]:
         f"{output.sanitize_line(relation.name)}, {_format_days(relation)}"
         for relation in mentorship.mentees
     )
-    capacity = f"room for {mentorship.room} more" if mentorship.room else "no room for more"
+    capacity = (
+        f"room for {mentorship.free_slots} more" if mentorship.free_slots else "no room for more"
+    )
     yield f"mentees  {mentees or 'none'} ({capacity})"
     for relation in mentorship.past:
         yield output.dim(
@@ -340,7 +342,7 @@ def _format_mentorship(mentorship: MentoringStatus) -> Iterator[str]:
         )
         for line in digest["text"].split("\n"):
             yield output.MARGIN + output.sanitize_text(line)
-        if digest["cut"]:
+        if digest["truncated"]:
             yield output.dim("    (truncated)")
 
 

@@ -8,7 +8,6 @@ from functools import partial
 
 import click
 
-from peer.api.identity import Locator
 from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.invocation import Invocation
 from peer.cli.networks import warn_unverified_root
@@ -25,6 +24,7 @@ from peer.gossip.status import (
     list_link_statuses,
     list_unused_bridges,
 )
+from peer.locator import Locator
 from peer.scheduling.install import (
     describe_cron,
     find_installed_cron,
@@ -167,7 +167,7 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
         raise NotFoundError(
             f"{local_cluster} has no link with {cluster}; run `peer link` to list its links"
         )
-    value = {"cluster": cluster, "carriers": names}
+    value = {"cluster": cluster, "bridges": names}
     summary = f"forwarding between {cluster} and {local_cluster} is no longer allowed"
     output.print_committed(
         invocation, value, lambda: [summary, *_format_unused_bridges(invocation)]
@@ -185,20 +185,20 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
     if not link_ends:
         yield "No links; `peer link add DIR` links your cluster with the one in DIR"
     for end in link_ends:
-        heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.carrier}"
-        if end.fault is not None:
-            since = f" since {format_minute(end.away)}" if end.away else ""
+        heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
+        if end.error is not None:
+            since = f" since {format_minute(end.outage_since)}" if end.outage_since else ""
             yield output.dim(
-                f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.fault)})"
+                f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})"
             )
         if end.admit is not None:
             yield f"{heading} is not admitted yet; a steward of {end.cluster} runs: {end.admit}"
             continue
         other_bridges = f"; other bridges: {', '.join(end.others)}" if end.others else ""
-        if not end.here:
+        if not end.local:
             yield f"{heading} forwards from another home{other_bridges}"
             continue
-        if not end.carries:
+        if not end.active:
             has_reverse = any(
                 (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
             )
@@ -219,10 +219,10 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
             yield f"  {short_id} waits until {until} ({item['because']}): {text}"
         if end.more:
             yield output.dim(f"  and {end.more:,} more")
-        if end.prove is not None:
+        if end.pin_command is not None:
             yield (
                 f"  messages and receipts from {end.source} are rejected; a steward runs: "
-                f"{end.prove}"
+                f"{end.pin_command}"
             )
-        if end.judge is not None:
-            yield f"  to forward a waiting item sooner, endorse it: {end.judge}"
+        if end.endorse_command is not None:
+            yield f"  to forward a waiting item sooner, endorse it: {end.endorse_command}"

@@ -72,7 +72,7 @@ def retry_entry(invocation: Invocation, entry_id: int) -> None:
     next_step = (
         "the message is processed again" if requeued else "the file is checked again, if it exists"
     )
-    value = {"n": entry_id, "file": entry.file, "state": "retried", "item": entry.item}
+    value = {"id": entry_id, "file": entry.file, "state": "retried", "item": entry.item}
     output.print_committed(
         invocation,
         value,
@@ -87,13 +87,13 @@ def drop_entry(invocation: Invocation, entry_id: int) -> None:
     """Delete entry N and its stored content."""
     home, _ = invocation.open_home()
     entry = quarantine.delete_entry(home, entry_id)
-    value = {"n": entry_id, "file": entry.file, "state": "dropped"}
+    value = {"id": entry_id, "file": entry.file, "state": "dropped"}
     output.print_committed(invocation, value, lambda: [f"quarantine entry {entry_id} was deleted"])
 
 
 def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]:
     return {
-        "n": entry.row_id,
+        "id": entry.row_id,
         "file": entry.file,
         "author": entry.author,
         "rule": entry.rule,
@@ -102,9 +102,9 @@ def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]
         "size": entry.size,
         "times": entry.times,
         "item": entry.item,
-        "said_to_be_of": quarantine.get_claimed_author(entry),
-        "looks_like": quarantine.describe_content(entry),
-        "mend": quarantine.suggest_remedy(entry, local_address),
+        "claimed_author": quarantine.get_claimed_author(entry),
+        "content_summary": quarantine.describe_content(entry),
+        "remedy": quarantine.suggest_remedy(entry, local_address),
     }
 
 
@@ -120,14 +120,14 @@ def _format_entries(rows: list[dict[str, Any]]) -> Iterator[str]:
 def _format_entry(row: dict[str, Any]) -> Iterator[str]:
     """Yield one entry's file, violated rule, origin and remedy."""
     repeats = f", {row['times']} times" if row["times"] > 1 else ""
-    yield f"{output.bold(str(row['n']))}  {output.sanitize_line(row['file'])}"
+    yield f"{output.bold(str(row['id']))}  {output.sanitize_line(row['file'])}"
     yield f"   {row['rule']}: {output.sanitize_line(row['reason'])}"
-    author = output.sanitize_line(row["said_to_be_of"])
+    author = output.sanitize_line(row["claimed_author"])
     yield output.dim(
         f"   {row['size']} bytes, allegedly from {author}, {format_minute(row['at'])} UTC{repeats}"
     )
-    yield f"   {output.sanitize_line(row['looks_like'])}"
-    yield f"   → {output.sanitize_line(row['mend'])}"
+    yield f"   {output.sanitize_line(row['content_summary'])}"
+    yield f"   → {output.sanitize_line(row['remedy'])}"
 
 
 def _format_content(text: str) -> Iterator[str]:

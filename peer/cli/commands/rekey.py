@@ -28,9 +28,9 @@ def command(invocation: Invocation, compromised: bool) -> None:
     admit_command = f"peer admit {result.name} {option} --fingerprint {result.fingerprint}"
     value = {
         "name": result.name,
-        "former": result.old_fingerprint,
+        "old_fingerprint": result.old_fingerprint,
         "fingerprint": result.fingerprint,
-        "again": result.already_requested,
+        "already_requested": result.already_requested,
         "admit": admit_command,
     }
     output.print_committed(invocation, value, lambda: _format_rekey(result, admit_command))

@@ -28,9 +28,9 @@ def command(invocation: Invocation) -> None:
     value = {
         "peer": identity.name,
         "epoch": result.epoch,
-        "queued_again": result.queued_again,
+        "requeued": result.requeued,
         "salvaged": result.salvaged,
-        "set_aside": result.set_aside,
+        "archived_database": result.archived_database,
     }
     output.print_committed(invocation, value, lambda: _format_repair(result, identity.name))
 
@@ -43,7 +43,7 @@ def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
     )
     if result.salvaged is not None:
         yield f"  {format_count(result.salvaged, 'row')} recovered from the damaged database"
-    if result.set_aside is not None:
-        yield f"  the damaged database is kept as {output.sanitize_line(result.set_aside)}"
-    yield f"  {format_count(result.queued_again, 'message')} queued again"
+    if result.archived_database is not None:
+        yield f"  the damaged database is kept as {output.sanitize_line(result.archived_database)}"
+    yield f"  {format_count(result.requeued, 'message')} queued again"
     yield f"next: peer tick --as {name}"

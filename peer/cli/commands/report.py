@@ -48,7 +48,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     task = peer.do(text, method="report", options=options, key=f"report {hours} {every}")
     if task.state == "cancelled":
         task = peer.retry_task(task.id)
-    next_run = format_minute(task.begins or "")
+    next_run = format_minute(task.starts_at or "")
     settings = peer.context.settings
     lines = [
         f"the next report is due at {next_run} UTC",

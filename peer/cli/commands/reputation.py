@@ -43,7 +43,7 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
             f"{reputation.at_least:.2f}",
             f"{reputation.good:.1f}",
             f"{reputation.bad:.1f}",
-            str(reputation.of_others),
+            str(reputation.third_party_opinions),
         )
         for reputation in reputations
     ]
@@ -55,8 +55,8 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
 def _format_name(reputation: ReputationSummary) -> str:
     """Format a peer's name and the clusters that it is a bridge for."""
     return (
-        f"{reputation.name} (forwards from {', '.join(reputation.carries)})"
-        if reputation.carries
+        f"{reputation.name} (forwards from {', '.join(reputation.forwards_from)})"
+        if reputation.forwards_from
         else reputation.name
     )
 
@@ -78,12 +78,14 @@ def _format_details(reputation: ReputationSummary) -> Iterator[str]:
             evidence.of[: output.ID_CHARS],
             f"{evidence.age_days} d",
             f"{'+' if evidence.good else '-'}{evidence.left:.2f}" if evidence.counts else "0",
-            evidence.why_not,
+            evidence.ignored_reason,
         )
         for evidence in reputation.evidence
     ]
     lines = output.format_table(("EVIDENCE", "BY", "ITEM", "AGE", "WEIGHT", ""), cells)
     yield from (f"  {line}" for line in lines)
-    unlisted = reputation.of_others - sum(not evidence.counts for evidence in reputation.evidence)
+    unlisted = reputation.third_party_opinions - sum(
+        not evidence.counts for evidence in reputation.evidence
+    )
     if unlisted > 0:
         yield f"  {unlisted} more opinions from other peers, which do not count"

@@ -220,7 +220,7 @@ def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
         f" {_format_duration(outcome.every_ms)} ({_format_duration(rounds * outcome.every_ms)}),"
         f" the last {outcome.quiet} without faults"
     )
-    if outcome.strikes:
+    if outcome.injected_faults:
         yield ""
         yield from _format_faults(outcome)
     yield ""
@@ -238,10 +238,10 @@ def format_violation(violation: Violation) -> str:
 
 def _format_faults(outcome: RunResult) -> list[str]:
     """Format a table of the injected faults and the symptoms that peers reported."""
-    counts = Counter(injection.fault for injection in outcome.strikes)
+    counts = Counter(injection.fault for injection in outcome.injected_faults)
     rows = []
     for fault, times in sorted(counts.items(), key=lambda row: (-row[1], row[0])):
-        symptoms = Counter(outcome.answers.get(fault, {})).most_common()
+        symptoms = Counter(outcome.reactions.get(fault, {})).most_common()
         texts = [f"{symptom} {count}" for symptom, count in symptoms[:MAX_SYMPTOMS]]
         rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(symptoms) > MAX_SYMPTOMS))))
     return output.format_table(("FAULT", "INJECTED", "SYMPTOMS IN THAT ROUND AND THE NEXT"), rows)
@@ -252,7 +252,7 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if not outcome.rounds:
         return
     last = outcome.rounds[-1]
-    waits = outcome.waits
+    waits = outcome.latencies
     remainder = (
         f"{last.under_way} still unprocessed when the run ended"
         if last.under_way

@@ -299,7 +299,7 @@ def delegate_scope(
         "version": document.number,
         "digest": document.digest,
         "stewards": sorted(delegates),
-        "taken_back": take_back,
+        "revoked": take_back,
     }
     names = ", ".join(sorted(delegates))
     summary = "the delegation has ended" if take_back else f"{names} may now sign for this scope"

@@ -95,8 +95,8 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     # The task runs on another peer, or a user took it.
     if task.state == "running" and "@" in (task.agent or ""):
         summary = "note saved"
-        if task.keeper or not task.is_taken_by_user:
-            remote = output.sanitize_line(task.keeper or task.who)
+        if task.coordinator or not task.is_taken_by_user:
+            remote = output.sanitize_line(task.coordinator or task.who)
             summary = f"{remote} receives the note at its next tick"
     _print_task_change(invocation, task, summary)
 
@@ -171,7 +171,9 @@ def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
 def _format_sync_note(task: Task) -> str:
     """Return a suffix that says when the submitting peer is notified, if there is one."""
     return (
-        f"; {output.sanitize_line(task.keeper)} is notified at its next tick" if task.keeper else ""
+        f"; {output.sanitize_line(task.coordinator)} is notified at its next tick"
+        if task.coordinator
+        else ""
     )
 
 

@@ -32,7 +32,7 @@ def command(invocation: Invocation, id: str, offline: bool) -> None:
 
 def _format_trace(trace: Trace) -> Iterator[str]:
     """Yield the route, each side's events and the state of the shared folder."""
-    route = " → ".join(map(output.sanitize_line, trace.way or (trace.sender, trace.to)))
+    route = " → ".join(map(output.sanitize_line, trace.route or (trace.sender, trace.to)))
     state = _EVENT_LABELS.get(trace.state, trace.state)
     yield f"{trace.id}  {route}  {output.bold(state)}"
     yield from _format_events(trace.events)
@@ -41,8 +41,8 @@ def _format_trace(trace: Trace) -> Iterator[str]:
         yield from _format_events(side.events)
     if trace.share is None:
         return
-    if trace.share.fault:
-        error = output.sanitize_line(trace.share.fault)
+    if trace.share.error:
+        error = output.sanitize_line(trace.share.error)
         yield output.dim(f"Cannot read the shared folder: {error}")
     elif trace.share.facts:
         yield output.bold("shared folder") + " now"

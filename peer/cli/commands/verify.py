@@ -32,7 +32,7 @@ def command(invocation: Invocation, id: str) -> None:
 
 def _format_proof(proof: SignatureProof) -> Iterator[str]:
     """Yield the verdict and the chain of signed documents."""
-    summary = output.sanitize_line(proof.says)
+    summary = output.sanitize_line(proof.summary)
     yield (
         f"{output.style_success('signed by stewards')}: {summary}"
         if proof.proven

@@ -45,7 +45,7 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
         f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, "
         f"{explanation.disbelief:.2f} against it, {explanation.uncertainty:.2f} unknown"
     )
-    for opinion in explanation.words:
+    for opinion in explanation.opinions:
         sign = "+" if opinion["support"] >= opinion["dispute"] else "-"
         weight = max(opinion["support"], opinion["dispute"])
         signed_weight = f"{sign} {weight:.2f}" if opinion["counts"] else "0"
@@ -60,14 +60,14 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
             f"  {signed_weight:<8} {output.sanitize_line(opinion['from'])} "
             f"{_OPINION_LABELS[opinion['link']]}{note}  {trust}"
         )
-    yield from _format_omitted(explanation, "words")
-    yield from _format_sources(explanation.rests_on, 1)
+    yield from _format_omitted(explanation, "opinions")
+    yield from _format_sources(explanation.sources, 1)
     yield from (f"  replaced by {_format_reference(item)}" for item in explanation.replaced_by)
     yield from _format_omitted(explanation, "replaced_by")
     yield from (f"  led to {_format_reference(item)}" for item in explanation.led_to)
     yield from _format_omitted(explanation, "led_to")
 
-    for item in explanation.carried:
+    for item in explanation.forwarded:
         if item["until"] is None:
             yield f"  forwarded to {item['to']}"
         else:
@@ -87,7 +87,7 @@ def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
     """Yield the tree of claims that a claim is based on."""
     for row in rows:
         yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
-        yield from _format_sources(row["rests_on"], level + 1)
+        yield from _format_sources(row["sources"], level + 1)
 
 
 def _format_reference(row: Row) -> str:

@@ -50,7 +50,7 @@ class MentoringStatus(JsonModel):
         asked: The peer that has not yet responded to a request, if any.
         mentees: The active mentees.
         past: Relations that are neither active nor awaiting a response.
-        room: The number of additional mentees that the peer accepts.
+        free_slots: The number of additional mentees that the peer accepts.
         wanted: Whether the peer looks for a mentor automatically while it is new.
         digest: The mentor's onboarding digest. Its `text` is untrusted data.
     """
@@ -59,7 +59,7 @@ class MentoringStatus(JsonModel):
     asked: RelationSummary | None
     mentees: tuple[RelationSummary, ...]
     past: tuple[RelationSummary, ...]
-    room: int
+    free_slots: int
     wanted: bool
     digest: Row | None
 
@@ -91,7 +91,7 @@ def get_mentoring_status(peer: Context) -> MentoringStatus:
         asked=_summarize_relation(peer, asked[0]) if asked else None,
         mentees=tuple(_summarize_relation(peer, relation) for relation in mentees),
         past=tuple(_summarize_relation(peer, relation) for relation in past),
-        room=count_free_mentee_slots(relations, peer.settings.mentor.mentees_max),
+        free_slots=count_free_mentee_slots(relations, peer.settings.mentor.mentees_max),
         wanted=peer.settings.mentor.wanted == "auto" and not peer.home.state.get_int(OPT_OUT_KEY),
         digest=_load_onboarding_digest(peer, mentor),
     )
@@ -120,7 +120,7 @@ def _load_onboarding_digest(peer: Context, mentor: Mentorship | None) -> Row | N
         "from": to_short_name(message.author, peer.identity.cluster),
         "at": format_timestamp(value["at"]),
         "text": truncated,
-        "cut": truncated != text,
+        "truncated": truncated != text,
         "topics": list(body.get("topics", ())),
         "claims": list(body.get("claims", ())),
     }

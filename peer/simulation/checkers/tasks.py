@@ -91,7 +91,9 @@ class TaskChecker(Checker):
         """Return whether the last processed message from the coordinator cancels this attempt."""
         task_id = agent.lease_id.partition(":")[0]
         last = None
-        for (data,) in instance.home.db.read(_TASK_MESSAGES_SQL, agent.attempt.task.options.keeper):
+        for (data,) in instance.home.db.read(
+            _TASK_MESSAGES_SQL, agent.attempt.task.options.coordinator
+        ):
             body = orjson.loads(data)["body"]
             last = body if body["task"] == task_id else last
         last_update = last and (last.get("step"), f"{task_id}:{last.get('attempt')}")
@@ -183,7 +185,7 @@ class TaskChecker(Checker):
                         f"{attempt}, peer {worker or counterpart}): {reason}",
                     )
             if any(
-                strip_cluster(agent.attempt.task.options.keeper or name) in live_names
+                strip_cluster(agent.attempt.task.options.coordinator or name) in live_names
                 for agent in member.agents
             ):
                 self.fail(
