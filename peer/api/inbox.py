@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.api.identity import PeerBase
+from peer.api.base import PeerBase
 from soma_protocol.errors import HomeError, UsageError, WrongShareError
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.api.identity import PeerBase
+from peer.api.base import PeerBase
 from soma_protocol.errors import ShareError, UsageError
 
 if TYPE_CHECKING:

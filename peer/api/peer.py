@@ -23,12 +23,12 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Self
 
-from peer.api.identity import Locator
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
 from peer.api.tasks import TasksApi
+from peer.locator import Locator
 
 if TYPE_CHECKING:
     from types import TracebackType

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.api.identity import PeerBase
+from peer.api.base import PeerBase
 
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus

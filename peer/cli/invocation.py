@@ -10,7 +10,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Locator
+from peer.locator import Locator
 from peer.platform.terminal import is_terminal
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ from __future__ import annotations
 import os
 import subprocess
 
-from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.core import keys
 from peer.core.version import PEER_COMMAND
 from peer.governance.refresh import read_local_documents
+from peer.locator import Locator
 from peer.storage.paths import get_home_root
 from soma_protocol.errors import (
     HumanNeededError,

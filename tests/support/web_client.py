@@ -9,8 +9,8 @@ from typing import Any
 
 from starlette.testclient import TestClient
 
-from peer.api.identity import Locator
 from peer.api.peer import Peer
+from peer.locator import Locator
 from peer.web import auth, server
 from tests.support.peer_cli import PeerCli
 

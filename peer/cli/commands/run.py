@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from peer.api.identity import Identities
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.clock import SystemClock
@@ -21,6 +20,7 @@ from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor, hold_dae
 from peer.daemon.upgrade import restart_after_upgrade
 from peer.formatting import output
 from peer.formatting.ticks import format_tick_report, label_identities
+from peer.locator import Identities
 from peer.web.background import run_dashboard_in_background
 from soma_protocol.errors import HomeError
 

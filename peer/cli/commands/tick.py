@@ -24,8 +24,8 @@ from peer.tick.runner import is_active_here
 from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
-    from peer.api.identity import Identities
     from peer.core.tick_report import TickReport
+    from peer.locator import Identities
     from peer.storage.paths import Identity
 
 EXIT_HUMAN_NEEDED = 6

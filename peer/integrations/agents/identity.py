@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.governance.authorization import get_authorization, load_effective_documents
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
+from peer.locator import Locator
 from peer.membership.join import find_name_conflict, join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.signing import SigningSession

@@ -12,11 +12,11 @@ import threading
 from signal import SIG_DFL, SIGINT, signal
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Locator
 from peer.core.version import VERSION
 from peer.formatting import output
 from peer.integrations.mcp import task_tools
 from peer.integrations.mcp.server import build_session_server
+from peer.locator import Locator
 from peer.platform.terminal import is_terminal
 from peer.tasks.environment import TASK_VARIABLE
 

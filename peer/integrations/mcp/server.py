@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.core.context import stat_identity_files
 from peer.core.untrusted import UNTRUSTED_NOTICE
@@ -36,6 +35,7 @@ from peer.formatting.messages import (
 from peer.formatting.output import format_os_error
 from peer.formatting.status import format_status
 from peer.formatting.tasks import format_task_details
+from peer.locator import Locator
 from peer.mail.message import Message
 from peer.mail.send import Kind, Sent
 from peer.stewards.verify import list_signed_halts

@@ -16,7 +16,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import validate_text
@@ -25,6 +24,7 @@ from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp import server
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.visibility import filter_visible
+from peer.locator import Locator
 from peer.mail.send import build_insight, send_items
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task

@@ -1,4 +1,4 @@
-"""Select an identity in a home and open it.
+"""Select one of the identities in a home.
 
 `Locator` selects the identity from an optional home, shared folder and name:
 
@@ -8,24 +8,20 @@
 - A shared folder is recognised by its path or, after a move, by the network and cluster in its
   marker. Any other folder does not belong to this home and is rejected.
 
-The current content of the shared folder is not validated here. `PeerBase` opens the selected
-identity and is the base of all `Peer` mixins.
+The current content of the shared folder is not validated here.
 """
 
 from __future__ import annotations
 
-from _thread import get_ident
 from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.storage import open_home_in, paths
+from peer.storage import paths
 from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.context import Context, HealthCheck
-    from peer.storage import Home
     from peer.storage.paths import Identity, IdentityRole
 
 Identities = list[tuple[str, "Identity"]]
@@ -270,70 +266,3 @@ def _read_marker_ids(path: str) -> tuple[str | None, str]:
     except (ShareError, UsageError):  # UsageError means that the path is not a folder.
         return None, ""
     return root.digest, cluster
-
-
-class PeerBase:
-    """Base class of `Peer`: one identity whose database and context are opened on first use."""
-
-    def __init__(self, folder: str, identity: Identity, *, exit_on_hang: bool = False) -> None:
-        """Wrap an identity. Most callers use `Peer.open` instead.
-
-        Args:
-            folder: The identity's directory in the home.
-            identity: The identity stored in that directory.
-            exit_on_hang: Exit the process if the shared folder stops responding.
-        """
-        self.folder = folder
-        self.identity = identity
-        self.warning: str | None = None
-        self._exit_on_hang = exit_on_hang
-        self._thread = get_ident()
-        self._home: Home | None = None
-        self._context: Context | None = None
-        self._checks: dict[str, HealthCheck] = {}
-
-    def close(self) -> None:
-        """Close the database. This is idempotent, and committed data is safe without it."""
-        if self._home is not None:
-            self._home.close()
-        self._home = self._context = None
-
-    @property
-    def name(self) -> str:
-        """The peer's short name, without its cluster."""
-        return self.identity.name
-
-    @property
-    def address(self) -> str:
-        """The peer's full address, `name@cluster`."""
-        return self.identity.address
-
-    @property
-    def fingerprint(self) -> str:
-        """The fingerprint of the peer's key, grouped so that humans can compare it."""
-        return self.context.fingerprint
-
-    @property
-    def context(self) -> Context:
-        """The internal runtime context that ticks use. It is not public API and may change."""
-        home = self.home
-        if self._context is None:
-            from peer.core.context import open_peer
-
-            self._context = open_peer(
-                self.folder, self.identity, watchdog=self._exit_on_hang, home=home
-            )
-            self._context.checks = dict(self._checks)
-        return self._context
-
-    @property
-    def home(self) -> Home:
-        """The peer's database stores. They are not public API and may change."""
-        if get_ident() != self._thread:
-            raise UsageError(
-                "a Peer can only be used in the thread that created it; open another one in this "
-                "thread"
-            )
-        if self._home is None:
-            self._home = open_home_in(self.folder)
-        return self._home
