@@ -420,7 +420,7 @@ class TestPermissions:
         assert pauses == []
 
     @pytest.mark.parametrize("by_descriptor", [True, False])
-    def test_inaccessible_shared_folder_raises_permission_error(
+    def test_inaccessible_shared_folder_raises_access_denied_error(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
         """SHARE-18."""

@@ -79,7 +79,9 @@ class TestPaths:
         assert share.list_names("", 99) == []
 
     @parametrize_operations({**FILE_OPERATIONS, "make_folder": FOLDER_OPERATIONS["make_folder"]})
-    def test_empty_path_is_valid_only_for_listings(self, share: Share, operate: Operation) -> None:
+    def test_empty_path_can_be_listed_but_not_read_written_removed_or_created(
+        self, share: Share, operate: Operation
+    ) -> None:
         """SHARE-1."""
         with pytest.raises(ValueError, match="unsafe"):
             operate(share, "")
@@ -455,7 +457,7 @@ class TestRoot:
         assert rig.share.list_names("", 9) == ["a", "f"]
 
 
-def test_every_shared_folder_error_is_one_line_that_names_the_path(rig: Rig) -> None:
+def test_shared_folder_read_errors_are_one_line_that_starts_with_the_path(rig: Rig) -> None:
     """SHARE-16."""
     rig.share.make_folder("folder")
     rig.put_special("special")

@@ -186,7 +186,9 @@ def test_schedule_that_never_runs_is_rejected_with_working_suggestion(
     settings.load_settings(str(tmp_path), {}).schedule.build_timetable("core@lab")
 
 
-def test_other_settings_can_be_saved_while_schedule_never_runs(folder: str) -> None:
+def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
+    folder: str,
+) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
     settings_editor.save_setting(folder, "log.files", 2)
     assert settings.load_settings(folder, {}).log.files == 2
@@ -224,7 +226,7 @@ def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> No
         ("[run]\n\n[log]\nfiles = 2\n", "[run]\n\n[log]\nfiles = 2\n"),
     ],
 )
-def test_unsetting_last_setting_of_a_section_removes_the_section(
+def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_comments(
     tmp_path: Path, before: str, after: str
 ) -> None:
     """Sections with comments, and sections that were already empty, are kept."""

@@ -115,7 +115,7 @@ def test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read(
     assert 30 <= peak <= 30 + 10
 
 
-def test_quarantine_stays_bounded_under_a_new_false_receipt_every_tick(
+def test_quarantine_stays_bounded_under_a_new_malformed_receipt_every_tick(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """PAGE-15."""

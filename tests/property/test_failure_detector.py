@@ -39,7 +39,7 @@ def test_peers_suspicion_score_and_liveness_never_improve_as_its_silence_grows(
 
 
 @given(st.integers(1, 10**8), st.integers(0, 120))
-def test_failure_suspicion_score_is_monotonic_where_its_formula_switches(
+def test_failure_suspicion_score_never_decreases_over_small_steps_of_silence(
     period: int, hundredths: int
 ) -> None:
     """HEALTH-1: checked in steps of a thousandth of a period."""

@@ -191,7 +191,7 @@ def test_weight_of_an_endorsement_or_dispute_is_scaled_by_trust_in_its_author(
 
 
 @given(st.floats(0.001, 1e6), st.floats(1, 100), st.floats(0, 1))
-def test_claim_with_twice_the_support_outweighs_rival_claim_whose_supporters_dispute_it(
+def test_claim_with_twice_a_rivals_support_outweighs_it_even_if_rivals_backers_dispute_it(
     support: float, factor: float, disputed: float
 ) -> None:
     """KNOW-5: this holds even if all supporters of the rival dispute the claim."""

@@ -53,7 +53,9 @@ def test_new_halt_lifts_nothing_and_new_resume_halts_nothing(
 
 
 @given(order_sets(), members)
-def test_network_wide_resume_frees_every_peer(orders: dict[str, Order], address: str) -> None:
+def test_network_wide_resume_that_names_all_halts_of_a_peer_frees_that_peer(
+    orders: dict[str, Order], address: str
+) -> None:
     """HALT-3."""
     halts = {d: o for d, o in find_active_halts(orders).items() if is_in_scope(address, o.scope)}
     lifted = Order(
@@ -101,7 +103,7 @@ def test_halt_scope_contains_all_peers_of_its_subscopes(
 
 
 @given(scopes, scopes)
-def test_halt_scope_contains_itself_and_distinct_scopes_never_contain_each_other(
+def test_two_halt_scopes_contain_each_other_exactly_when_they_are_equal(
     first: str, second: str
 ) -> None:
     """HALT-1."""

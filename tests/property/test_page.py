@@ -68,7 +68,7 @@ def test_arbitrary_json_object_is_either_parsed_as_a_message_or_cleanly_rejected
 
 
 @given(valid_items(), st.sampled_from(["kind", "body"]), canonical_values)
-def test_item_with_unknown_kind_or_body_keeps_its_bytes(
+def test_message_with_arbitrary_kind_or_body_keeps_its_bytes_unless_its_kind_is_malformed(
     item: Item, field: str, replacement: object
 ) -> None:
     """ITEM-4."""
@@ -238,7 +238,7 @@ def test_random_bytes_are_rejected_as_a_message_page(data: bytes) -> None:
 
 
 @given(canonical_objects, canonical_values)
-def test_validly_signed_page_of_garbage_raises_only_protocol_errors(
+def test_validly_signed_page_of_garbage_is_rejected_as_a_protocol_violation(
     signed: dict[str, object], items: object
 ) -> None:
     """PAGE-1."""

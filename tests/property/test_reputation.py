@@ -120,7 +120,7 @@ def test_repeated_ratings_by_one_peer_have_diminishing_weight(times: int) -> Non
 
 
 @given(st.integers(1, 1000), st.booleans(), st.floats(0.1, 1))
-def test_only_a_peers_newest_rating_of_an_item_counts_toward_expertise(
+def test_repeated_ratings_of_an_item_by_one_peer_count_once_and_contradictory_ones_cancel(
     times: int, good: bool, trust: float
 ) -> None:
     """ASKED-1: contradictory ratings of one item cancel out."""
@@ -172,7 +172,7 @@ lies = st.lists(
 
 @settings(max_examples=scaled_examples(60))
 @given(lies, st.integers(0, 2**32))
-def test_endorsements_and_disputes_by_third_parties_do_not_change_local_reputation_scores(
+def test_third_party_endorsements_and_disputes_do_not_change_reputation_of_a_claims_author(
     stances: list[tuple[str, str, bool, int]], seed: int
 ) -> None:
     """REP-1."""
@@ -207,7 +207,7 @@ def test_endorsements_and_disputes_by_third_parties_do_not_change_local_reputati
 
 @settings(max_examples=scaled_examples(40))
 @given(st.lists(st.tuples(st.integers(0, 1), st.booleans()), max_size=12), st.integers(0, 99))
-def test_only_newest_opinion_on_a_claim_affects_reputation_and_retracting_removes_it(
+def test_only_own_newest_opinion_on_a_claim_affects_reputation_and_retracting_removes_it(
     stances: list[tuple[int, bool]], seed: int
 ) -> None:
     """REP-2."""

@@ -243,7 +243,7 @@ def test_system_time_zone_is_used_when_none_is_configured(
         time.tzset()
 
 
-def test_schedule_that_matches_no_date_has_no_run_times() -> None:
+def test_schedule_with_impossible_date_or_only_inactive_hours_has_no_run_times() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")
         with pytest.raises(ValueError, match=re.escape(cron)):
@@ -295,7 +295,9 @@ def test_randomized_cron_syntax_is_rejected(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["0 9 * mar fri", "*/5 8-20 * * thu,fri", "0 0 L * *"])
-def test_day_and_month_names_are_accepted_in_cron_expressions(text: str) -> None:
+def test_day_names_month_names_and_last_day_of_month_are_accepted_in_cron_expressions(
+    text: str,
+) -> None:
     check_cron(text)
 
 

@@ -115,7 +115,9 @@ def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str, ac
 @pytest.mark.slow
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_launchd_agent_matches_cron_expression(cron: str, active: str) -> None:
+def test_launchd_agent_matches_cron_expression_or_its_suggested_alternative(
+    cron: str, active: str
+) -> None:
     plan = get_expressible_plan(make_plan(cron, active), Launchd(MACHINE))
     entries = launchd.build_plist(plan)["StartCalendarInterval"]
     assert len(entries) <= launchd.MAX_ENTRIES
@@ -125,7 +127,9 @@ def test_launchd_agent_matches_cron_expression(cron: str, active: str) -> None:
 @pytest.mark.slow
 @given(strategies.cron_expressions(), strategies.active_hours())
 @settings(max_examples=scaled_examples(60))
-def test_windows_task_matches_cron_expression(cron: str, active: str) -> None:
+def test_windows_task_matches_cron_expression_or_its_suggested_alternative(
+    cron: str, active: str
+) -> None:
     plan = get_expressible_plan(make_plan(cron, active), TaskScheduler(MACHINE, "/home/kim/core"))
     document = windows.render_task_xml(plan)
     assert document.count("<CalendarTrigger>") <= windows.MAX_TRIGGERS
@@ -133,7 +137,9 @@ def test_windows_task_matches_cron_expression(cron: str, active: str) -> None:
 
 
 @pytest.mark.parametrize("cron", SAMPLE_CRONS)
-def test_sample_cron_expressions_give_the_same_run_times_on_all_schedulers(cron: str) -> None:
+def test_every_scheduler_matches_sample_cron_expression_or_its_suggested_alternative(
+    cron: str,
+) -> None:
     plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
     assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))

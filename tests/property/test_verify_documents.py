@@ -112,7 +112,7 @@ def test_document_of_another_network_is_rejected(body: Any, network: str) -> Non
 
 
 @given(st.sampled_from([*STEWARD_DOCUMENTS, "root"]), canonical_objects, canonical_values)
-def test_malformed_document_signed_by_steward_raises_only_protocol_errors(
+def test_malformed_document_signed_by_steward_is_rejected_as_a_protocol_violation(
     name: str, body: dict[str, Any], head: Any
 ) -> None:
     """AUTH-1, ROOT-1."""

@@ -102,7 +102,7 @@ def test_validation_enforces_exactly_the_declared_limits(whole: Whole) -> None:
 
 
 @given(valid_wholes, st.data())
-def test_corrupted_message_body_is_accepted_only_if_it_still_meets_all_field_limits(
+def test_corrupted_record_bytes_are_accepted_only_if_they_still_meet_all_field_limits(
     whole: Whole, data: st.DataObject
 ) -> None:
     body = data.draw(mutated_bytes(encode(dump(whole))))
@@ -185,7 +185,7 @@ def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
     [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
     ids=["number", "null", "list", "too long"],
 )
-def test_task_offer_with_invalid_text_in_an_attached_context_file_is_rejected(text: object) -> None:
+def test_task_offer_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
     offer = dump(TaskOffer(task="c" * 26, method="agent", text="Fix it."))
     validate(TaskOffer, encode(offer | {"context": {"result": "a"}}), "T-1")
     with pytest.raises(RuleError, match="T-1"):

@@ -96,7 +96,9 @@ def make_nested_arrays(depth: int) -> bytes:
         (b'"\\ud83d\\ude00"', "CANON-6"),  # a pair of surrogates, escaped
     ],
 )
-def test_invalid_json_is_rejected_with_violated_rule(data: bytes, rule: str) -> None:
+def test_invalid_or_non_canonical_json_is_rejected_with_violated_rule(
+    data: bytes, rule: str
+) -> None:
     """CANON-1 to CANON-6."""
     with pytest.raises(RuleError) as caught:
         decode(data)

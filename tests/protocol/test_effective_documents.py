@@ -192,7 +192,7 @@ def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions
 # ------------------------------------------------------------------------------------ halts
 
 
-def test_resume_order_lifts_halt_as_long_as_one_of_its_signers_is_authorized() -> None:
+def test_resume_order_lifts_halts_in_its_scope_while_one_of_its_signers_is_authorized() -> None:
     """HALT-1."""
     halt = make_order("halt", "h1", KAY)
     pause = make_order("pause", "h2", LEE, scope="eu")
@@ -226,7 +226,7 @@ def test_halt_signed_by_since_removed_steward_stays_active_until_resumed() -> No
 
 
 @pytest.mark.parametrize("end", ["root", "delegation"])
-def test_steward_rights_are_due_for_recomputation_one_millisecond_after_a_document_expires(
+def test_steward_rights_are_due_for_recomputation_right_after_expiry_grace_period_ends(
     end: str,
 ) -> None:
     """ROOT-11, AUTH-18."""

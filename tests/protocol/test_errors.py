@@ -27,7 +27,9 @@ from soma_protocol import errors
         (errors.HomeError, 1),
     ],
 )
-def test_exit_codes_match_documentation(kind: type[errors.SomaError], exit_code: int) -> None:
+def test_each_error_class_has_its_expected_exit_code(
+    kind: type[errors.SomaError], exit_code: int
+) -> None:
     error = kind("the folder is empty: mount it and try again")
     assert error.exit_code == exit_code
     assert isinstance(error, errors.SomaError)

@@ -158,7 +158,7 @@ def test_mentor_is_ranked_by_score_then_insights_then_next_heartbeat() -> None:
     assert select_mentor([loud, calm], MAX_COUNTED_INSIGHTS) == "loud@lab.eu"
 
 
-def test_peer_is_not_senior_enough_to_mentor_one_that_started_at_about_the_same_time() -> None:
+def test_peer_is_senior_enough_to_mentor_only_if_it_ran_many_more_ticks_than_newcomer() -> None:
     """MENTOR-1."""
     ticks = (1, 3, 4, 9)
     assert [tick_count for tick_count in ticks if is_senior(tick_count, 1)] == [4, 9]

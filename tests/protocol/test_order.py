@@ -108,7 +108,7 @@ def test_old_resume_does_not_lift_new_halt() -> None:
     assert get_active_halt_ids(**orders) == {"b"}
 
 
-def test_only_a_resume_order_can_lift_another_order_and_only_halts_can_be_lifted() -> None:
+def test_halt_cannot_lift_another_halt_and_resume_cannot_undo_another_resume() -> None:
     """HALT-2."""
     assert get_active_halt_ids(h=make_order("halt"), other=make_order("halt", "*", "h")) == {
         "h",

@@ -120,7 +120,7 @@ def test_signed_page_without_messages_is_accepted() -> None:
     ],
     ids=repr,
 )
-def test_page_with_validly_signed_but_invalid_header_is_rejected(
+def test_signed_page_with_invalid_header_field_is_rejected_with_violated_rule(
     overrides: dict[str, Any], rule: str
 ) -> None:
     """PAGE-1 to PAGE-8."""

@@ -469,7 +469,7 @@ def test_steward_document_with_unsorted_signatures_is_rejected(part: str) -> Non
     assert get_document_violation(encode(value), trust) == "ENV-6"
 
 
-def test_one_invalid_signature_rejects_document_even_with_enough_valid_ones() -> None:
+def test_steward_document_whose_two_signatures_are_swapped_between_signers_is_rejected() -> None:
     """AUTH-5."""
     trust = make_first_trust((1, 2, 3), 1)
     value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))

@@ -32,7 +32,7 @@ def test_roster_lookup_finds_members_only_by_exact_name() -> None:
     assert ROSTER.get_member("scout") is None
 
 
-def test_roster_gives_no_state_for_a_key_that_it_does_not_list() -> None:
+def test_roster_member_reports_state_of_each_listed_key_and_none_for_an_unlisted_key() -> None:
     """PAGE-11, PAGE-12."""
     assert ROTATED_MEMBER.get_key_state(CORE.key) == "active"
     assert ROTATED_MEMBER.get_key_state(LIBRARIAN.key) == "retired"

@@ -195,7 +195,9 @@ def test_shipped_schemas_are_up_to_date() -> None:
     }
 
 
-def test_write_schemas_removes_only_stale_json_files(tmp_path: Path) -> None:
+def test_schema_generator_writes_current_schemas_and_removes_only_stale_json_files(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "gone.json").write_text("{}")
     (tmp_path / "README.md").write_text("kept")
     names = write_schemas(str(tmp_path))
@@ -211,7 +213,9 @@ def test_json_schema_generator_can_be_run_as_a_python_module(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("name", SCHEMAS)
-def test_json_schemas_have_no_external_references(name: str) -> None:
+def test_json_schema_declares_its_dialect_and_id_and_has_no_unused_or_missing_definitions(
+    name: str,
+) -> None:
     schema = SCHEMAS[name]
     assert schema["$schema"] == DIALECT
     assert schema["$id"] == f"urn:soma:{name}:1"

@@ -299,7 +299,7 @@ def test_crypto_library_error_on_loading_a_key_fails_verification_without_raisin
     signing._load_public_key.cache_clear()
 
 
-def test_cache_of_loaded_public_keys_is_bounded() -> None:
+def test_public_key_is_loaded_once_and_kept_in_a_bounded_cache() -> None:
 
     signing._load_public_key.cache_clear()
     for _ in range(3):

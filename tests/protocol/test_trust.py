@@ -202,7 +202,7 @@ def test_delegate_cannot_extend_own_delegation() -> None:
     assert is_allowed(trust, EVE, "eu", "roster")
 
 
-def test_steward_with_two_grants_can_use_the_wider_scoped_one_despite_the_narrower() -> None:
+def test_steward_of_both_region_and_cluster_can_replace_the_clusters_delegation() -> None:
     """AUTH-15."""
     few = make_delegation("eu", EVE, members_max=10)
     many = make_delegation("lab.eu", EVE, members_max=100)
@@ -300,7 +300,7 @@ def test_expired_delegation_does_not_restore_previous_version() -> None:
     assert not is_allowed(trust, FAY, "eu")
 
 
-def test_later_document_version_by_delegated_steward_takes_effect() -> None:
+def test_regional_steward_can_withdraw_or_replace_a_clusters_delegation() -> None:
     """AUTH-17, AUTH-18."""
     region = make_delegation("eu", EVE)
     first = make_delegation("lab.eu", FAY)
@@ -312,7 +312,7 @@ def test_later_document_version_by_delegated_steward_takes_effect() -> None:
     assert is_allowed(trust, GUS, "lab.eu")
 
 
-def test_later_document_version_by_unauthorized_key_is_ignored() -> None:
+def test_later_delegation_version_signed_by_unauthorized_key_is_ignored() -> None:
     """AUTH-17."""
     for version in (2, limits.int_abs_max):
         trust = build_trust(

@@ -35,7 +35,7 @@ def test_inbox_pages_are_listed_by_author_then_in_numeric_sequence_order(
     assert inbox.list_inbox(share, "scout")[0] == [OTHER, ONE, PageName("core", "abcdefg2", 2), TEN]
 
 
-def test_inbox_listing_counts_junk_files_without_removing_it(share: MemoryShare) -> None:
+def test_inbox_listing_counts_junk_files_without_removing_them(share: MemoryShare) -> None:
     """LAYOUT-2."""
     inbox.deliver_page(share, "scout", ONE, b"x")
     share.write("peers/scout/inbox/core.abcdefg2.1.page.bak", b"x")

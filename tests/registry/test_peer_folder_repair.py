@@ -73,7 +73,7 @@ def test_peer_creates_nothing_in_the_empty_mount_point_of_an_unmounted_drive(
         share.list_names("peers", 9)
 
 
-def test_unremovable_entry_blocking_a_peers_own_path_raises_permission_error(
+def test_unremovable_file_blocking_a_peers_own_path_raises_access_denied_error(
     share: MemoryShare,
 ) -> None:
     """SHARE-18."""

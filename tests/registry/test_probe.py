@@ -57,7 +57,7 @@ def test_drive_check_raises_if_a_file_sits_where_its_scratch_folder_belongs(tmp_
         run_probe(tmp_path)
 
 
-def test_drive_check_on_read_only_drive_raises_permission_error(
+def test_drive_check_on_read_only_drive_raises_access_denied_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*_: object) -> None:
