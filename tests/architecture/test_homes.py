@@ -44,7 +44,7 @@ EXEMPT = (
     "tick/test_message_ttl.py::test_salvaging_database_with_older_schema_keeps_rows_and_fills_new",
     "tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
     "tick/test_retention.py::test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages",
-    "tick/test_retention.py::test_cancelled_message_keeps_only_its_id_and_is_deleted_after_a_year",
+    "tick/test_retention.py::test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year",
 )
 
 

@@ -198,7 +198,7 @@ def test_insight_with_local_topic_or_forbidden_by_charter_is_not_forwarded() -> 
     }
 
 
-def test_endorsements_forwarded_by_one_bridge_count_as_a_single_opinion() -> None:
+def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_disputes() -> None:
     """LINK-6."""
     lab = Network([f"liar{number}" for number in range(8)], cluster="lab", seed=3)
     region = Network(("ada", "core", "scout"), cluster="eu", seed=4)

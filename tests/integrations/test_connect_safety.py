@@ -388,7 +388,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
     assert is_halted or result.stderr
 
 
-def test_hanging_halt_check_times_out_and_blocks_the_tool_call(cli: PeerCli) -> None:
+def test_hanging_halt_check_times_out_and_exits_with_an_error(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (
         "import threading, peer.cli, peer.cli.commands.hook as hook;"

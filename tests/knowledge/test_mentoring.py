@@ -299,7 +299,7 @@ def test_either_side_can_end_mentoring_and_no_new_mentor_is_requested() -> None:
             end_mentoring(network.peers["late"], "librarian")
 
 
-def test_asking_for_a_second_mentor_or_a_stewards_or_unknown_peer_as_mentor_fails() -> None:
+def test_mentor_request_fails_if_peer_has_a_mentor_or_candidate_is_a_steward_or_unknown() -> None:
     """MENTOR-5."""
     network = make_established_network()
     network.add_mailboxes("kay-mail")
@@ -472,7 +472,7 @@ def test_crash_at_any_folder_call_does_not_duplicate_mentoring_messages(victim: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("victim", ["late", "librarian"])
-def test_crash_at_any_commit_does_not_duplicate_mentoring_messages(victim: str) -> None:
+def test_crash_at_any_database_commit_does_not_duplicate_mentoring_messages(victim: str) -> None:
     """MENTOR-1, MENTOR-2."""
     base = make_established_network()
     admit_newcomer(base)

@@ -112,7 +112,7 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
     assert SECRET in answer.body["text"]
 
 
-def test_encrypted_question_from_a_linked_cluster_gets_no_local_insight() -> None:
+def test_encrypted_question_from_a_linked_cluster_gets_no_cluster_only_insight() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
     lab.send("core", ALL, Insight(text="the door is green", topics=("doors",), confidence=900))
@@ -124,7 +124,7 @@ def test_encrypted_question_from_a_linked_cluster_gets_no_local_insight() -> Non
     assert not has_secret(region.peers["ada"])
 
 
-def test_answer_to_a_linked_cluster_cites_only_visible_insights() -> None:
+def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     for number in range(4):
         lab.send("core", ALL, Insight(text=f"door code {number}", topics=("doors", "local")))
@@ -136,7 +136,7 @@ def test_answer_to_a_linked_cluster_cites_only_visible_insights() -> None:
     assert answer.body["claims"] == [public_id]
 
 
-def test_onboarding_digest_for_a_linked_cluster_omits_local_insights_and_goals() -> None:
+def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_goals() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     publish_local(lab)
     sign_charter(lab, "eu", goals=(Goal(id="merger", text=f"hide {SECRET}"),))
@@ -150,7 +150,7 @@ def test_onboarding_digest_for_a_linked_cluster_omits_local_insights_and_goals()
 
 
 @pytest.mark.parametrize(("topics", "is_shared"), [(("doors",), True), (("doors", "local"), False)])
-def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_private_announcement(
+def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_cluster_only_announcement(
     topics: tuple[str, ...], is_shared: bool
 ) -> None:
     lab, region = make_linked_clusters("lab", "eu")
@@ -163,7 +163,7 @@ def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_private_announceme
 
 
 @pytest.mark.parametrize(("topics", "is_referred"), [((), True), (("local",), False)])
-def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
+def test_question_from_linked_cluster_is_not_referred_to_expert_with_cluster_only_insights(
     topics: tuple[str, ...], is_referred: bool
 ) -> None:
     lab, region = make_linked_clusters("lab", "eu")
@@ -179,7 +179,9 @@ def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
 
 
 @pytest.mark.parametrize("publish", CLUSTER_ONLY)
-def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish: Publisher) -> None:
+def test_answer_citing_a_cluster_only_insight_is_not_forwarded_to_a_linked_cluster(
+    publish: Publisher,
+) -> None:
     """LINK-10."""
     lab, region = make_linked_clusters("lab", "eu")
     insight_id = publish(lab)
@@ -193,7 +195,7 @@ def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish:
 
 
 @pytest.mark.parametrize("is_local", [True, False])
-def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool) -> None:
+def test_items_that_build_on_a_cluster_only_insight_stay_in_the_cluster(is_local: bool) -> None:
     """KNOW-13, LINK-10."""
     lab, region = make_linked_clusters("lab", "eu")
     original = Insight(text="the door has a code", topics=("local",) if is_local else ())
@@ -210,7 +212,7 @@ def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool)
         assert is_visible(lab.peers["core"], item_id, "ada@eu") != is_local
 
 
-def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None:
+def test_answer_to_a_cluster_only_question_is_visible_only_inside_the_cluster() -> None:
     lab = Network(("ada", "core"), cluster="lab")
     lab.run_rounds()
     [question_id] = lab.send("ada", ALL, Question(text="which door?", topics=("local",))).ids
@@ -225,7 +227,7 @@ def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None
 @pytest.mark.parametrize(
     "withdraw", [erase_item, lambda peer, item_id: retract_item(peer, item_id, "")]
 )
-def test_answer_is_hidden_once_the_insight_that_it_cites_is_withdrawn(
+def test_answer_is_no_longer_shareable_once_the_insight_it_cites_is_erased_or_retracted(
     withdraw: Callable[[Context, str], object],
 ) -> None:
     lab = Network(("ada", "core"), cluster="lab")

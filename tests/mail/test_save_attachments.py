@@ -118,7 +118,7 @@ def test_save_fails_if_folder_is_missing_or_all_numbered_names_are_taken(
         save_attachments(scout, message, str(tmp_path))
 
 
-def test_saving_message_without_attachments_raises_not_found(tmp_path: Path) -> None:
+def test_saving_attachments_of_a_message_that_has_none_raises_not_found(tmp_path: Path) -> None:
     network = make_network()
     message_id = network.send("core", "scout", "bare").ids[0]
     network.tick("scout")

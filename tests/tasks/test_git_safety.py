@@ -116,7 +116,9 @@ def bundle_remote_result(shop: RepositoryPeer, script: str, *identity: str) -> B
     return bundle_head(clone, "^origin/main")
 
 
-def test_clean_up_keeps_a_remote_result_that_was_never_published(shop: RepositoryPeer) -> None:
+def test_task_cleanup_keeps_a_remote_result_that_never_reached_the_users_repository(
+    shop: RepositoryPeer,
+) -> None:
     task = shop.add_task()
     bundle = bundle_remote_result(shop, "echo right > price.txt")
     with open_branch(shop.peer, task) as branch:

@@ -60,7 +60,7 @@ def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     assert "peer squad add" in kay("do", "--as", "core", "--squad", "art", "noop", code=3).stderr
 
 
-def test_squad_members_run_each_others_tasks_without_approval() -> None:
+def test_squad_members_run_each_others_agent_tasks_without_approval() -> None:
     """TEAM-21."""
     network = make_squad_network("core", "scout")
     task = dispatch_task(network, "fix it", on="scout")
@@ -78,7 +78,7 @@ def test_squad_members_run_each_others_tasks_without_approval() -> None:
         (("core", "scout"), "shell", True),
     ],
 )
-def test_remote_task_needs_approval_for_shell_or_agent_outside_squad(
+def test_remote_shell_task_always_needs_approval_and_agent_task_only_outside_the_squad(
     squad: tuple[str, ...], method: str, needs_approval: bool
 ) -> None:
     """TEAM-21."""

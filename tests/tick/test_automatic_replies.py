@@ -123,7 +123,7 @@ def _reply_and_ask_everyone(received: Received, view: HandlerView) -> list[Effec
     ]
 
 
-def test_conversation_between_runaway_handlers_ends_and_opens_one_notice() -> None:
+def test_conversation_between_runaway_handlers_ends_and_opens_one_notice_per_peer() -> None:
     """AUTO-2, AUTO-4, AUTO-8."""
     network = make_network(*FIVE_PEERS)
     with _use_handler(

@@ -464,7 +464,7 @@ def test_new_message_with_reused_row_id_is_not_treated_as_old(
     assert [message.author for message in network.messages("scout")] == ["core@lab.eu"]
 
 
-def test_cancelled_message_keeps_only_its_id_and_is_deleted_after_a_year() -> None:
+def test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
     network.send("core", "scout", "forget me", expires_ms=HOUR_MS)

@@ -158,7 +158,7 @@ class CrashingSession:
 
 
 @pytest.mark.parametrize("shape", ["anthropic", "openai"])
-def test_api_agent_resumes_after_crash_at_any_step_without_resending(
+def test_api_agent_resumes_after_crash_at_any_step_without_sending_a_message_twice(
     tmp_path: Path, shape: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     all_calls = [f"{name} {turn}" for turn in (0, 1) for name in CrashingSession.TOOLS]
