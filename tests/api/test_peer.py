@@ -551,7 +551,7 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     ] == []
 
 
-def test_daemon_handles_messages_immediately_and_a_second_daemon_is_rejected(
+def test_daemon_runs_custom_message_handlers_and_a_second_daemon_is_rejected(
     cli: PeerCli, peers: PeersByName
 ) -> None:
 

@@ -41,7 +41,7 @@ def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
     assert core("peers", "--json").json == []
 
 
-def test_only_a_stewards_name_can_be_admitted_as_a_stewards_own_peer(
+def test_peer_becomes_a_stewards_mailbox_only_with_a_stewards_name_and_the_steward_option(
     network: TwoHomeNetwork,
 ) -> None:
     """BOX-1: a peer that reuses the name does not inherit the role."""

@@ -157,7 +157,9 @@ def test_encrypting_for_member_without_encryption_key_requires_readmission(peer:
     peer("send", "--as", "core", "librarian", "x", "--encrypt")
 
 
-def test_export_and_import_keep_attachments_and_former_keys(peer: PeerCli) -> None:
+def test_exporting_and_importing_a_peer_keeps_its_attachments_and_former_keys(
+    peer: PeerCli,
+) -> None:
     """MOVE-1, ATT-3: pending messages keep their files, and old ones can still be decrypted."""
     (peer.base / "plan.txt").write_text("behind the mirror")
     peer("send", "--as", "librarian", "core", "old", "--encrypt", "--attach", "plan.txt")

@@ -125,13 +125,17 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     assert heartbeat.read_bytes() != before
 
 
-def test_tick_runs_immediately_when_its_start_delay_is_set_to_zero(peer: PeerCli) -> None:
+def test_tick_with_spread_option_succeeds_when_the_start_delay_is_set_to_zero(
+    peer: PeerCli,
+) -> None:
 
     peer("config", "set", "schedule.spread_s", "0", "--as", "core")
     assert peer("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"
 
 
-def test_schedule_that_never_fires_stops_only_ticks(peer: PeerCli, ping_server: PingServer) -> None:
+def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_commands(
+    peer: PeerCli, ping_server: PingServer
+) -> None:
     """The log, the failure ping and the doctor all report it."""
     file = peer.get_peer_dir("core") / "settings.toml"
     file.write_text(

@@ -154,7 +154,9 @@ def test_tick_restores_deleted_steward_documents_and_network_id_file(peer: PeerC
     peer("resume")  # A steward's command restores it too.
 
 
-def test_nothing_is_written_to_folder_without_a_network(peer: PeerCli) -> None:
+def test_tick_and_admit_fail_without_writing_to_a_folder_that_holds_no_network(
+    peer: PeerCli,
+) -> None:
     """LAYOUT-12."""
     peer.share.rename(peer.base / "away")
     peer.share.mkdir()
@@ -204,7 +206,9 @@ def test_unreadable_shared_folder_fails_tick_but_not_inbox(peer: PeerCli) -> Non
         assert "access" in result.stderr
 
 
-def test_inaccessible_home_fails_with_one_line_error(peer: PeerCli) -> None:
+def test_commands_fail_with_an_error_message_if_the_home_is_read_only_or_unreadable(
+    peer: PeerCli,
+) -> None:
     for bits in (0o222, 0o777):
         with remove_mode_bits(bits, peer.home / "peers"):
             for args in (("send", "librarian", "x"), ("tick",), ("inbox",), ("tick", "--all")):
@@ -240,7 +244,7 @@ def test_full_shared_folder_queues_message_until_space_is_freed(peer: PeerCli) -
         subprocess.run(["umount", "-l", str(small)], check=True)
 
 
-def test_missing_or_invalid_home_fails_without_creating_it(peer: PeerCli) -> None:
+def test_commands_fail_on_a_missing_or_invalid_home_without_creating_it(peer: PeerCli) -> None:
     for home in ("missing", "file", "x" * 300):
         (peer.base / "file").write_text("x")
         code = 3 if home == "missing" else 1

@@ -97,7 +97,9 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
-def test_work_announcement_is_flagged_if_it_serves_no_known_goal(peer: PeerCli) -> None:
+def test_work_announcement_is_flagged_if_goals_exist_and_it_names_none_or_an_unknown_one(
+    peer: PeerCli,
+) -> None:
     """GOAL-1: the flag is shown to the author, in the feed and in other peers' notices."""
     free = peer("announce", "--as", "core", "anything", "--json").json
     assert free["flag"] is None

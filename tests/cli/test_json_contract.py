@@ -180,7 +180,9 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     assert (answer["re"], answer["auto"]) == (item, True)
 
 
-def test_inbox_receives_new_messages_and_tick_processes_them(peer: PeerCli) -> None:
+def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_tick(
+    peer: PeerCli,
+) -> None:
     """TICK-8."""
     question = peer(
         "send", "--as", "core", "librarian", "why?", "--kind", "question"
@@ -250,7 +252,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
     peer("send", *as_core, "librarian", code=2)
 
 
-def test_command_typed_at_a_terminal_acts_as_the_steward_but_a_script_does_not(
+def test_send_at_a_terminal_defaults_to_the_steward_but_a_script_must_name_the_sender(
     tmp_path: Path,
 ) -> None:
     peer = PeerCli(tmp_path)

@@ -146,7 +146,7 @@ def test_link_invitation_lets_another_user_bridge_two_clusters(
     assert {end["active"] for end in plant("link", "--json").json} == {True}
 
 
-def test_link_with_equal_or_overlong_cluster_name_is_rejected(
+def test_link_to_a_cluster_with_the_same_name_or_an_overlong_name_is_rejected(
     lab: ClusterCli, tmp_path: Path
 ) -> None:
     other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
@@ -157,7 +157,7 @@ def test_link_with_equal_or_overlong_cluster_name_is_rejected(
     assert lab("link", "--json").json == []
 
 
-def test_muted_topic_peer_or_cluster_is_neither_shown_nor_forwarded(
+def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     for command in find_admit_commands(lab("link", "add", str(plant.share), "--as", "gate").stdout):

@@ -24,7 +24,9 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_send_reports_delivered_or_queued(peer: PeerCli) -> None:
+def test_send_reports_delivered_normally_and_queued_while_the_shared_folder_is_missing(
+    peer: PeerCli,
+) -> None:
     sent = peer("send", "--as", "core", "librarian", "hello", "--json").json
     assert sent["to"] == ["librarian"]
     assert sent["state"] == "delivered"
@@ -184,7 +186,7 @@ def test_id_prefix_needs_at_least_four_characters(peer: PeerCli) -> None:
     peer("reply", "--as", "core", "zzzzzzzz", "x", code=3)
 
 
-def test_outbox_empties_after_cancel_and_receipt(peer: PeerCli) -> None:
+def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     queued = peer("send", "--as", "core", "librarian", "first").stdout.strip()
     unwanted = peer("send", "--as", "core", "librarian", "second").stdout.strip()
@@ -210,7 +212,9 @@ def test_outbox_empties_after_cancel_and_receipt(peer: PeerCli) -> None:
     assert texts == ["first"]
 
 
-def test_trace_lists_only_the_message_events_that_the_local_peer_knows_of(peer: PeerCli) -> None:
+def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_reading(
+    peer: PeerCli,
+) -> None:
     def list_events(name: str, item: str) -> list[str]:
         return [
             event["what"] for event in peer("trace", "--as", name, item, "--json").json["events"]

@@ -43,7 +43,9 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
 
-def test_message_expiry_defaults_to_setting(peer: PeerCli) -> None:
+def test_message_sent_without_expires_option_gets_an_expiry_from_the_settings(
+    peer: PeerCli,
+) -> None:
     """AGE-8."""
     (peer.get_peer_dir("core") / "settings.toml").write_text("[messages]\nexpires_days = 3\n")
     peer("send", "--as", "core", "scout", "for three days")

@@ -65,7 +65,7 @@ def test_rejoining_with_a_new_key_installs_the_tick_schedule(
     assert laptop("schedule", "show", "--json").json["installed"]
 
 
-def test_join_status_and_admit_all_suggest_the_same_command_to_admit_a_new_key(
+def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_key(
     peer: PeerCli, laptop: PeerCli
 ) -> None:
     command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
@@ -190,7 +190,9 @@ def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop
 
 
 @pytest.mark.slow
-def test_agents_status_says_when_the_steward_in_the_same_home_has_notices(laptop: PeerCli) -> None:
+def test_status_of_the_default_peer_points_to_notices_of_the_steward_in_the_same_home(
+    laptop: PeerCli,
+) -> None:
     laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     laptop("join", "net", "--name", "core")
     laptop("admit", "core")

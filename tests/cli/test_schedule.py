@@ -126,7 +126,9 @@ def test_installed_scheduler_files_contain_no_key_or_environment_secret(
     assert not any(b"hunter2" in data or key in data for data in contents)
 
 
-def test_leave_reminds_user_of_installed_schedule(peer: PeerCli, tmp_path: Path) -> None:
+def test_leaving_the_network_suggests_removing_the_installed_schedule(
+    peer: PeerCli, tmp_path: Path
+) -> None:
     file = str(tmp_path / "librarian.peer")
     peer("schedule", "install", "--with", "cron", "--as", "core")
     assert "peer schedule remove --as core" in peer("leave", "--as", "core").stdout

@@ -321,7 +321,9 @@ def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_ve
     assert "goal bad" in charter
 
 
-def test_revoking_steward_lists_undone_actions_with_commands_to_redo_them(peer: PeerCli) -> None:
+def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revocation(
+    peer: PeerCli,
+) -> None:
     """AUTH-19."""
     roles = ("--role", "order", "--role", "revocation")
     peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), *roles)
@@ -334,7 +336,9 @@ def test_revoking_steward_lists_undone_actions_with_commands_to_redo_them(peer: 
     assert "scout      no active key" in peer("network", "show").stdout
 
 
-def test_revoked_member_is_locked_out_and_its_unread_mail_quarantined(peer: PeerCli) -> None:
+def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantined(
+    peer: PeerCli,
+) -> None:
     """AUTH-19."""
     peer("send", "--as", "core", "scout", "read this")
     result = peer("revoke", "core", "--because", "its laptop was stolen")

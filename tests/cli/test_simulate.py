@@ -107,7 +107,7 @@ def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_comman
         (("levels", "--bridges", "0"), "from 1 to 20"),
     ],
 )
-def test_invalid_simulate_argument_error_shows_valid_values(
+def test_invalid_simulate_argument_exits_2_with_an_explanation(
     peer: PeerCli, args: tuple[str, ...], expected: str
 ) -> None:
     assert expected in peer("simulate", *args, code=2).stderr

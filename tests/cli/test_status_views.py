@@ -258,7 +258,9 @@ def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -
     assert trace["share"]["error"] in peer("trace", "--as", "core", item).stdout
 
 
-def test_trace_reports_expired_message_as_final(peer: PeerCli) -> None:
+def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
+    peer: PeerCli,
+) -> None:
     item = peer("send", "--as", "core", "librarian", "hello", "--expires", "1m").stdout.strip()
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     homes.make_overdue(core, item)
@@ -281,7 +283,7 @@ def test_trace_reports_expired_message_as_final(peer: PeerCli) -> None:
     assert notice not in peer("status", "--as", "core").stdout
 
 
-def test_cancelled_message_is_distinguished_from_unknown_id(peer: PeerCli) -> None:
+def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     assert peer("outbox", "cancel", item, "--as", "core", "--json").json["id"] == item

@@ -190,7 +190,7 @@ def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer:
     assert peer("resume", "--json").json["lifted"] == 3
 
 
-def test_halt_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
+def test_scope_with_star_prefix_selects_a_region_not_a_member_of_the_same_name(
     tmp_path: Path,
 ) -> None:
 
@@ -246,7 +246,9 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").stdout
 
 
-def test_audit_details_prints_every_detail_line_of_the_json(peer: PeerCli) -> None:
+def test_audit_with_details_option_prints_the_same_detail_lines_as_its_json_output(
+    peer: PeerCli,
+) -> None:
     details = [line for row in peer("audit", "--json").json["history"] for line in row["details"]]
     assert details
     indented = [

@@ -205,7 +205,7 @@ def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:
     assert "did you mean 'send' or 'spend'?" in peer("sned", code=2).stderr
 
 
-def test_no_arguments_print_help_and_usage_errors_print_one_line(peer: PeerCli) -> None:
+def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerCli) -> None:
     result = peer.run([])
     assert (result.exit_code, result.stdout) == (2, "")
     assert "First steps" in result.stderr

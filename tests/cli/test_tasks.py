@@ -174,7 +174,7 @@ def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
     assert "peer export" in peer("do", "echo here", code=6).stderr
 
 
-def test_repair_preserves_scheduled_tasks(peer: PeerCli) -> None:
+def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -> None:
     peer("do", "echo morning", "--every", "0 7 * * *")
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")
     peer("repair")
@@ -279,7 +279,9 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     assert "not needed" in peer("task", "show", task).stdout
 
 
-def test_task_drain_saves_and_stops_pending_tasks(peer: PeerCli) -> None:
+def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_label(
+    peer: PeerCli,
+) -> None:
     first = peer("do", "echo morning", "--every", "0 7 * * *", "--label", "daily").stdout.strip()
     peer("do", "echo evening", "--every", "0 19 * * *")
     assert peer("task", "drain", "--dry-run", "--json").json["saved"] is None
@@ -404,7 +406,7 @@ def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     assert "clerk" in peer("spend", "--since", "1h").stdout
 
 
-def test_do_wait_keeps_result_when_stdout_is_unwritable(
+def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
     peer: PeerCli,
 ) -> None:
     with open("/dev/full", "w") as full:

@@ -241,7 +241,7 @@ def test_daemon_reacts_immediately_to_each_of_many_halt_and_resume_orders(networ
     ]
 
 
-def test_mail_in_neighbours_outbox_wakes_daemon(network: Network) -> None:
+def test_message_left_in_the_senders_outbox_wakes_the_recipients_daemon(network: Network) -> None:
     """RUN-3, SEND-7."""
     set_local_time(network, "2026-11-21T07:00:00")
     closed = Fault(name="denied", op="place", path="peers/core/inbox/*", times=-1)

@@ -223,7 +223,7 @@ def test_hang_is_logged_and_reported_to_monitoring_url_even_if_home_is_unavailab
     assert pings == ["failure"]
 
 
-def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_it_exits(
+def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon_exits(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     """RUN-7."""

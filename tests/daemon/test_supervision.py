@@ -71,7 +71,7 @@ def test_keepalives_are_sent_only_while_daemon_makes_progress() -> None:
     assert read_events(out) == [{"what": "sign"}] * 3
 
 
-def test_hung_shared_folder_exits_daemon_and_reports_operation() -> None:
+def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_hangs() -> None:
     """RUN-4, TICK-6."""
     clock = FakeClock()
     out = io.BytesIO()

@@ -203,7 +203,7 @@ def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() ->
     assert homes.list_health_issues(harness.network.peers["core"]) == []
 
 
-def test_alert_under_a_notify_policy_is_published_and_counted_for_the_stewards_summary() -> None:
+def test_alert_under_a_notice_policy_is_published_and_counted_for_the_stewards_summary() -> None:
     """ASK-12."""
     harness = CheckHarness(make_network())
     harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
@@ -306,7 +306,7 @@ def test_alert_is_published_once_despite_crash_at_any_step() -> None:
     assert step > 8, "the crash was injected at many steps"
 
 
-def test_resolution_of_unknown_alert_changes_nothing() -> None:
+def test_resolution_clears_a_repeated_alert_even_if_the_original_alert_never_arrived() -> None:
     """A repeated alert is keyed by the original one, even if that never arrived (CHECK-7)."""
     network = make_network()
     first = "a" * 26

@@ -154,7 +154,7 @@ def test_clock_jump_delays_suspecting_a_silent_peer_by_only_one_tick() -> None:
     assert network.neighbour_states("core")["scout"] in ("suspect", "dead")
 
 
-def test_local_suspend_leaves_neighbours_alive() -> None:
+def test_neighbours_are_still_considered_alive_after_the_local_machine_wakes_from_sleep() -> None:
     """The wall clock advances nine hours while the monotonic clock stops (HEALTH-5)."""
     network = make_network(*FIVE_PEERS)
     network.run_rounds(1)
@@ -331,7 +331,7 @@ def test_peer_that_left_has_unknown_liveness_and_raises_no_notice() -> None:
     assert network.tick("scout").state == "paused"
 
 
-def test_dead_notice_clears_when_member_is_removed_from_roster() -> None:
+def test_notice_about_a_dead_member_clears_when_it_is_removed_from_the_roster() -> None:
     """HEALTH-4."""
     network = make_network("core", "scout", "smith")
     for _ in range(8):

@@ -177,7 +177,7 @@ def test_disk_check_does_not_wait_for_hung_shared_folder(
     assert [issue.key for issue in self_checks.check_disk_space(core)] == ["home"]
 
 
-def test_disk_check_finds_no_issue_if_usage_is_unknown_or_disabled(
+def test_disk_check_finds_no_issue_if_usage_is_unknown_or_the_check_is_disabled(
     core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path / "nowhere")

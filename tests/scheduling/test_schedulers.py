@@ -252,7 +252,7 @@ def test_cron_scheduler_rejects_daemon_mode_other_time_zones_and_invalid_command
             crontab.render_block(other)
 
 
-def test_launchd_windows_and_systemd_reject_unsupported_jobs_and_suggest_alternatives(
+def test_launchd_windows_and_systemd_reject_unsupported_jobs_with_an_explanation(
     host: Host, plan: SchedulePlan
 ) -> None:
     def assert_rejected(name: str, other: SchedulePlan, message: str) -> None:

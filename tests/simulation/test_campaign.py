@@ -32,7 +32,7 @@ def test_exception_in_run_is_reported_with_its_traceback() -> None:
     assert "in run_with_seeded_failures" in result.trace
 
 
-def test_plan_summary_is_empty_on_success_and_names_first_violation_on_failure() -> None:
+def test_simulation_summary_is_empty_on_success_and_names_the_violation_on_failure() -> None:
     good, bad = (run_plan(Plan(make_scenario(), seed), run_with_seeded_failures) for seed in (1, 3))
     assert (good.ok, good.summary) == (True, "")
     assert (bad.ok, bad.violations) == (False, (make_violation(2),))

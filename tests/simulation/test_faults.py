@@ -105,7 +105,7 @@ def list_changed_paths(before: dict[str, bytes], after: dict[str, bytes]) -> lis
 
 
 @pytest.mark.parametrize("fault", faults.load_faults())
-def test_each_fault_can_be_injected_and_network_recovers_once_faults_stop(
+def test_each_fault_can_be_injected_and_is_undone_by_the_end_of_the_simulation(
     fault: str, worlds: list[World]
 ) -> None:
     rates = dict.fromkeys((fault, PREREQUISITES.get(fault, fault)), 200)
@@ -149,7 +149,9 @@ def test_fault_description_is_one_short_sentence(fault: str) -> None:
     assert 20 < len(line) <= 100
 
 
-def test_faults_leave_three_honest_members_and_at_most_one_hostile(worlds: list[World]) -> None:
+def test_faults_leave_at_least_three_honest_members_and_at_most_one_hostile(
+    worlds: list[World],
+) -> None:
     names = ("leave", "new-holder", "double-use", "false-heads", "twin", "reboot")
     for seed in range(3):
         run.run_simulation(Plan(make_scenario(10), seed, faults=dict.fromkeys(names, 150)))
@@ -281,7 +283,7 @@ def test_slow_drive_fault_makes_a_tick_take_much_longer(worlds: list[World]) -> 
 
 
 @pytest.mark.parametrize("fault", ["late-names", "late-files", "stale-reads", "missing-names"])
-def test_each_simulated_drive_lag_delays_only_listings_new_files_or_updates(
+def test_each_drive_lag_fault_delays_its_own_mix_of_listings_new_files_and_updates(
     fault: str, worlds: list[World]
 ) -> None:
     world = make_running_world(worlds)

@@ -77,7 +77,7 @@ class FinalRound:
 
 
 @pytest.mark.parametrize("days", [84, 91])
-def test_idle_network_check_allows_deleting_expired_broadcast_and_its_own_attachments(
+def test_idle_network_check_allows_deleting_expired_broadcast_and_unshared_attachments(
     days: int,
 ) -> None:
     FinalRound(days).tick_and_remove(PAGE, f"peers/core/blobs/{OWN}", calls=IDLE_CALLS + 2)

@@ -84,7 +84,7 @@ def test_invalid_page_in_own_outbox_is_quarantined_and_removed(to: str | None, j
     assert network.record_round_writes() == []
 
 
-def test_page_signed_before_restore_stays_in_outbox_until_it_is_damaged() -> None:
+def test_page_signed_before_a_backup_restore_stays_in_the_outbox_unless_it_is_damaged() -> None:
     """The peer's key signed it for this path, so its delivery is still guaranteed (SEND-11)."""
     network = make_network()
     backup = network.backup("core")
@@ -297,7 +297,7 @@ def test_automatic_answer_finds_insight_among_announcements_and_low_confidence_c
     assert len(answers) == 2, "expected the published insight and the answer"
 
 
-def test_peer_restored_from_outdated_backup_triggers_notice_and_recovers_after_repair() -> None:
+def test_peer_restored_from_old_backup_is_flagged_by_a_neighbour_and_recovers_on_repair() -> None:
     """The shared folder shows it no evidence of the lost epoch, so it cannot detect this itself.
 
     See EPOCH-9.
@@ -355,7 +355,7 @@ def test_repair_after_reboot_with_wrong_clock_declares_no_peer_dead() -> None:
 
 
 @pytest.mark.parametrize("trace", ["receipt", "feed", "heartbeat"])
-def test_repair_after_restore_unblocks_recipients_even_if_only_one_newer_file_remains(
+def test_repair_after_restore_finds_the_lost_epoch_from_a_receipt_broadcast_or_heartbeat(
     trace: str,
 ) -> None:
     """Otherwise its items that recipients hold above a gap would wait forever (EPOCH-4)."""

@@ -36,7 +36,7 @@ def test_liveness_history_keeps_worst_state_per_six_hours() -> None:
     assert get_history(network, "core", "scout")[-1] == "x", "a period keeps its worst state"
 
 
-def test_liveness_history_is_blank_without_ticks_and_expires() -> None:
+def test_liveness_history_is_blank_for_periods_without_ticks_and_drops_old_periods() -> None:
     network = make_network("core", "scout")
     network.run_rounds()
     network.clock.advance(5 * SIX_HOURS_MS)

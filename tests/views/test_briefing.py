@@ -96,7 +96,9 @@ def populate_network(network: Network) -> None:
     send_item(network, "core", "on its way", "smith")
 
 
-def test_restart_briefing_lists_all_sections_in_priority_order(network: Network) -> None:
+def test_restart_briefing_puts_each_entry_in_its_section_and_orders_sections_by_priority(
+    network: Network,
+) -> None:
     populate_network(network)
     result = get_briefing(network)
     order = [name for name, _, _ in SECTIONS]
@@ -209,7 +211,7 @@ def test_restart_briefing_ignores_retraction_of_a_claim_by_someone_other_than_it
 
 
 @pytest.mark.parametrize("flood_target", ["broadcast", "targeted"])
-def test_flood_of_questions_does_not_hide_those_addressed_to_the_peer_in_its_briefing(
+def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_peer(
     network: Network, flood_target: str
 ) -> None:
     """RESTART-5."""

@@ -438,7 +438,7 @@ def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) ->
     kay.get("/messages/aaaaaaaa", 404)
 
 
-def test_dashboard_of_another_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
+def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
     """WEB-2: the key is in the same home and has no passphrase."""
     scout = WebClient(cli, "scout").log_in()
     for path in ("/peers/core/halt", "/peers/core/resume", "/approvals/abcd/approve"):
