@@ -21,7 +21,7 @@ CARD_VERSION = 1  # Stored once the published card has all current fields.
 def publish_card(
     identity: Identity, share: Share, signer: Signer, clock: Clock, next_signer: Signer | None
 ) -> None:
-    """Sign the local peer's card and write it to the shared folder.
+    """Write the local peer's card (its signed name and public keys) to the shared folder.
 
     Args:
         identity: The local identity.
@@ -38,7 +38,7 @@ def publish_card(
 def build_card(
     identity: Identity, signer: Signer, clock: Clock, previous_signer: Signer | None
 ) -> bytes:
-    """Return the signed card of an identity.
+    """Return an identity's card: the signed name and public keys that a steward admits.
 
     Args:
         identity: The identity that the card describes.
@@ -62,7 +62,10 @@ def build_card(
 
 
 def upgrade_card(peer: Context, authorization: Authorization) -> None:
-    """Republish the card, once, if the roster has no encryption key for the local peer."""
+    """Republish the card, once, if the roster has no encryption key for the local peer.
+
+    The card is the signed file from which stewards copy a peer's public keys into the roster.
+    """
     if authorization.member is None or peer.home.state.get_int("card") >= CARD_VERSION:
         return
     encryption_keys = {

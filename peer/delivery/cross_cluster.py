@@ -94,7 +94,7 @@ def queue_relay(
     thread: str | None = None,
     ttl_ms: int | None = None,
 ) -> None:
-    """Wrap a signed page or receipt in a relay and queue it for a bridge or final recipient.
+    """Queue a signed page or receipt for its next hop between clusters, in a wrapper (relay).
 
     If the local peer is itself the bridge, the relay stays in this home until its identity in the
     other cluster picks it up. Must be called inside a transaction.
@@ -218,7 +218,7 @@ def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | No
 
 
 def verify_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
-    """Verify a relay that arrived as a direct message, and return the mail inside it.
+    """Verify a wrapper of cross-cluster mail (relay), and return the mail inside it.
 
     Args:
         peer: The local peer.
@@ -234,7 +234,7 @@ def verify_relayed_mail(peer: Context, relay: Item, key: str) -> RelayedMail:
 
 
 def receive_relay(peer: Context, relay: Item, key: str) -> None:
-    """Handle a relay that arrived as a direct message.
+    """Handle a relay: a direct message that wraps a page or receipt travelling between clusters.
 
     Mail for the local peer is stored. Mail for any other peer is left for this bridge's identity in
     the other cluster. Must be called inside a transaction.

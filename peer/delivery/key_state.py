@@ -103,7 +103,7 @@ def format_link_options(peer: Context, source: str) -> str:
 
 
 def rotate_key(peer: Context) -> None:
-    """Switch to the requested key and start a new epoch.
+    """Switch to the requested signing key, and restart page numbering under a new epoch id.
 
     The caller must hold the home's lock and have checked `is_rotation_due`.
     """
@@ -308,7 +308,7 @@ def detect_clone_in_heartbeat(peer: Context) -> None:
 
 
 def detect_clone_in_feed(peer: Context) -> None:
-    """Pause the peer if its feed has a page that another copy of this home signed.
+    """Pause the peer if one of its published pages was signed by another copy of this home.
 
     Raises:
         HumanNeededError: A clone was detected.
@@ -320,7 +320,7 @@ def detect_clone_in_feed(peer: Context) -> None:
 
 
 def build_current_epoch_filter(peer: Context) -> Callable[[PageName], bool]:
-    """Return a predicate that selects the page names of the current local epoch."""
+    """Return a predicate for the names of pages from the current database instance (epoch)."""
     epoch8 = peer.home.state.epoch[:8]
     return lambda page: page.epoch8 == epoch8
 

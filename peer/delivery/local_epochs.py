@@ -31,7 +31,7 @@ class EpochHistory(NamedTuple):
 
     Attributes:
         author: The identity's full address.
-        epochs: The epochs that it has used.
+        epochs: The ids of the database instances (epochs) that it has used.
         erasures: The hashes of the items that it has erased.
     """
 
@@ -48,7 +48,7 @@ class _EpochClaim(NamedTuple):
 
 
 def load_epoch_history(share: Share, identity: Identity, keys: Iterable[str] = ()) -> EpochHistory:
-    """Collect an identity's past epochs and erasures from the shared folder.
+    """Collect a peer's past database instances (epochs) and erasures from the shared folder.
 
     Args:
         share: The shared folder.
@@ -66,7 +66,7 @@ def load_epoch_history(share: Share, identity: Identity, keys: Iterable[str] = (
 
 
 def find_published_epochs(share: Share, identity: Identity) -> tuple[str, ...]:
-    """Return the distinct epochs in the documents signed by an identity's key, oldest first."""
+    """Return the database instance ids (epochs) in the files that a peer signed, oldest first."""
     claims = _collect_epoch_claims(share, identity)
     return tuple(
         dict.fromkeys(epoch_id for earlier, epoch in claims for epoch_id in (*earlier, epoch))
@@ -74,7 +74,7 @@ def find_published_epochs(share: Share, identity: Identity) -> tuple[str, ...]:
 
 
 def count_active_epochs(share: Share, identity: Identity) -> int:
-    """Count the epochs of an identity's key that no heartbeat or receipt declares ended.
+    """Count the database instances (epochs) that use a peer's key and were not declared ended.
 
     More than one means that several homes are using the key.
     """
@@ -85,7 +85,7 @@ def count_active_epochs(share: Share, identity: Identity) -> int:
 
 
 def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]:
-    """Return the hashes of the items that an identity's feed declares erased."""
+    """Return the hashes of the items that an identity's published pages declare erased."""
     hashes: list[str] = []
     try:
         pages = outbox.list_pages(share, identity.name, None)
@@ -112,7 +112,9 @@ def start_new_epoch(
     key: str | None = None,
     republish_days: int = REPUBLISH_DAYS,
 ) -> tuple[str, int]:
-    """End all earlier epochs of an intact home, and requeue their undelivered items.
+    """Give an intact home a new instance id (epoch), and requeue its undelivered items.
+
+    All earlier epochs are declared ended, and page numbering restarts.
 
     Args:
         home: The local home.

@@ -103,7 +103,7 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
 
     Args:
         peer: The local peer.
-        receipt: A receipt whose key was verified and whose epoch has not ended.
+        receipt: A receipt whose key was verified and whose epoch (database instance) has not ended.
         data: The receipt's bytes, saved so that an unchanged file is not verified again.
     """
     from peer.delivery import remote_epochs

@@ -51,7 +51,7 @@ def receive_pages(
     updated_peers: list[str],
     is_ignored: Callable[[str], bool] | None = None,
 ) -> list[PageName]:
-    """Verify and store all new pages from the inbox, other peers' outboxes and feeds.
+    """Verify and store all new pages: those sent to the local peer and those published to all.
 
     Args:
         peer: The local peer.

@@ -16,12 +16,12 @@ MAX_HEARTBEAT_AGE_INTERVALS = 3
 
 
 def get_ended_epochs(peer: Context, address: str) -> tuple[str, ...]:
-    """Return the epochs that the peer with this full address has declared ended."""
+    """Return the ids of the database instances (epochs) that a peer has declared ended."""
     return tuple((peer.home.state.get_text(f"over:{address}") or "").split())
 
 
 def record_ended_epochs(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
-    """Record that a peer's signed document declares some of its epochs ended.
+    """Record that a peer has declared some earlier instances (epochs) of its database ended.
 
     Must be called inside a transaction.
 
@@ -62,9 +62,10 @@ def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) 
 
 
 def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
-    """Count a heartbeat from an ended epoch, and warn the user if more keep coming (EPOCH-9).
+    """Count a heartbeat from a peer's replaced database, and warn the user if more keep coming.
 
-    A replayed file yields a single old heartbeat. Only a running peer produces several recent ones.
+    The peer declared that database instance (epoch) ended, so it should be silent (EPOCH-9). A
+    replayed file yields a single old heartbeat. Only a running peer produces several recent ones.
     Must be called inside a transaction.
     """
     now_ms = peer.clock.wall_ms()
@@ -89,9 +90,9 @@ def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
 
 
 def clear_ended_epoch_notice(peer: Context, address: str) -> None:
-    """Resolve the ended-epoch warning for a peer that has started a valid epoch.
+    """Resolve the warning that a peer still runs on a database instance (epoch) that has ended.
 
-    Must be called inside a transaction.
+    Call this once the peer has started a valid epoch. Must be called inside a transaction.
     """
     key = f"returned:{address}"
     if peer.home.state.get_text(key) is not None:

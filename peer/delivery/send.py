@@ -118,9 +118,10 @@ def _build_waiting_pages(peer: Context, stream: OutgoingStream) -> list[SentPage
 
 
 def has_window_space(peer: Context, stream: OutgoingStream) -> bool:
-    """Return whether a stream's send window allows another unacknowledged page.
+    """Return whether another page may be sent before the recipient acknowledges earlier ones.
 
-    The window is smaller if the recipient's inbox was congested when it was last listed.
+    This limit, the send window, is smaller if the recipient's inbox was congested when it was last
+    listed.
     """
     is_congested = stream.open_pages >= MAX_PAGES_TO_LARGE_INBOX and peer.home.state.get_int(
         f"crowded:{stream.audience}"
@@ -265,7 +266,9 @@ def send_messages(peer: Context, audience: str) -> int:
 
 
 def sync_recipient_state(peer: Context, audience: str) -> InboxListing | None:
-    """Apply a recipient's receipt, check for clones and list its inbox, before signing anything.
+    """Apply a recipient's receipt and list its inbox, before signing anything for it.
+
+    Both are checked for signs that another copy of this home (a clone) is running.
 
     Args:
         peer: The local peer.
@@ -441,7 +444,7 @@ def get_page_name(peer: Context, page: SentPage) -> PageName:
 
 
 def publish_feed(peer: Context) -> int:
-    """Build and write feed pages for all waiting items, and return the number of pages."""
+    """Write the items that wait to be published to all peers, and return the number of pages."""
     key_state.detect_clone_in_feed(peer)
     with peer.home.transaction():
         pages, _ = build_pages(peer, ALL)
@@ -450,7 +453,7 @@ def publish_feed(peer: Context) -> int:
 
 
 def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
-    """Write pages and their attachments to the local peer's feed in the shared folder.
+    """Write pages and their attachments to the local peer's feed, which all peers read.
 
     Raises:
         ShareError: Writing failed. The pages are marked for a retry.
@@ -466,7 +469,7 @@ def write_feed_pages(peer: Context, pages: list[SentPage]) -> None:
 
 
 def repair_feed(peer: Context, report: TickReport) -> None:
-    """Rewrite local feed pages that are missing or damaged, and remove foreign files.
+    """Rewrite the peer's published pages (feed) if missing or damaged, and remove foreign files.
 
     Every page is checked by size, and a rotating few on each tick by content.
     """

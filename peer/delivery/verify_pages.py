@@ -266,7 +266,7 @@ def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None
 def store_page(
     peer: Context, page: Page, is_ignored: Callable[[str], bool] | None = None
 ) -> PageResult:
-    """Add a verified page and its items to their stream, and detect forks.
+    """Store a verified page and its items, and detect conflicting pages of its author (forks).
 
     Storing the same page again has no effect. Must be called inside a transaction.
 
@@ -369,7 +369,9 @@ def _handle_fork(peer: Context, page: Page, stream: IncomingStream, other: bytes
 def record_fork(
     peer: Context, stream: IncomingStream, seq: int, first: bytes, second: bytes
 ) -> None:
-    """Store the proof that an author signed two pages at one position, and freeze the stream.
+    """Store the proof that an author signed two different pages with the same number (a fork).
+
+    No more pages of that sequence (stream) are accepted.
 
     Args:
         peer: The local peer.
@@ -396,7 +398,7 @@ def record_fork(
 
 
 def freeze_stream(peer: Context, stream: IncomingStream, rule: str, seq: int) -> None:
-    """Stop accepting pages from a forked stream, and notify the user.
+    """Stop accepting a page sequence (stream) that has conflicting pages, and notify the user.
 
     Args:
         peer: The local peer.

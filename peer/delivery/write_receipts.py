@@ -35,14 +35,15 @@ if TYPE_CHECKING:
 def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
     """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-16).
 
-    The receipt may also be the last evidence of an epoch that this home lost (EPOCH-2, EPOCH-6).
+    The receipt may also be the last evidence of a database instance (epoch) that this home lost
+    (EPOCH-2, EPOCH-6).
 
     Args:
         peer: The local peer.
         names: The short names of the members whose receipts are checked in rotation.
 
     Raises:
-        HumanNeededError: The receipt was written by a clone.
+        HumanNeededError: The receipt was written by another copy of this home.
     """
     if not names:
         return

@@ -8,9 +8,10 @@ from soma_protocol.messages import Erasure
 
 
 def forward_erasures(link: Link) -> int:
-    """Erase the local relays that contain items which their author has erased.
+    """Erase this bridge's forwarded copies of items that their author has erased.
 
-    The other items in those relays are published again in new relays.
+    The whole relay (the wrapper that carried the item between clusters) is erased. Its other items
+    are published again in new relays.
 
     Returns:
         The number of relays erased.

@@ -17,9 +17,9 @@ INGEST_BUDGET_DAYS = 38
 
 
 def ingest_relay(peer: Context, relay: Item) -> list[Item]:
-    """Verify a relay from a bridge and return the items in it that are new to this home.
+    """Verify a page that a bridge forwarded from another cluster, and return its new items.
 
-    Must be called inside a transaction.
+    `relay` is the bridge's wrapper around that page. Must be called inside a transaction.
 
     Raises:
         RuleError: The sender is not a bridge for that cluster or has exceeded its budget, or the
@@ -55,7 +55,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
 
 
 def convert_answers_to_broadcasts(effects: list[Effect]) -> list[Effect]:
-    """Adapt a handler's effects to an item that was gossiped from another cluster.
+    """Adapt the actions (effects) that a handler requests for an item from another cluster.
 
     An answer is published instead of sent, so that a bridge forwards it back. Other direct messages
     are dropped, because they cannot reach the author.

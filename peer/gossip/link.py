@@ -21,7 +21,7 @@ from soma_protocol.relay import build_relay
 
 
 class RelayBundle(NamedTuple):
-    """A relay item that is ready to be published, with its contents.
+    """A relay (a wrapper that carries a page to another cluster) that is ready to publish.
 
     Attributes:
         relay: The relay, which encloses one signed page.
@@ -49,7 +49,7 @@ class Link:
         self.source = remote.identity.cluster
 
     def build_relays(self, nodes: Iterable[KnowledgeNode]) -> tuple[list[RelayBundle], list[str]]:
-        """Wrap items in relays, one for each signed page that contains them.
+        """Wrap items for forwarding to another cluster, in one relay per signed page.
 
         Returns:
             The relays, and the ids of the items that are not in a signed page yet.
@@ -106,7 +106,10 @@ class Link:
         return policy.evaluate_policy(self.peer, [kind], ALL).verdict in ("free", "notice")
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
-        """Add relays and other items to the bridge's feed. Must be called inside a transaction."""
+        """Publish forwarded pages (relays) and other items in the destination cluster.
+
+        Must be called inside a transaction.
+        """
         home = self.peer.home
         relays = [bundle.relay for bundle in bundles]
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())

@@ -35,10 +35,10 @@ _HOP_OVERHEAD_BYTES = 512  # Space for one more path entry and an expiry time.
 
 
 def route_messages(link: Link) -> int:
-    """Forward the direct messages that the linked identity has received since the last scan.
+    """Forward the direct messages that this bridge has newly received in its other cluster.
 
     Returns:
-        The number of relays forwarded or delivered.
+        The number of wrapped pages and receipts (relays) that were forwarded or delivered.
     """
     state = link.peer.home.state
     epoch = link.remote.home.state.epoch

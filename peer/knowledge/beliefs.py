@@ -336,7 +336,7 @@ class Beliefs:
         }
 
     def list_active_announcements(self) -> list[KnowledgeNode]:
-        """Return the local peer's recent, unretracted announcements, newest first."""
+        """Return the local peer's recent, unretracted announcements of its work, newest first."""
         announcements = self.home.knowledge.list_by_author(self.address, (Announcement.kind,), 50)
         edges_by_id = self.home.knowledge.get_incoming_links([node.id for node in announcements])
         return [

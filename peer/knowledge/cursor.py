@@ -24,7 +24,7 @@ def is_cursor(text: str) -> bool:
 
 
 def decode_cursor(home: Home, text: str) -> int:
-    """Return the row id in a pagination cursor, or 0 if this home's epoch did not issue it."""
+    """Return the row id in a pagination cursor, or 0 if this database instance did not issue it."""
     match = _CURSOR_PATTERN.fullmatch(text)
     if match is None or match[1] != _get_epoch_prefix(home):
         return 0

@@ -31,7 +31,7 @@ ID_CHARS = 8
 
 @record
 class DigestEntry(JsonModel):
-    """One insight or question in a knowledge digest.
+    """One insight or question in a digest (a summary of recent knowledge).
 
     Attributes:
         certainty: From 0 to 1, or None for a question.
@@ -62,7 +62,7 @@ class Contributor(JsonModel):
 
 @record
 class DigestSection(JsonModel):
-    """The first entries of a digest section, and the number of omitted entries (`more`)."""
+    """The first entries of one list in a knowledge summary, and how many are omitted (`more`)."""
 
     entries: tuple[DigestEntry, ...] = ()
     more: int = 0
@@ -70,7 +70,7 @@ class DigestSection(JsonModel):
 
 @record
 class TopicDigest(JsonModel):
-    """The changes to one topic in a knowledge digest.
+    """The changes to one topic in a digest (a summary of recent knowledge).
 
     Attributes:
         topic: The topic, or an empty string for items without one.

@@ -47,7 +47,7 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Handle a question by answering it, delegating it to an agent or referring it to an expert.
 
-    Stored claims are tried first. Returns no effects if none of the three applies.
+    Stored claims are tried first. Returns no actions (effects) if none of the three applies.
     """
     item = received.item
     assert isinstance(item.body, Question)
@@ -143,7 +143,7 @@ def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
 
 
 def has_overlap(first: Announcement, second: Announcement) -> bool:
-    """Return whether two announcements share a topic or at least half of their keywords."""
+    """Return whether two announcements of work share a topic or at least half of their keywords."""
     if set(first.topics) & set(second.topics):
         return True
     first_keywords = extract_keywords(first.text)

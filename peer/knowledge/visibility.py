@@ -68,7 +68,11 @@ def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:
 
 
 def list_reply_readers(item: Item) -> set[str]:
-    """Return the peers that a reply to an item can reach: its author, and any peer it asks for."""
+    """Return the addresses of the peers that may read a reply to an item.
+
+    These are the item's author and, if it is a question passed on for another peer, the original
+    asker.
+    """
     readers = {item.head.author}
     if isinstance(item.body, Question) and item.body.asker is not None:
         readers.add(item.body.asker)

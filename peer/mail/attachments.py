@@ -42,7 +42,7 @@ class StoredAttachment:
     """An attachment whose content is stored in the home's blob store.
 
     Attributes:
-        attachment: The public metadata for the item's head.
+        attachment: The public metadata for the item's header.
         enclosed: The name and key of an encrypted file, which go inside the encrypted body.
     """
 

@@ -324,7 +324,7 @@ class Mailbox:
         return to_short_name(address, self.identity.cluster)
 
     def list_members(self) -> list[Row]:
-        """Return the members in the effective roster, from the last tick's cache if possible."""
+        """Return the members in the current roster, from the last tick's cache if possible."""
         digest, _, until = (self.home.state.get_text("roster") or "").partition(" ")
         if digest and (not until or self.home.state.get_int("last_wall") < int(until)):
             stored = self.home.documents.get(digest)

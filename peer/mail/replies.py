@@ -303,7 +303,7 @@ def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
 
 
 def clear_health_issue(peer: Context, alert_id: str) -> None:
-    """Delete the health issue and notice behind an alert, so that a new failure alerts again."""
+    """Delete the health issue and user warning behind an alert, so that a new failure alerts."""
     for issue in peer.home.health_issues.list_all():
         if issue.alert == alert_id:
             peer.home.health_issues.delete(issue.key)

@@ -202,7 +202,7 @@ def validate_body(body: Body) -> Body:
     """Check that a body built by an API caller is valid on the wire, and return it.
 
     Raises:
-        UsageError: The body is invalid, or is a proposal, vote or certificate.
+        UsageError: The body is invalid, or is a proposal, vote or vote result (certificate).
     """
     if isinstance(body, Proposal | Vote | Certificate):
         raise UsageError(
@@ -493,7 +493,8 @@ def check_may_send(peer: Context) -> Authorization:
     """Check that the local peer is allowed to send, and return its authorization.
 
     Raises:
-        HumanNeededError: The peer is not admitted or is halted, or a steward's order is withheld.
+        HumanNeededError: The peer is not admitted or is halted, or a steward's halt or resume order
+            is missing from the shared folder.
     """
     authorization = get_authorization(peer)
     if authorization.member is None and not key_state.is_rotation_due(peer):

@@ -92,7 +92,7 @@ class ReputationScorer:
         return self._get_scores()[0].get(author)
 
     def get_author_reputation(self, author: str) -> Reputation:
-        """Return a peer's reputation for the items it wrote or forwarded, ignoring its opinions."""
+        """Return a peer's reputation for what it wrote or forwarded, not for its own ratings."""
         return self._get_scores()[1].get(author)
 
     def list_reputations(self) -> dict[str, Reputation]:

@@ -135,7 +135,7 @@ def open_home_in(folder: str) -> Home:
 
 
 def create_home(path: str, random_bytes: Callable[[int], bytes]) -> Home:
-    """Create a home database and give it its first epoch.
+    """Create a home database and give it its first epoch (a random id for this instance).
 
     Args:
         path: The database file, or `:memory:`. An existing home is opened unchanged.

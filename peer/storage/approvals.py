@@ -45,7 +45,7 @@ class ApprovalRecord(NamedTuple):
 
 
 class UnpagedItem(NamedTuple):
-    """An outgoing item that has never been put into a page."""
+    """An outgoing item that has never been put into a page, so no other peer has seen it."""
 
     id: str
     audience: str
@@ -174,7 +174,7 @@ class ApprovalStore:
         )
 
     def list_notified(self) -> set[tuple[str, str]]:
-        """Return the (item id, steward mailbox) pairs for which a request was sent."""
+        """Return (item id, steward's address) for each approval request that was sent."""
         return {
             (row[0], row[1]) for row in self._db.read_cached("SELECT item, mailbox FROM ask_told")
         }
@@ -184,7 +184,7 @@ class ApprovalStore:
         self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item_id, mailbox)
 
     def count_action(self, verdict: str, effect: str, kind: str) -> None:
-        """Count a reportable or forbidden action for the stewards' next digest.
+        """Count a reportable or forbidden action for the next activity summary to stewards.
 
         Args:
             verdict: The policy's decision about the action.
@@ -200,14 +200,14 @@ class ApprovalStore:
         )
 
     def list_action_counts(self) -> list[tuple[str, str, str, int]]:
-        """Return (verdict, effect, kind, count) for the actions since the last digest."""
+        """Return (verdict, action, item kind, count) for actions not yet reported to stewards."""
         rows = self._db.read_cached(
             "SELECT verdict, effect, kind, times FROM deed ORDER BY verdict, effect, kind"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
     def clear_action_counts(self) -> None:
-        """Reset the action counts after a digest has been sent."""
+        """Reset the action counts after their summary (digest) has been sent to the stewards."""
         self._db.write("DELETE FROM deed")
 
     def count_written(self, *, published: bool, since_ms: int, exclude: Iterable[str]) -> int:

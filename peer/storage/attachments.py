@@ -175,7 +175,7 @@ class AttachmentStore:
         self.set_thread(item_id, thread)
 
     def set_thread(self, item_id: str, thread: str | None) -> None:
-        """File an encrypted item under the thread that its plaintext names, if any."""
+        """Record the conversation thread of an encrypted item, which only its plaintext names."""
         if thread is not None:
             self._db.write("UPDATE item SET thread = ? WHERE id = ?", thread, item_id)
 

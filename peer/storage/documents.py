@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @record
 class StoredDocument:
-    """A verified steward document, or the signed summary (head) of a withheld one.
+    """A verified steward document, or the signed summary (head) of one that is missing.
 
     Attributes:
         digest: The document's hash.
@@ -41,7 +41,7 @@ class StoredDocument:
 
 
 class DocumentStore:
-    """Verified steward documents, and those known to be withheld.
+    """Verified steward documents, and records of announced ones that are missing (withheld).
 
     Uses the tables `document` and `hidden`. Writes require a transaction.
     """
@@ -67,7 +67,8 @@ class DocumentStore:
         """Store a verified document permanently, or update the signatures of a stored one.
 
         Returns:
-            The digests of the withheld documents that it supplies or supersedes.
+            The hashes of the documents that were recorded as missing (withheld) and are no longer
+            awaited, because this one is the same document or at least as new.
         """
         self._db.write(
             "INSERT INTO document (digest, type, scope, number, data, at, keys)"
@@ -154,12 +155,12 @@ class DocumentStore:
         )
 
     def clear_withheld(self, digests: Iterable[str]) -> None:
-        """Stop treating the documents with these digests as withheld."""
+        """Stop treating the documents with these hashes as announced but missing (withheld)."""
         for digest in digests:
             self._db.write("DELETE FROM hidden WHERE digest = ?", digest)
 
     def list_withheld(self) -> list[StoredDocument]:
-        """Return the announced documents that cannot be found.
+        """Return the steward documents that were announced but cannot be found.
 
         Their `data` is the signed summary (head) that announced them.
         """

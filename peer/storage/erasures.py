@@ -73,7 +73,7 @@ class ErasureStore:
         return [id_of_hash(row[0]) for row in rows]
 
     def erase_orphans(self, day: int) -> None:
-        """Erase the items from other clusters that every bridge has withdrawn.
+        """Erase the items from other clusters that every bridge that forwarded them took back.
 
         This opens its own transaction. `day` is the home's age in days.
         """

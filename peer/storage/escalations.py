@@ -12,7 +12,7 @@ from peer.storage.database import Database
 
 
 class SentEscalation(NamedTuple):
-    """A local notice that was escalated to a steward's mailbox.
+    """A record that a local problem (notice) was reported to a steward's inbox (mailbox).
 
     Attributes:
         key: The notice's key.
@@ -30,7 +30,7 @@ class SentEscalation(NamedTuple):
 
 
 class EscalationTopic(NamedTuple):
-    """The latest item from one peer about one escalation or request, in a steward's mailbox.
+    """The latest message that a steward received from one peer about one problem or request.
 
     Attributes:
         author: The peer's full address.
@@ -48,7 +48,7 @@ class EscalationTopic(NamedTuple):
 
 
 class EscalationStore:
-    """Sent escalations and received escalation topics.
+    """Problems reported to stewards (escalations), and the latest received report on each.
 
     Uses the tables `reported` and `matter`. Writes require a transaction.
     """
@@ -57,18 +57,18 @@ class EscalationStore:
         self._db = db
 
     def list_sent(self) -> list[SentEscalation]:
-        """Return the sent escalations that have not yet been reported as resolved."""
+        """Return the problems that were reported to stewards and not yet reported as resolved."""
         rows = self._db.read_cached(
             "SELECT key, mailbox, since, last_ms, times FROM reported ORDER BY key, mailbox"
         )
         return [SentEscalation(*row) for row in rows]
 
     def record_sent(self, escalation: SentEscalation) -> None:
-        """Record that an escalation was sent or repeated."""
+        """Record that a problem was reported to a steward, for the first time or again."""
         self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *escalation)
 
     def delete_sent(self, key: str, mailbox: str) -> None:
-        """Delete a sent escalation after its mailbox was notified that it is resolved."""
+        """Forget a reported problem after the steward was told that it is resolved."""
         self._db.write("DELETE FROM reported WHERE key = ? AND mailbox = ?", key, mailbox)
 
     def has_item(self, item_id: str, kind: str, audience: str) -> bool:
@@ -96,7 +96,7 @@ class EscalationStore:
     def update_topic(
         self, author: str, name: str, item_id: str, *, resolved: bool, now_ms: int
     ) -> None:
-        """Make an item the latest on an escalation topic, and mark its predecessor as read.
+        """Make an item the latest report on a peer's problem, and mark the previous one as read.
 
         Args:
             author: The full address of the item's author.
@@ -118,7 +118,7 @@ class EscalationStore:
         )
 
     def list_topics(self, kind: str) -> list[EscalationTopic]:
-        """Return the current `escalation` or `request` topics, oldest first."""
+        """Return the latest report on each problem (`escalation`) or `request`, oldest first."""
         rows = self._db.read(  # CROSS JOIN makes SQLite start from the few topics.
             "SELECT matter.author, name, matter.item, over, item.n FROM matter CROSS JOIN item"
             " ON item.id = matter.item WHERE item.kind = ? ORDER BY item.n",

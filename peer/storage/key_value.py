@@ -46,7 +46,7 @@ class KeyValueStore:
 
     @property
     def epoch(self) -> str:
-        """The current epoch of this home."""
+        """The home's current epoch: a random id that changes when it is repaired or restored."""
         epoch = self.get_text("epoch")
         if epoch is None:
             raise HomeError(
@@ -57,7 +57,7 @@ class KeyValueStore:
 
     @property
     def earlier_epochs(self) -> tuple[str, ...]:
-        """The ended epochs of this identity, oldest first."""
+        """The ids of this peer's earlier database instances (ended epochs), oldest first."""
         return tuple((self.get_text("earlier_epochs") or "").split())
 
     @property
@@ -68,7 +68,7 @@ class KeyValueStore:
     def begin_epoch(
         self, random_bytes: Callable[[int], bytes], earlier: tuple[str, ...] = ()
     ) -> str:
-        """Start a new epoch, reset the heartbeat counter and return the epoch's id.
+        """Give the database a new instance id (epoch), reset the heartbeat counter, return the id.
 
         Args:
             random_bytes: Returns the given number of random bytes.

@@ -393,7 +393,7 @@ class KnowledgeStore:
         )
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
-        """Return the opinions that other peers gave on a claim before `witness` rated it.
+        """Return the endorsements and disputes of each claim made before `witness` rated it.
 
         Only opinions from an earlier day count, so the order of arrival does not matter. Retracted
         opinions and those of the claim's own author are left out.

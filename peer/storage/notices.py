@@ -124,7 +124,7 @@ class NoticeStore:
         return False
 
     def resolve(self, key: str, now_ms: int) -> None:
-        """Mark the notice with this key as resolved, if it is open."""
+        """Mark the notice (a warning for the user) with this key as resolved, if it is open."""
         self._db.write(
             "UPDATE concern SET resolved = ? WHERE key = ? AND resolved IS NULL", now_ms, key
         )
@@ -139,7 +139,7 @@ class NoticeStore:
         )
 
     def list_open(self) -> list[StoredNotice]:
-        """Return all open notices, oldest first."""
+        """Return all unresolved notices (conditions that the user should know of), oldest first."""
         rows = self._db.read_cached(
             "SELECT key, level, text, mend, since FROM concern WHERE resolved IS NULL"
             " ORDER BY since, key"

@@ -31,7 +31,10 @@ class ReceiptStore:
         self._db = db
 
     def save(self, receipt: Receipt, now_ms: int) -> bool:
-        """Store a receipt, or return False if its epoch already has one that is at least as new."""
+        """Store a receipt, or return False if its epoch already has one that is at least as new.
+
+        An epoch is one instance of the recipient's database; receipts are numbered within it.
+        """
         return bool(
             self._db.write(
                 "INSERT INTO receipt VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (reader, epoch)"
@@ -46,19 +49,25 @@ class ReceiptStore:
         )
 
     def list_epochs(self, recipient: str) -> list[str]:
-        """Return the epochs from which a recipient's receipts were seen, newest first."""
+        """Return a recipient's database instances (epochs) seen in its receipts, newest first."""
         rows = self._db.read(
             "SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", recipient
         )
         return [row[0] for row in rows]
 
     def list_bodies(self, recipient: str) -> list[bytes]:
-        """Return a recipient's receipts from epochs that have not ended, as canonical JSON."""
+        """Return a recipient's receipts from epochs that have not ended, as canonical JSON.
+
+        An epoch (one instance of the recipient's database) ends when it is repaired or restored.
+        """
         rows = self._db.read("SELECT data FROM receipt WHERE reader = ? AND over = 0", recipient)
         return [row[0] for row in rows]
 
     def end_epochs(self, recipient: str, epochs: tuple[str, ...]) -> None:
-        """Invalidate a recipient's receipts from epochs that have ended."""
+        """Invalidate the receipts that a recipient wrote before its database was replaced.
+
+        `epochs` are the ids of its earlier database instances.
+        """
         self._db.write_many(
             "UPDATE receipt SET over = 1 WHERE reader = ? AND epoch = ?",
             [(recipient, epoch) for epoch in epochs],
@@ -134,11 +143,12 @@ class ReceiptStore:
         return covered
 
     def reopen_unproven(self, epoch: str, age_ms: int) -> None:
-        """Reopen the pages of a local epoch whose receipts do not prove their content.
+        """Mark sent pages as unacknowledged again unless a receipt proves their content.
 
-        A receipt's head is the hash of the last page received without a gap. If it matches the
-        local page, the hash chain proves every page up to it. Ranges after a gap have no hash, and
-        could be pages that a clone wrote.
+        Only the pages of `epoch`, one instance of the local database, are affected. A receipt's
+        head is the hash of the last page received without a gap. If it matches the local page, the
+        hash chain proves every page up to it. Ranges after a gap have no hash, and could be pages
+        that another copy of this home wrote.
         """
         from soma_protocol.peer_documents import Receipt
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @record(frozen=False)
 class IncomingStream:
-    """The receiving state of another peer's stream of pages.
+    """The receiving state of a stream: one author's numbered pages to one audience.
 
     Attributes:
         row_id: The stream's row id.
@@ -95,7 +95,7 @@ _STREAM_COLUMNS = (
 
 
 class ReceivedStore:
-    """Incoming streams, pages and items, and the receipts owed for them.
+    """Received pages and items, their numbered sequences (streams), and the receipts owed.
 
     Uses the tables `stream`, `page`, `item`, `damage` and `own_receipt`. Writes require a
     transaction.
@@ -105,12 +105,12 @@ class ReceivedStore:
         self._db = db
 
     def get_stream(self, stream: Stream) -> IncomingStream | None:
-        """Return the state of an incoming stream, or None if it is unknown."""
+        """Return how far an author's sequence of pages (stream) was received, or None."""
         row = self._db.read_one(f"SELECT {_STREAM_COLUMNS} FROM stream {_WHERE_STREAM}", *stream)
         return None if row is None else IncomingStream(*row)
 
     def ensure_stream(self, stream: Stream, *, epoch_ended: bool) -> IncomingStream:
-        """Return the state of an incoming stream, creating it if it is unknown."""
+        """Return how far an author's sequence of pages (stream) was received, adding it if new."""
         state = self.get_stream(stream)
         if state is None:
             self._db.write(
@@ -123,7 +123,7 @@ class ReceivedStore:
         return state
 
     def list_streams(self, author: str, audience: str) -> list[IncomingStream]:
-        """Return an author's streams to an audience, newest first."""
+        """Return an author's sequences of pages (streams) to a recipient or `all`, newest first."""
         rows = self._db.read(
             f"SELECT {_STREAM_COLUMNS} FROM stream WHERE author = ? AND audience = ? ORDER BY n "
             "DESC",
@@ -164,11 +164,13 @@ class ReceivedStore:
         return pruned.union((row[0], row[1]) for row in rows)
 
     def get_page(self, stream_id: int, seq: int) -> StoredPage | None:
-        """Return the stored page with this sequence number in a stream, or None."""
+        """Return the page with this number in an author's sequence of pages (stream), or None."""
         return self.get_adjacent_pages(stream_id, seq).get(seq)
 
     def find_conflicting_page(self, stream: Stream, seq: int, signed_header: bytes) -> bytes | None:
         """Return the stored header at a position if it differs from the given one, or None.
+
+        A difference means that the author signed two pages with the same sequence number.
 
         Args:
             stream: The stream. A frozen stream never has a conflict.
@@ -196,10 +198,11 @@ class ReceivedStore:
         return {row[0]: StoredPage(*row[1:]) for row in rows}
 
     def sample_feed_header(self, seed: int, max_bytes: int) -> bytes | None:
-        """Return the newest signed header of one feed, chosen by `seed`, for fork detection.
+        """Return the newest signed header of one author's published pages (feed), chosen by `seed`.
 
-        Authors are chosen evenly. The result is None if there is no feed, or the chosen feed has no
-        header within `max_bytes`.
+        Peers compare these to detect an author that signed two pages with the same number. Authors
+        are chosen evenly. The result is None if there is no feed, or the chosen feed has no header
+        within `max_bytes`.
         """
         feeds: dict[str, list[int]] = {}
         for author, stream_id in self._db.read(
@@ -219,7 +222,9 @@ class ReceivedStore:
         return None if row is None else row[0]
 
     def list_stream_positions(self, audience: str) -> list[tuple[str, str, int, int]]:
-        """Return the progress of all unfrozen streams to an audience.
+        """Return how far each sequence of pages (stream) to a recipient or `all` was received.
+
+        Streams that were frozen for breaking a rule are left out.
 
         Returns:
             Tuples of the author, the epoch prefix, the sequence number up to which no page is
@@ -346,7 +351,7 @@ class ReceivedStore:
         )
 
     def advance(self, stream: IncomingStream, floor: int) -> None:
-        """Update the sequence number up to which a stream has no missing pages.
+        """Update the number up to which an author's sequence of pages (stream) has no gaps.
 
         It moves past all consecutive stored pages, and past those below `floor`, the lowest
         sequence number that the author still keeps available.
@@ -396,13 +401,13 @@ class ReceivedStore:
         )
 
     def freeze(self, stream_id: int, rule: str) -> None:
-        """Stop accepting pages from a stream because it broke a rule."""
+        """Stop accepting an author's sequence of pages (stream) because it broke a rule."""
         self._db.write(
             "UPDATE stream SET frozen = ? WHERE n = ? AND frozen IS NULL", rule, stream_id
         )
 
     def get_announced_head(self, feed: Stream) -> tuple[int, str | None, int]:
-        """Return the latest page (head) that a feed's author announced, as (seq, digest, floor).
+        """Return the latest page (head) that an author says it published: (seq, digest, floor).
 
         `seq` is 0 if none was announced. `floor` is the lowest sequence number still available.
         """
@@ -412,7 +417,7 @@ class ReceivedStore:
         return row or (0, None, 1)
 
     def set_announced_head(self, stream: IncomingStream, seq: int, digest: str) -> None:
-        """Record the latest page that a feed's author announced, unless a later one is known.
+        """Record the latest page that an author says it published, unless a later one is known.
 
         Args:
             stream: The feed.
@@ -428,14 +433,17 @@ class ReceivedStore:
         )
 
     def get_feed_positions(self) -> dict[tuple[str, str], int]:
-        """Return the page number up to which each feed has no gaps, by (author, epoch)."""
+        """Return the number up to which each author's published pages (feed) have no gaps.
+
+        The keys are (author, epoch), because each instance of an author's database counts from 1.
+        """
         rows = self._db.read_cached(
             "SELECT author, epoch, received FROM stream WHERE audience = 'all'"
         )
         return {(row[0], row[1]): row[2] for row in rows}
 
     def list_feeds_ahead(self) -> list[str]:
-        """Return the sorted authors that announced feed pages that have not been received."""
+        """Return the sorted authors that announced published pages that have not been received."""
         rows = self._db.read_cached(
             "SELECT DISTINCT author FROM stream WHERE audience = 'all' AND announced > received"
             " AND frozen IS NULL ORDER BY author"
@@ -443,7 +451,9 @@ class ReceivedStore:
         return [row[0] for row in rows]
 
     def end_epochs(self, author: str, epochs: tuple[str, ...], day: int) -> None:
-        """Mark an author's epochs as ended, which releases the items waiting behind gaps.
+        """Mark an author's earlier database instances (epochs) as ended.
+
+        Their missing pages are no longer awaited, so the items in later pages can be processed.
 
         Args:
             author: The author's full address.
@@ -456,7 +466,7 @@ class ReceivedStore:
         )
 
     def count_ready_items(self) -> list[tuple[int, str, int, int]]:
-        """Count the unprocessed items that are not waiting behind a gap.
+        """Count the unprocessed items that are not waiting for an earlier, missing page.
 
         Returns:
             Tuples of the stream's row id, its author, a priority and the number of items.
@@ -472,7 +482,9 @@ class ReceivedStore:
     def list_ready_items(
         self, stream_id: int, after: tuple[int, int], max_items: int
     ) -> list[UnprocessedItem]:
-        """Return a stream's next unprocessed items that are not waiting behind a gap, in order.
+        """Return the next unprocessed items in an author's sequence of pages (stream), in order.
+
+        Items that must wait for an earlier, missing page are left out.
 
         Args:
             stream_id: The stream's row id.
@@ -537,7 +549,7 @@ class ReceivedStore:
         return 0 if row is None else int(row[0])
 
     def get_processed_seq(self, stream: IncomingStream) -> int:
-        """Return the highest sequence number up to which all of a stream's items are processed."""
+        """Return the page number up to which a sequence of pages (stream) is fully processed."""
         row = self._db.read_one(
             "SELECT min(seq) FROM item WHERE state = 'new' AND stream = ?", stream.row_id
         )
@@ -549,7 +561,7 @@ class ReceivedStore:
         )
 
     def list_seqs_after_gap(self, stream: IncomingStream) -> list[int]:
-        """Return the sorted sequence numbers of the pages stored after a stream's first gap."""
+        """Return the sorted numbers of an author's pages that are stored beyond a missing page."""
         rows = self._db.read(
             "SELECT seq FROM page WHERE stream = ? AND seq > ? ORDER BY seq",
             stream.row_id,
@@ -558,7 +570,7 @@ class ReceivedStore:
         return [row[0] for row in rows]
 
     def list_refused_pages(self, stream: IncomingStream, limit: int) -> list[tuple[int, str]]:
-        """Return (seq, rule) for the latest `limit` rejected pages of a stream, in order."""
+        """Return (seq, rule) for an author's last `limit` rejected pages in `stream`, in order."""
         rows = self._db.read(
             "SELECT seq, refused FROM page WHERE stream = ? AND refused IS NOT NULL"
             " ORDER BY seq DESC LIMIT ?",
@@ -587,7 +599,10 @@ class ReceivedStore:
         return bool(self._db.write(f"DELETE FROM damage WHERE {condition}", *key))
 
     def list_damaged(self, author: str) -> list[tuple[str, str, int]]:
-        """Return (epoch prefix, audience, seq) for each of an author's unreadable pages."""
+        """Return the pages of an author that were unreadable in the shared folder.
+
+        Each is (epoch prefix, audience, seq), which identifies the page's file.
+        """
         rows = self._db.read_cached(
             "SELECT epoch8, audience, seq FROM damage WHERE author = ? ORDER BY 1, 2, 3", author
         )

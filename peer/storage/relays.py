@@ -59,7 +59,7 @@ class RelayStore:
     def record_forwarded(
         self, ids: Iterable[str], key: str, relay_id: str, bridge: str, source: str, day: int
     ) -> None:
-        """Record that items arrived from another cluster in a relay.
+        """Record that items arrived from another cluster in a relay (a bridge's wrapper item).
 
         Args:
             ids: The ids of the items.
@@ -91,7 +91,7 @@ class RelayStore:
         return 0 if row is None else int(row[0])
 
     def get_last_forward_ms(self, bridge: str) -> int | None:
-        """Return the wall-clock time at which a bridge's latest relay arrived, or None."""
+        """Return the wall-clock time at which a bridge's latest forwarded page arrived, or None."""
         row = self._db.read_one(
             "SELECT item.stored_at FROM carried JOIN item ON item.id = carried.relay"
             " WHERE carried.by = ? ORDER BY carried.day DESC, item.n DESC LIMIT 1",
@@ -100,12 +100,15 @@ class RelayStore:
         return None if row is None else int(row[0])
 
     def list_relay_items(self, relay_id: str) -> list[str]:
-        """Return the sorted ids of the items that a relay forwarded."""
+        """Return the sorted ids of the items that one relay (a bridge's wrapper item) forwarded."""
         rows = self._db.read("SELECT id FROM carried WHERE relay = ? ORDER BY id", relay_id)
         return [row[0] for row in rows]
 
     def find_relays(self, ids: Collection[str], bridge: str) -> list[str]:
-        """Return the ids of a bridge's relays that contain any of these items, unless withdrawn."""
+        """Return the ids of the wrapper items (relays) in which a bridge forwarded these items.
+
+        Relays that the bridge has since withdrawn are left out.
+        """
         relay_ids = {
             row[0]
             for batch in _split_batches(sorted(ids))
@@ -122,6 +125,8 @@ class RelayStore:
         self, after: int, until_ms: int, max_relays: int
     ) -> list[tuple[int, bytes]]:
         """Return (row id, encoded item) for the accepted relays in other bridges' feeds, in order.
+
+        A relay is a wrapper item in which a bridge publishes a page from another cluster.
 
         Args:
             after: The exclusive lower bound on the row id.
@@ -141,7 +146,7 @@ class RelayStore:
     def list_direct_relays(
         self, recipient: str, after: int, max_relays: int
     ) -> list[tuple[int, bytes, str | None]]:
-        """Return the relays that were sent as direct messages to an address, in order.
+        """Return the wrappers of cross-cluster mail (relays) sent to an address, in order.
 
         Args:
             recipient: The full address.
@@ -162,7 +167,7 @@ class RelayStore:
         return [(row[0], row[1], row[2]) for row in rows]
 
     def list_outgoing_relays(self, item_id: str) -> list[tuple[str, int | None, int | None]]:
-        """Return the relays in which a local cross-cluster message was given to bridges.
+        """Return the wrappers (relays) in which a message to another cluster was given to bridges.
 
         Returns:
             Tuples of the bridge's address and the times of writing and acknowledgement, if any.
@@ -185,7 +190,7 @@ class RelayStore:
         return int(rows[0][0])
 
     def collect_orphans(self) -> list[str]:
-        """Return the ids of the items whose relays have all been withdrawn since the last call.
+        """Return the ids of the forwarded items that all bridges took back since the last call.
 
         Their records are kept, so they still count against the bridge's quota and are not treated
         as new if they arrive again.
@@ -199,7 +204,7 @@ class RelayStore:
         return [row[0] for row in rows]
 
     def list_withdrawn(self, since_day: int) -> list[str]:
-        """Return the ids of the items forwarded since a day that were withdrawn and removed."""
+        """Return the ids of the items forwarded since a day that their bridges later took back."""
         rows = self._db.read(
             "SELECT DISTINCT id FROM carried WHERE relay = ? AND day >= ?"
             " AND NOT EXISTS (SELECT 1 FROM node WHERE node.id = carried.id) ORDER BY id",
@@ -219,7 +224,10 @@ class RelayStore:
         }
 
     def get_first_relay(self, item_id: str) -> bytes | None:
-        """Return the encoded relay that first forwarded an item, or None if it is local."""
+        """Return the encoded wrapper (relay) that first brought an item from another cluster.
+
+        The result is None for an item from the local cluster.
+        """
         row = self._db.read_one(
             "SELECT item.data FROM carried JOIN item ON item.id = carried.relay"
             " WHERE carried.id = ? ORDER BY item.n LIMIT 1",
@@ -228,7 +236,10 @@ class RelayStore:
         return None if row is None else bytes(row[0])
 
     def get_source(self, item_id: str) -> ItemSource | None:
-        """Return the page or relay that contains a published item, or None if it was pruned."""
+        """Return the signed evidence of who published an item, or None if it was pruned.
+
+        This is the item's page, or the wrapper (relay) in which a bridge forwarded that page.
+        """
         row = self._db.read_one(
             "SELECT coalesce(page.bare, own_page_data.data) FROM item"
             " LEFT JOIN page ON item.mine = 0 AND page.stream = item.stream AND page.seq = item.seq"
@@ -322,7 +333,9 @@ class RelayStore:
 
 
 def withdraw_relay(db: Database, relay_id: str) -> None:
-    """Record that a bridge erased a relay. Must be called inside a transaction.
+    """Record that a bridge erased a relay, its wrapper for items from another cluster.
+
+    Must be called inside a transaction.
 
     The items in it are kept until a tick has checked whether another bridge forwarded them too.
     """

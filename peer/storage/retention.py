@@ -24,7 +24,7 @@ class AgeCutoff(NamedTuple):
 
 
 class PageRef(NamedTuple):
-    """The row id and stream position of an outgoing page."""
+    """A reference to an outgoing page: its row id and its place in a sequence of pages."""
 
     row_id: int
     epoch: str
@@ -178,7 +178,7 @@ class RetentionStore:
         self.skip_pages(pages, epoch)
 
     def list_expired_feed_pages(self, cutoff: AgeCutoff, max_pages: int) -> list[PageRef]:
-        """Return the feed pages older than a cutoff or beyond `max_pages`, except the newest."""
+        """Return published pages older than a cutoff or beyond `max_pages`, except the newest."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all'"
             " AND n < (SELECT max(n) FROM own_page WHERE audience = 'all')"
@@ -190,7 +190,7 @@ class RetentionStore:
         return [PageRef(*row) for row in rows]
 
     def list_feed_pages(self, epoch: str) -> list[PageRef]:
-        """Return the published pages of one epoch, oldest first."""
+        """Return the pages published by one local database instance (epoch), oldest first."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all' AND epoch = ?"
             " ORDER BY n",
@@ -199,7 +199,7 @@ class RetentionStore:
         return [PageRef(*row) for row in rows]
 
     def delete_pages(self, row_ids: list[int]) -> None:
-        """Delete outgoing pages, and raise each stream's floor (lowest available page number)."""
+        """Delete outgoing pages, and raise the lowest page number still available (the floor)."""
         for table in ("own_page", "own_page_data"):
             self._db.write_many(
                 f"DELETE FROM {table} WHERE n = ?", [(row_id,) for row_id in row_ids]
@@ -225,15 +225,15 @@ class RetentionStore:
         self.raise_floors(epoch)
 
     def has_lagging_floor(self) -> bool:
-        """Return whether an unacknowledged page keeps a stream's floor from passing skipped pages.
+        """Return whether an unacknowledged page delays marking later, skipped pages as gone.
 
-        The floor is the lowest page number still available; recipients stop waiting for pages below
-        it.
+        That is done by raising the floor, which is the lowest page number still available;
+        recipients stop waiting for pages below it.
         """
         return bool(self._db.read_cached("SELECT 1 FROM own_stream WHERE gone >= floor LIMIT 1"))
 
     def raise_floors(self, epoch: str) -> None:
-        """Raise each stream's floor (its lowest available page number) past skipped pages.
+        """Raise the lowest page number still available to each audience (floor) past skipped pages.
 
         A floor never passes an unacknowledged page. In `epoch`, the current one, a floor that has
         later pages above it must be announced.
@@ -253,7 +253,7 @@ class RetentionStore:
     # Received pages, items and their dependent rows.
 
     def prune_received_pages(self, max_pages: int, ended_day: int) -> None:
-        """Delete the old page headers of incoming streams.
+        """Delete the old headers of received pages, keeping the latest of each sequence (stream).
 
         Args:
             max_pages: The number of latest headers to keep per stream.

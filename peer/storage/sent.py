@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class WaitingItem(NamedTuple):
-    """An outgoing item that awaits a page. `due_ms` is the home's age at which it expires."""
+    """An outgoing item not yet put in a page. `due_ms` is the home's age at which it expires."""
 
     row_id: int
     data: bytes
@@ -25,7 +25,7 @@ class WaitingItem(NamedTuple):
 
 
 class OutgoingStream(NamedTuple):
-    """The sending state of the local peer's stream to one audience.
+    """The sending state of a stream: the numbered pages to one recipient, or to all peers.
 
     Attributes:
         epoch: The local epoch.
@@ -73,7 +73,7 @@ _SELECT_PAGES = (
 
 
 class SentStore:
-    """Outgoing items, streams and pages, in the tables `item`, `own_stream` and `own_page`.
+    """Outgoing items and pages, and the state of the page sequence (stream) to each audience.
 
     Writes require a transaction.
     """
@@ -178,10 +178,10 @@ class SentStore:
         return 0 if row is None else int(row[0])
 
     def list_pending_audiences(self) -> list[str]:
-        """Return the sorted audiences with waiting items, open pages or an unannounced floor.
+        """Return the sorted recipients (or `all`) for which something remains to be sent.
 
-        The floor is the lowest page number still available; recipients stop waiting for pages below
-        it.
+        That is a waiting item, an unacknowledged page or a new floor. The floor is the lowest page
+        number still available; recipients stop waiting for pages below it.
         """
         rows = self._db.read_cached(
             "SELECT audience FROM item WHERE state = 'waiting' UNION"
@@ -191,7 +191,7 @@ class SentStore:
         return [row[0] for row in rows]
 
     def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
-        """Return the oldest items for an audience that await a page."""
+        """Return the oldest items for a recipient (or `all`) that are not in a page yet."""
         rows = self._db.read(
             "SELECT n, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
             " ORDER BY n LIMIT ?",
@@ -201,7 +201,7 @@ class SentStore:
         return [WaitingItem(*row) for row in rows]
 
     def get_stream(self, epoch: str, audience: str) -> OutgoingStream:
-        """Return the sending state of a local stream, which need not have any page yet."""
+        """Return the state of the page sequence (stream) to a recipient or `all`, even if empty."""
         if self._cached_stream is not None:
             stamp, cached = self._cached_stream
             is_same_stream = cached[:2] == (epoch, audience)
@@ -232,21 +232,22 @@ class SentStore:
         )
 
     def cache_stream(self, stream: OutgoingStream) -> None:
-        """Cache a stream's state after a write, so that the next message needs no query."""
+        """Cache the state of a page sequence (stream), so that the next message needs no query."""
         if not stream.must_announce_floor:  # Only the table knows whether that flag was cleared.
             self._cached_stream = self._db.get_change_stamp(*_STREAM_TABLES), stream
 
     def get_last_seq(self, epoch: str, audience: str) -> int:
-        """Return the sequence number of the latest page built in a stream, or 0."""
+        """Return the sequence number of the latest page built for a recipient or `all`, or 0."""
         rows = self._db.read_cached(
             "SELECT seq FROM own_stream WHERE epoch = ? AND audience = ?", epoch, audience
         )
         return int(rows[0][0]) if rows else 0
 
     def get_feed_head(self) -> tuple[str, int, str, int] | None:
-        """Return the latest feed page (head) of any epoch as (epoch, seq, digest, floor), or None.
+        """Return the local peer's latest published page as (epoch, seq, digest, floor), or None.
 
-        `floor` is the lowest sequence number still available.
+        `epoch` identifies the database instance that wrote the page, and `floor` is the lowest
+        sequence number still available.
         """
         rows = self._db.read_cached(
             "SELECT epoch, own_page.seq, own_page.digest, floor FROM own_page"
@@ -275,7 +276,7 @@ class SentStore:
     def add_page(
         self, stream: OutgoingStream, header: PageHeader, digest: str, data: bytes
     ) -> SentPage:
-        """Store a newly signed page, and advance its stream.
+        """Store a newly signed page as the latest in its sequence (stream).
 
         The page is assumed to be written, which saves a transaction; call `mark_unwritten` if that
         fails. Only a listing shows what is really in the shared folder.
@@ -311,7 +312,7 @@ class SentStore:
         return SentPage(row_id, stream.epoch, stream.audience, header.seq, digest, data, header.at)
 
     def stop_stream(self, epoch: str, audience: str, reason: str) -> None:
-        """Stop building pages in a stream whose recipient acknowledged pages that never existed.
+        """Stop building pages for a recipient that acknowledged pages that never existed.
 
         Args:
             epoch: The local epoch.
@@ -342,7 +343,7 @@ class SentStore:
         return 0 if row is None else int(row[0])
 
     def get_page(self, epoch: str, audience: str, seq: int) -> SentPage | None:
-        """Return the outgoing page at a stream position, or None.
+        """Return the outgoing page with this recipient and sequence number, or None.
 
         Args:
             epoch: The local epoch.
@@ -392,17 +393,18 @@ class SentStore:
         return [row[0] for row in rows]
 
     def end_streams(self) -> None:
-        """Cancel all pending floor announcements, because the local epoch has ended.
+        """Cancel all pending floor announcements, because page numbering restarts (a new epoch).
 
         Such an announcement tells a recipient the lowest page number that is still available.
         """
         self._db.write("UPDATE own_stream SET owes = 0")
 
     def requeue_published(self, after: int) -> int:
-        """Requeue the published items above a row id for a new epoch, and return how many.
+        """Queue the published items above a row id to be published again, and return how many.
 
-        Feeds are not acknowledged. A peer that read a clone's page at the same position would never
-        read the local one.
+        This is needed in a new epoch (database instance), because published pages get no receipts.
+        A peer that read a page from another copy of this home at the same position would never read
+        the local one.
         """
         return self._db.write(
             "UPDATE item SET state = 'waiting', epoch = NULL, seq = NULL, place = NULL"
@@ -411,7 +413,9 @@ class SentStore:
         )
 
     def requeue_ended_epochs(self, epochs: Iterable[str], audience: str | None = None) -> int:
-        """Withdraw the open or rejected direct pages of ended epochs, and requeue their items.
+        """Requeue the undelivered messages of earlier instances (epochs) of the local database.
+
+        Their unacknowledged or rejected pages are withdrawn.
 
         Args:
             epochs: The ended local epochs.

@@ -39,6 +39,8 @@ def has_any_task(db: Database) -> bool:
 def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int]]:
     """Return the five latest remote task attempts whose lease expired at or after `since_ms`.
 
+    A lease is the time for which another peer may hold a task without renewing it.
+
     Returns:
         Tuples of the task's row id, the assignee's address and the expiry time in milliseconds.
     """
@@ -77,7 +79,7 @@ def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> st
 
 
 def has_any_vote(db: Database) -> bool:
-    """Return whether any ballot or certificate is stored, without loading the vote store."""
+    """Return whether any ballot or vote result is stored, without loading the vote store."""
     return any(
         db.read_cached(f"SELECT 1 FROM {table} LIMIT 1") for table in ("ballot", "certificate")
     )
@@ -112,7 +114,10 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
 
 
 def get_item_position(db: Database, row_id: int) -> tuple[str, int] | None:
-    """Return the (epoch, seq) of the page that contains an item, or None if it has no page."""
+    """Return the (epoch, seq) of the page that contains an item, or None if it has no page.
+
+    The epoch identifies the author's database instance, and `seq` is the page's number.
+    """
     row = db.read_one(
         "SELECT coalesce(item.epoch, stream.epoch), item.seq FROM item"
         " LEFT JOIN stream ON stream.n = item.stream WHERE item.n = ?",

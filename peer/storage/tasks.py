@@ -84,7 +84,7 @@ class Task(NamedTuple):
 
     @property
     def lease_id(self) -> str:
-        """The `ID:ATTEMPT` by which the task's coordinator identifies the current attempt."""
+        """The `ID:ATTEMPT` by which the peer that assigned the task identifies this attempt."""
         is_local = not self.options.coordinator
         return f"{self.id}:{self.attempt}" if is_local else (self.key or "").partition("/")[2]
 
@@ -250,7 +250,7 @@ class TaskStore:
         return None if row is None else Task(*row)
 
     def find_by_remote_id(self, prefix: str) -> list[Task]:
-        """Return up to two received tasks whose id at their coordinator starts with a prefix."""
+        """Return up to two received tasks whose id at the assigning peer starts with a prefix."""
         sql = f"{_SELECT_TASKS} WHERE {_RECEIVED} AND instr(key, ?) LIMIT 2"
         return [Task(*row) for row in self._db.read(sql, f"/{prefix}")] if prefix else []
 
@@ -609,12 +609,12 @@ class TaskStore:
             self.apply_event(self.get(task_id), "failed permanently", now_ms, held=0, why=reason)
 
     def list_unreported_denials(self) -> list[Task]:
-        """Return the received tasks that were denied and whose coordinator is not yet notified."""
+        """Return the received tasks whose denial was not yet reported to the assigning peer."""
         sql = f"{_SELECT_TASKS} WHERE state = 'failed' AND tries = 0 AND {_RECEIVED}"
         return [Task(*row) for row in self._db.read_cached(sql)]
 
     def mark_denial_reported(self, task: Task) -> None:
-        """Record that the coordinator of a denied task has been notified."""
+        """Record that the peer that assigned a task was told that its approval was denied."""
         self._db.write("UPDATE task SET tries = 1 WHERE n = ?", task.row_id)
 
     def submit_result(
@@ -773,7 +773,7 @@ class TaskStore:
         )
 
     def mark_lease_expired(self, task: Task) -> None:
-        """Record that a task's latest session ended because its lease was not renewed."""
+        """Record that a task's latest session ended because its assignee did not renew in time."""
         session_id = self.list_sessions(task)[-1].row_id
         self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
 

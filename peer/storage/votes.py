@@ -48,7 +48,7 @@ class StoredProposal(NamedTuple):
 
     @property
     def choice(self) -> Choice:
-        """The proposal as a ballot identifies it."""
+        """The fields by which a ballot names this proposal as the voter's choice."""
         return Choice(self.hash, self.value)
 
 
@@ -77,7 +77,7 @@ _MATCH_SLOT = "key = ? AND roster = ? AND members = ? AND version = ?"
 
 
 class VoteStore:
-    """Voting data, in the tables `proposal`, `ballot` and `certificate`.
+    """Proposals, ballots, and certificates (proofs that a quorum agreed on a value).
 
     Writes require a transaction.
     """
@@ -163,7 +163,7 @@ class VoteStore:
     def add_unverified_certificate(
         self, item_id: str, slot: Slot, choice: Choice, day: int
     ) -> None:
-        """Queue a certificate item for verification.
+        """Queue a certificate (a claimed proof that a quorum agreed on a value) for verification.
 
         Args:
             item_id: The item that contains the certificate.
@@ -191,9 +191,9 @@ class VoteStore:
     def list_unverified_certificates(
         self, key: str, rosters: Collection[int]
     ) -> list[tuple[str, int]]:
-        """Return (item id, roster) for a key's unverified certificates, oldest version first.
+        """Return (item id, roster) for the unverified vote results (certificates) on a key.
 
-        Only certificates for one of `rosters` are returned.
+        Only certificates for one of `rosters` are returned, oldest version first.
         """
         rows = self._db.read_cached(
             "SELECT item, roster FROM certificate WHERE NOT taken AND key = ?"
@@ -203,13 +203,13 @@ class VoteStore:
         return [(item, roster) for item, roster in rows if roster in rosters]
 
     def delete_unverified_certificate(self, item_id: str) -> None:
-        """Remove a certificate from the verification queue."""
+        """Remove a claimed vote result (certificate) from the verification queue."""
         self._db.write("DELETE FROM certificate WHERE item = ? AND NOT taken", item_id)
 
     def accept_certificate(
         self, item_id: str, slot: Slot, choice: Choice, data: bytes, day: int
     ) -> None:
-        """Store a verified certificate, and delete the ballots for earlier versions of its key.
+        """Store a verified vote result (certificate), and delete its key's earlier ballots.
 
         Args:
             item_id: The item that contains the certificate.
@@ -242,7 +242,7 @@ class VoteStore:
         )
 
     def list_certificates(self) -> list[StoredCertificate]:
-        """Return all verified certificates, sorted by voting round (slot)."""
+        """Return the verified proofs of vote results (certificates), sorted by voting round."""
         rows = self._db.read_cached(
             "SELECT item, key, roster, members, version, proposal, value, data, day"
             " FROM certificate WHERE taken ORDER BY key, roster, members, version, proposal, value"
@@ -252,12 +252,15 @@ class VoteStore:
         ]
 
     def mark_republished(self, item_id: str, day: int) -> None:
-        """Record the home's age in days at which a certificate was published again."""
+        """Record the home's age in days when a vote result (certificate) was published again."""
         self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item_id)
 
 
 def find_vote_error(peer: Context, item: Item) -> str | None:
-    """Return the reason why an item is not a valid proposal, vote or certificate, or None."""
+    """Return the reason why an item is not a valid proposal, vote or certificate, or None.
+
+    A certificate is the proof that a quorum voted for a proposal.
+    """
     if isinstance(item.body, Vote):
         try:
             verify_vote(item.body, peer.identity.network)
@@ -269,7 +272,10 @@ def find_vote_error(peer: Context, item: Item) -> str | None:
 
 
 def store_vote(peer: Context, item: Item) -> None:
-    """Store a proposal, vote or certificate that passed `find_vote_error`. This is idempotent."""
+    """Store a proposal, vote or proof of a result (certificate) that passed `find_vote_error`.
+
+    This is idempotent.
+    """
     votes = peer.home.votes
     body = item.body
     if isinstance(body, Proposal):

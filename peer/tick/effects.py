@@ -68,7 +68,9 @@ MAX_AUTO_QUESTIONS = 16  # per peer and thread
 def apply_effects(
     peer: Context, effects: list[Effect], received: Received, *, encrypted: bool = False
 ) -> list[str]:
-    """Check and apply the effects of one received item. Must be called inside a transaction.
+    """Check and perform the actions (effects), such as replies, that an item's handler requested.
+
+    Must be called inside a transaction.
 
     Args:
         peer: The local peer.

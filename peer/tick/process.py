@@ -70,7 +70,7 @@ class HomeView:
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether the local peer is a steward's mailbox."""
+        """Whether the local peer is a mailbox: a human steward's own peer, rather than an agent."""
         return get_authorization(self._peer).is_mailbox
 
     @property
@@ -110,7 +110,7 @@ class HomeView:
         return self._beliefs.find_experts(topics, list_live_members(self._peer))
 
     def list_announcements(self) -> list[Item]:
-        """Return the local peer's active announcements, newest first."""
+        """Return the local peer's active announcements of what it is working on, newest first."""
         return [node.item for node in self._beliefs.list_active_announcements()]
 
     def list_mentorships(self) -> list[Mentorship]:
@@ -150,7 +150,7 @@ class HomeView:
     def build_onboarding_digest(
         self, topics: Sequence[str], recipient: str
     ) -> OnboardingDigest | None:
-        """Build an onboarding digest for a mentee, or return None if there is nothing to share."""
+        """Summarize the best knowledge for a new mentee, or return None if there is none."""
         # The goals in this network's charters do not apply to a peer of another cluster.
         goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
         beliefs = build_reader_beliefs(self._peer, {recipient, *self._readers})

@@ -49,7 +49,7 @@ NOTICE_DAYS = 90  # For resolved notices, and for alerts without an all-clear.
 def apply_retention(peer: Context, report: TickReport) -> None:
     """Expire overdue messages and, once a day, delete old pages, items and blobs.
 
-    A feed that has grown too long is pruned at once.
+    The peer's published pages (its feed) are pruned at once if there are too many.
     """
     _expire_by_ttl(peer, report)
     retention = peer.home.retention
@@ -228,7 +228,7 @@ def _prune_feed(peer: Context, retention: RetentionStore, day: int, report: Tick
 
 
 def withdraw_compromised_pages(peer: Context, report: TickReport) -> None:
-    """Remove the feed pages that this peer signed with a key that is now compromised.
+    """Remove the published pages that this peer signed with a key that is now compromised.
 
     No reader accepts them, and their items were published again when the key changed (REKEY-2).
     """
