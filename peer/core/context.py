@@ -153,7 +153,7 @@ class Context:
 
     @property
     def age_ms(self) -> int:
-        """The monotonic age of this home, which a wrong system date cannot inflate (AGE-1)."""
+        """How long this home has existed, which a wrong system date cannot inflate (AGE-1)."""
         return self.home.state.get_int("lived_ms") + self.since_last_tick_ms
 
     def resolve_ttl_ms(self, requested_ms: int | None = None) -> int | None:
@@ -164,7 +164,7 @@ class Context:
         return None if configured_ms == DEFAULT_TTL_MS else configured_ms
 
     def expiry_age_ms(self, ttl_ms: int | None) -> int | None:
-        """Return the home's age at which a time to live starting now ends, or None without one."""
+        """Return the value of `age_ms` at which a message sent now expires, or None if no TTL."""
         return None if ttl_ms is None else self.age_ms + ttl_ms
 
     @property

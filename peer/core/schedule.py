@@ -116,7 +116,7 @@ class Timetable:
         return None
 
     def latest_completed(self, until_ms: int, last_completed: str) -> str:
-        """Return the local time of the latest slot that is covered by a tick at `until_ms`.
+        """Return the local time of the last scheduled tick (slot) that a tick at `until_ms` covers.
 
         The result is "" if no slot was due. It never precedes `last_completed`, unless that was
         recorded under a wrong clock.
@@ -151,7 +151,7 @@ class Timetable:
         return max(upcoming.at_ms + jitter_ms - now_ms, period_ms + jitter_ms)
 
     def jitter_ms(self) -> int:
-        """Return this peer's fixed delay after each slot, derived from a hash of its address."""
+        """Return this peer's fixed delay of each scheduled tick, from a hash of its address."""
         address_hash = int.from_bytes(sha256(self.address.encode()).digest()[:8])
         return address_hash % (self.spread_s * 1000 + 1)
 

@@ -81,7 +81,7 @@ def hold_for_approval(
     due_ms: int | None = None,
     cause: str | None = None,
 ) -> None:
-    """Store an outgoing item without sending it, and create an approval request for it.
+    """Store an outgoing message without sending it, and request a steward's approval for it.
 
     Must be called inside a transaction.
 
@@ -132,7 +132,7 @@ def _create_request(
 
 
 def hash_cause(effect: Send | Publish, item: Item) -> str:
-    """Hash a handler's effect and the item that triggered it, to deduplicate approval requests."""
+    """Hash an automatic action and the message that triggered it, to ask for approval once."""
     fields = {
         "audience": getattr(effect, "to", ALL),
         "body": wire.dump(effect.body),
@@ -143,9 +143,10 @@ def hash_cause(effect: Send | Publish, item: Item) -> str:
 
 
 def send_approval_requests(peer: Context) -> set[str]:
-    """Queue each open approval request for every steward mailbox that has not been sent it.
+    """Queue each open approval request for every steward who has not been sent it yet.
 
-    Opens a notice if the cluster has no mailbox. Must be called inside a transaction.
+    A steward receives requests through a peer of their own, called a mailbox. Opens a notice if the
+    cluster has no mailbox. Must be called inside a transaction.
 
     Returns:
         The addresses of the mailboxes for which new messages were queued.
@@ -183,7 +184,7 @@ def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
 def compose_automatic(
     peer: Context, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
 ) -> Item:
-    """Build a system-generated item that is not a reply to any other item.
+    """Build a system-generated message that is not a reply to any other message.
 
     Args:
         peer: The local peer, which becomes the author.
@@ -223,7 +224,7 @@ def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
 
 
 def apply_decisions(peer: Context) -> None:
-    """Apply new steward decisions and charter changes to held and queued items.
+    """Apply new approvals, denials and charter changes to the messages that wait to be sent.
 
     Call this before building a page, so that nothing is signed under outdated rules. Must be called
     inside a transaction.
@@ -348,9 +349,9 @@ def expire_requests(peer: Context) -> None:
 
 
 def report_unanswered(peer: Context) -> None:
-    """Open or resolve the notice about approval requests that have been open for over a day.
+    """Warn the user while approval requests have been open for over a day, then clear the warning.
 
-    The day is measured by the home's monotonic age. The notice is also escalated to the stewards.
+    The day is measured by the home's monotonic age. The warning is also sent to the stewards.
     """
     stale_before_ms = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
     stale = [

@@ -163,7 +163,7 @@ def get_known_paths(home: Home) -> set[str]:
 def get_effective_document(
     home: Home, network: str, type_: str, scope: str, now_ms: int = 0
 ) -> StoredDocument | None:
-    """Return the effective steward document of a type and scope, or None if there is none.
+    """Return the steward document of a type that currently applies to a scope, or None.
 
     Args:
         home: The home that stores the documents.
@@ -177,7 +177,7 @@ def get_effective_document(
 
 
 def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 0) -> Roster | None:
-    """Return a cluster's effective roster with revoked keys marked as compromised, or None.
+    """Return a cluster's current roster with revoked keys marked as compromised, or None.
 
     Args:
         home: The home that stores the documents.
@@ -360,7 +360,7 @@ class Authorization:
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether the local peer is a steward's mailbox, where a human reads requests."""
+        """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""
         return self.member is not None and STEWARD_ROLE in self.member.roles
 
     @property
@@ -407,8 +407,9 @@ class Authorization:
 
     @property
     def may_act(self) -> bool:
-        """Whether the local peer is admitted, is not halted, and has all orders and a charter.
+        """Whether the local peer may work: it is admitted, is not halted, and has a charter.
 
+        It must also have read every halt or resume order that is known to exist and could bind it.
         Without a charter every effect is forbidden, so items processed then would permanently lose
         their effects.
         """
@@ -498,9 +499,10 @@ def _compute_authorization(peer: Context) -> tuple[EffectiveDocuments, Authoriza
 
 
 def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Trust) -> bool:
-    """Return whether an announced but unreadable order must pause a peer as a precaution.
+    """Return whether a peer must pause because a possible halt is missing from the shared folder.
 
-    It must if its scope includes the peer, or if the root lets one of its signers halt the peer.
+    Such an order is withheld: a heartbeat proves that it exists, but its file cannot be read.
+    The peer pauses if it is in the order's scope, or if the root lets one of the signers halt it.
     Otherwise a steward who may halt only other peers could pause this one by signing the head of an
     order that does not exist.
 
@@ -522,7 +524,7 @@ def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Tru
 
 
 def get_head_signers(head: bytes) -> frozenset[str]:
-    """Return the public keys that signed an encoded document head, without verifying them."""
+    """Return the keys that signed a head (a proof that a document exists), without verifying."""
     return frozenset(signature["key"] for signature in canonical.decode(head)["signatures"])
 
 
@@ -570,7 +572,10 @@ def _get_expiry_ms(body: Decision) -> int:
 
 
 def list_effective_documents(peer: Context) -> list[StoredDocument]:
-    """Return the effective version of each type and scope, plus all orders and revocations."""
+    """Return the current version of each steward document, plus all orders and revocations.
+
+    An order halts, pauses or resumes peers.
+    """
     effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
         "effective_list", lambda: _list_effective_documents(peer, effective)
@@ -633,11 +638,11 @@ def _find_orphaned_documents(peer: Context, effective: EffectiveDocuments) -> fr
 
 
 def get_heartbeat_heads(peer: Context) -> tuple[dict[str, Any], ...]:
-    """Return the signed heads of the effective documents, to announce in the local heartbeat.
+    """Return signed references (heads) to the current steward documents, for the heartbeat.
 
-    Root, charters and rosters come first, then active halts, then the rest. Earlier roots come
-    last, newest first: a peer that was offline can verify only the head of the root that follows
-    its own.
+    They let other peers detect documents that are missing from the shared folder. Root, charters
+    and rosters come first, then active halts, then the rest. Earlier roots come last, newest first:
+    a peer that was offline can verify only the head of the root that follows its own.
     """
     effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(

@@ -32,7 +32,7 @@ _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
 def send_escalations(peer: Context) -> None:
-    """Queue all due messages to steward mailboxes and apply the stewards' new decisions."""
+    """Queue all due reports and requests for the stewards, and apply their new decisions."""
     with peer.home.transaction(durable=False):
         _resolve_former_member_notices(peer)
         approval_requests.report_unanswered(peer)
@@ -169,7 +169,7 @@ def _send_digest(peer: Context) -> None:
 
 
 def format_digest_lines(peer: Context) -> list[str]:
-    """Return the next daily digest's lines: counts of actions that policy reported or blocked."""
+    """Return the lines of the stewards' daily summary: counts of reported and blocked actions."""
     return [
         f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")
         for verdict, effect, kind, times in peer.home.approvals.list_action_counts()

@@ -94,7 +94,7 @@ def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
 
 
 def unflag_announcements(peer: Context) -> None:
-    """Resolve the "serves no goal" notices of announcements that now serve an effective goal."""
+    """Clear the "serves no goal" warning of each work announcement that now serves a goal."""
     charters = load_effective_charters(peer.home, peer.identity.network)
     goal_ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
     if goal_ids == (peer.home.state.get_text("goals") or ""):

@@ -19,9 +19,9 @@ from soma_protocol.page import ALL
 
 
 def flag_announcement_without_goal(received: Received, view: HandlerView) -> list[Effect]:
-    """Open a notice if goals exist and an announcement names none, or names an unknown one.
+    """Warn the user if a peer announces work that names no charter goal, or an unknown one.
 
-    The announcement itself is still delivered.
+    Nothing is flagged if there are no goals. The announcement itself is still delivered.
     """
     item = received.item
     assert isinstance(item.body, Announcement)
@@ -48,7 +48,7 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
 
 
 def count_vote(received: Received, view: HandlerView) -> list[Effect]:
-    """Count a broadcast proposal, vote or certificate; ignore one sent as a direct message.
+    """Count a proposal, vote or proof of a result that was sent to all peers; ignore others.
 
     Direct messages do not count because the other voters cannot see them. A proposal for a key that
     is not votable also opens a notice.
@@ -65,10 +65,10 @@ def count_vote(received: Received, view: HandlerView) -> list[Effect]:
 
 
 def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:
-    """File an escalation, approval request or digest under its topic in a steward's mailbox.
+    """File a problem report, approval request or daily summary for a steward under its topic.
 
-    A repeated report replaces the earlier one on the same topic. Peers that are not mailboxes
-    ignore these messages.
+    Only a mailbox, a peer whose messages a steward reads, does this. A repeated report replaces
+    the earlier one on the same topic. Other peers ignore these messages.
     """
     item = received.item
     if not view.is_mailbox or received.audience != view.address:

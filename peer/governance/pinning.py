@@ -32,7 +32,7 @@ def check_root_fingerprint(network: str, expected: str | None) -> None:
 
 
 def check_pinned_root(home: str, path: str, network: str, expected: str | None) -> None:
-    """Refuse trust on first use if this home already knows the path as a different network.
+    """Refuse to trust a shared folder that this home already knows as a different network.
 
     Args:
         home: The `PEER_HOME` directory.

@@ -71,7 +71,7 @@ class PolicyDecision:
 
 
 def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> PolicyDecision:
-    """Decide whether the charters allow the local peer to send an item to an audience.
+    """Decide whether the charters allow the local peer to send a message to one peer or to all.
 
     Args:
         peer: The local peer.
@@ -84,7 +84,7 @@ def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> Pol
 def evaluate_policy_batch(
     peer: Context, items: Sequence[tuple[str, ...]], audience: str
 ) -> list[PolicyDecision]:
-    """Return one policy decision per item, evaluating each combination of kinds only once.
+    """Decide for each message whether the charters allow it, checking equal kinds only once.
 
     Args:
         peer: The local peer.
@@ -141,7 +141,7 @@ def evaluate_run_policy(peer: Context, methods: Collection[str]) -> PolicyDecisi
 
 
 def evaluate_local_effect(peer: Context, effect: str) -> PolicyDecision:
-    """Decide whether the charters allow a handler effect that sends no item.
+    """Decide whether the charters allow a message handler's action that sends nothing.
 
     There is no item to approve, so a verdict of `approve` becomes `forbidden`.
     """
@@ -230,6 +230,6 @@ def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
 
 
 def is_within_auto_send_limit(peer: Context, audience: str) -> bool:
-    """Return whether the hourly rate limit allows another automatic message to an audience."""
+    """Return whether the hourly rate limit allows another automatic message to this recipient."""
     since_ms = peer.clock.wall_ms() - HOUR_MS
     return peer.home.sent.count_automatic(audience, since_ms) < MAX_AUTO_SENDS_PER_HOUR

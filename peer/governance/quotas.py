@@ -36,7 +36,7 @@ MAX_BYTES_PER_STEWARD = 1024 * 1024
 
 
 class StewardQuota:
-    """A counter of the documents and bytes that each steward key has charged to its quota."""
+    """A count of the documents and bytes that each steward key has signed, to limit disk use."""
 
     def __init__(self, trust: Trust) -> None:
         network_wide = (grant for grant in trust.grants if not grant.depth and grant.scope == "*")
@@ -66,7 +66,9 @@ class StewardQuota:
 
 
 def check_quota(peer: Context, document: StewardDocument, trust: Trust) -> None:
-    """Reject an order, decision or revocation over quota, unless it affects the local peer now.
+    """Reject a document whose signers have exceeded their storage quota.
+
+    This applies only to orders, decisions and revocations that do not affect the local peer now.
 
     Args:
         peer: The local peer.
@@ -122,7 +124,7 @@ def _affects_local_peer(peer: Context, document: StewardDocument) -> bool:
 
 
 def report_quota_exceeded(peer: Context) -> None:
-    """Open a notice that a steward exceeded the document quota.
+    """Warn the user that a steward has signed more documents than the quota allows.
 
     Must be called inside a transaction.
     """

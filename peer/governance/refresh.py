@@ -64,7 +64,7 @@ MAX_REISSUE_CHECKS = 4
 
 
 def refresh_documents(peer: Context, *, fail_fast: bool = False) -> list[str]:
-    """Verify the network marker and load new steward documents, at most once per second.
+    """Verify the folder's `NETWORK.json` and load new steward documents, at most once a second.
 
     Args:
         peer: The local peer.
@@ -154,7 +154,7 @@ def _trust_order_key(path: str) -> tuple[bool, bool, str]:
 
 
 def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
-    """Check that the shared folder's NETWORK.json marker names the network that this home pinned.
+    """Check that the shared folder's `NETWORK.json` (marker) names the network this home joined.
 
     A deleted marker is restored if the folder can be recognized without it.
 

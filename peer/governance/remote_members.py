@@ -62,7 +62,7 @@ def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | N
 
 
 def refresh_remote_rosters(peer: Context) -> None:
-    """Fetch the roster of each known remote cluster from its bridge, at most once a day."""
+    """Fetch each known remote cluster's roster from the peer that links to it, at most daily."""
     state = peer.home.state
     for cluster in list(state.list_suffixes(MEMBERS_SOURCE_PREFIX)):
         bridge, _, last_fetch_day = (
@@ -75,7 +75,9 @@ def refresh_remote_rosters(peer: Context) -> None:
 
 
 def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
-    """Fetch another cluster's roster from a bridge, and store it if it is valid and no rollback.
+    """Fetch another cluster's roster from the peer that links to it (`bridge`).
+
+    The roster is stored if it is valid and is not a rollback to an older one.
 
     Args:
         peer: The local peer.
@@ -122,7 +124,7 @@ def _should_store_chain(peer: Context, cluster: str, data: bytes, latest_roster_
 def publish_remote_rosters(
     peer: Context, remote: Context, direct_clusters: tuple[str, ...]
 ) -> None:
-    """Publish the rosters of a linked cluster, and of the clusters behind it, as their bridge.
+    """Publish the rosters of a linked cluster, and of those behind it, for local peers to read.
 
     Unchanged rosters are rewritten once a day in case they were deleted.
 

@@ -52,7 +52,7 @@ class DocumentScan:
         return len(known_paths) + len(self._announced) + steward_documents.MAX_LISTED_NAMES
 
     def make_sort_key(self, known_paths: set[str]) -> Rank:
-        """Return a sort key for listings: stored documents, then announced ones, then the rest."""
+        """Return a sort key for file names: stored, then named in heartbeats, then the rest."""
 
         def sort_key(path: str) -> tuple[int, bool, str]:
             return (0, False, path) if path in known_paths else self._sort_key(path)
@@ -82,7 +82,7 @@ class DocumentScan:
         return self._files >= MAX_JUNK_FILES or self._bytes >= MAX_JUNK_BYTES
 
     def finish(self) -> list[str]:
-        """Save the scan's cursors, and open or resolve the notice about a flood of junk files.
+        """Save where the scan stopped, and set or clear the warning about a flood of junk files.
 
         Returns:
             A description of the problem if files remain unread, or an empty list.

@@ -23,7 +23,7 @@ from soma_registry import layout
 def verify_network_marker(
     data: bytes, network: str | None, cluster: str | None = None
 ) -> tuple[str, StewardDocument]:
-    """Verify a NETWORK.json marker and return its cluster name and first root document.
+    """Verify `NETWORK.json`, and return its cluster name and first root document.
 
     Args:
         data: The content of the marker file.
@@ -66,7 +66,7 @@ def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
 
 
 def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
-    """Verify a signed document head taken from a heartbeat.
+    """Verify a heartbeat's steward-signed proof (head) that a steward document exists.
 
     Raises:
         RuleError: The head is malformed or not signed by an authorized steward.
@@ -75,7 +75,7 @@ def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
 
 
 def is_head_valid(data: bytes, trust: Trust) -> bool:
-    """Return whether an encoded document head is signed by currently authorized stewards."""
+    """Return whether currently authorized stewards signed this reference (head) to a document."""
     try:
         verify.verify_head(data, trust)
     except RuleError:

@@ -41,14 +41,20 @@ _get_hash = itemgetter("hash")
 
 
 class VerifiedHead(NamedTuple):
-    """A verified document head and its bytes, kept for verifying it again if trust changes."""
+    """A verified proof (head) that a steward document exists, with its encoded bytes.
+
+    The bytes are kept to verify it again if the stewards' permissions change.
+    """
 
     head: DocumentHead
     data: bytes
 
 
 def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[VerifiedHead]:
-    """Return the validly signed heads whose documents are neither stored locally nor superseded."""
+    """Return the valid document references (heads) that point to documents this peer lacks.
+
+    Documents that a newer version has replaced are left out.
+    """
     known_digests = peer.home.documents.get_digests()
     with suppress(KeyError, TypeError):  # Fast path: usually every document is already stored.
         if known_digests.issuperset(map(_get_hash, map(_get_signed, heads))):
@@ -85,14 +91,16 @@ def _is_superseded(peer: Context, head: DocumentHead) -> bool:
 
 
 def get_document_path(head: DocumentHead) -> str:
-    """Return the shared-folder path of the document that a signed head refers to."""
+    """Return the shared-folder path of the document that a signed reference (head) points to."""
     return layout.document_path(head.of, head.number, head.hash)
 
 
 def record_withheld(
     peer: Context, heads: Sequence[VerifiedHead], announcers: Mapping[str, str]
 ) -> list[str]:
-    """Record announced documents that are missing from the shared folder, and open notices.
+    """Record and report steward documents that exist but are missing from the shared folder.
+
+    Such documents are called withheld, since an attacker may have deleted them to hide a halt.
 
     Args:
         peer: The local peer.
@@ -172,7 +180,7 @@ def _report_overflow(peer: Context, signers: frozenset[str]) -> list[str]:
 
 
 def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
-    """Stop treating these documents as withheld, and resolve their notices.
+    """Stop treating these steward documents as missing (withheld), and clear their warnings.
 
     Must be called inside a transaction.
     """
@@ -182,7 +190,7 @@ def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
 
 
 def prune_withheld(peer: Context) -> None:
-    """Drop the records of withheld documents whose signers are no longer authorized.
+    """Stop waiting for missing steward documents whose signers are no longer authorized.
 
     Such a document may never have existed.
     """

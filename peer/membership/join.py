@@ -126,7 +126,7 @@ def create_network_with_mailbox(
 
 
 def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluster: str) -> None:
-    """Add a cluster to an existing network and join it with a mailbox for the signing steward.
+    """Add a cluster to a network, with a peer (mailbox) that receives the steward's messages.
 
     Args:
         signing: The steward's session.
@@ -166,7 +166,7 @@ def join_network(
     by_code: bool = False,
     for_link: bool = False,
 ) -> JoinResult:
-    """Create a local identity and publish its card in the shared folder. Idempotent.
+    """Create a local identity and publish its join request in the shared folder. Idempotent.
 
     Args:
         home: The `PEER_HOME` directory.
@@ -394,7 +394,9 @@ def register_peer(
     clock: Clock,
     next_signer: Signer | None = None,
 ) -> None:
-    """Pin the network's root in a home, then create the peer's folders and card. Idempotent.
+    """Store the network's root in a home, then create the peer's folders and join request.
+
+    Idempotent.
 
     Args:
         identity: The joining peer.
@@ -434,7 +436,7 @@ class RekeyResult:
 
 
 def request_new_key(peer: Context) -> RekeyResult:
-    """Generate a new key and publish a card that asks the stewards to admit it.
+    """Generate a new key and publish a signed request (card) for the stewards to admit it.
 
     The peer keeps using its current key until then. Calling this again republishes the same
     request.

@@ -107,7 +107,10 @@ class RepairResult:
 
 
 def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> RepairResult:
-    """Start a new epoch for a peer, first rebuilding its database if it is corrupt or missing.
+    """Repair a peer's home, rebuilding its database if that is corrupt or missing.
+
+    The peer starts a new epoch (a new id for its database), so that its new pages are not confused
+    with those that it sent before.
 
     Args:
         folder: The peer's directory.

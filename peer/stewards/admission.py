@@ -43,7 +43,7 @@ KeyChange = Literal["rekey", "compromised", "reuse"] | None
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
-    """Read and verify the card that a peer published when it joined under `name`.
+    """Read and verify the join request (card) that a peer published under `name`.
 
     Raises:
         UsageError: The name is invalid.
@@ -82,7 +82,7 @@ def admit_peer(
     root: str | None = None,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
 ) -> tuple[Roster, bool]:
-    """Add the key on a peer's card to the roster, after checking that it is genuine.
+    """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
 
     Without `expected_fingerprint`, the key must belong to this home, be accepted by `confirm`, or
     (with `rekey`) be endorsed by the member's current key.
@@ -390,7 +390,7 @@ def _make_unconfirmed_error(
 
 
 def apply_card(member: Member | None, card: Card, key_change: KeyChange) -> Member:
-    """Return a roster entry in which the key on a peer's card is the active key.
+    """Return a roster entry in which the key from a peer's join request (card) is active.
 
     Args:
         member: The existing entry, or None for a new member.

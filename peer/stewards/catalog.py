@@ -101,11 +101,11 @@ class DocumentCatalog:
 
     @property
     def ready(self) -> list[StewardDocument]:
-        """The documents that have enough signatures in separate parts but are not assembled yet."""
+        """The documents whose separately signed copies hold enough signatures to be merged."""
         return self._get_merged_parts(self.trust).ready
 
     def get_effective(self, type_: str, scope: str) -> StewardDocument | None:
-        """Return the effective document of a type and scope, or None if there is none."""
+        """Return the document of a type that currently applies to a scope, or None."""
         digest = self.effective.newest.get((type_, scope))
         return None if digest is None else self.documents[digest]
 
@@ -356,7 +356,11 @@ def _is_complete(part: StewardDocument, trust: Trust) -> bool:
 
 
 def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
-    """Return a sort key: roots, other trust documents, the rest, then orders and decisions."""
+    """Return a sort key that puts documents in the order in which stewards should sign them.
+
+    Roots come first, then other documents that change who may sign, then the rest, and finally
+    orders and decisions.
+    """
     rank = {type_: position for position, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
     last = len(rank) + (document.type in (ORDER, DECISION))
     position = rank.get(document.type, last)
@@ -364,7 +368,7 @@ def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
 
 
 def list_former_trusts(documents: VerifiedDocuments, effective: EffectiveDocuments) -> list[Trust]:
-    """Return every permission ever granted under each root in the chain, newest root first."""
+    """Return every signing permission ever granted under each root version, newest first."""
     delegations = [
         SignedDelegation(document.body, document.keys, document.digest)
         for document in documents.iter_by_type(DELEGATION)

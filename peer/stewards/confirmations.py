@@ -71,7 +71,9 @@ def collect_confirmations(
 def read_member_heads(
     share: Share, roster: Roster, names: list[str]
 ) -> dict[str, list[DocumentHead]]:
-    """Return the document heads that each member lists in its heartbeat, by member name.
+    """Return the steward documents that each member's heartbeat says it has, by member name.
+
+    Each document is given as its head, a short signed reference.
 
     Args:
         share: The shared folder.

@@ -254,7 +254,10 @@ def can_cosign(
 
 
 def assemble_ready_documents(signing: SigningSession) -> list[str]:
-    """Merge and publish every document whose parts have enough signatures; return the digests."""
+    """Merge and publish each document whose signed copies hold enough signatures.
+
+    Returns the digests of those documents.
+    """
     digests: list[str] = []
     while True:
         catalog = signing.load_catalog()
@@ -279,7 +282,7 @@ def _is_already_valid(part: StewardDocument, catalog: DocumentCatalog) -> bool:
 
 
 def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, bool]:
-    """Publish a document received as a file, as parts if it still needs signatures.
+    """Publish a document received as a file, as one copy per signer if it needs more signatures.
 
     Returns:
         The document, and whether it is now complete.

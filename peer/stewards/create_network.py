@@ -164,7 +164,7 @@ def create_cluster(
 
 
 def prepare_new_location(signing: SigningSession, path: str) -> None:
-    """Copy the marker and steward documents to the folder that the cluster will move to.
+    """Copy `NETWORK.json` and the steward documents to the folder that the cluster will move to.
 
     The folder may be one that the cluster has used before.
 
@@ -280,7 +280,7 @@ def initialize_share(
     now_ms: int,
     members: tuple[Member, ...] = (),
 ) -> None:
-    """Write a new network's root, charter, roster and finally its marker to an empty folder.
+    """Write a new network's root, charter, roster and finally `NETWORK.json` to an empty folder.
 
     Args:
         share: The empty shared folder.

@@ -90,7 +90,10 @@ def list_approval_requests(peer: Context) -> list[Row]:
 
 
 def list_incoming_request_notices(peer: Context) -> list[Notice]:
-    """Return a notice for each open request in a steward's mailbox; none for other peers."""
+    """Return a reminder (notice) for each approval request that awaits this steward's decision.
+
+    The result is empty unless the peer is a mailbox, which receives a steward's messages.
+    """
     if not get_authorization(peer).is_mailbox:
         return []
     return _list_request_notices(
@@ -99,7 +102,10 @@ def list_incoming_request_notices(peer: Context) -> list[Notice]:
 
 
 def list_outgoing_request_notices(peer: Context) -> list[Notice]:
-    """Return a notice for each open request that this peer has sent; none for a mailbox."""
+    """Return a reminder (notice) for each unanswered approval request that this peer has sent.
+
+    The result is empty for a mailbox, the peer that receives a steward's messages.
+    """
     if get_authorization(peer).is_mailbox:
         return []
     return _list_request_notices(
@@ -369,7 +375,7 @@ def find_vetoable_proposal(peer: Context, prefix: str) -> DecisionSubject | None
 
 
 def find_decision_subject(peer: Context, prefix: str) -> DecisionSubject:
-    """Find the approval request or proposal that an id prefix refers to in a steward's mailbox.
+    """Find the approval request or proposal that a steward has received, by a prefix of its id.
 
     Raises:
         UsageError: The prefix is too short or ambiguous.

@@ -139,7 +139,8 @@ def sign_next_root(
 ) -> Root:
     """Sign the next root, and re-sign the documents that depend on the keys that it removes.
 
-    For each disowned document, the version that was effective before it is re-signed instead.
+    A document is disowned if the new root declares that it was signed with a stolen key. For each
+    disowned document, the version that was effective before it is re-signed instead.
 
     Args:
         signing: The steward's session.

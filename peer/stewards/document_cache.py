@@ -47,7 +47,7 @@ class CachedFile(NamedTuple):
 
     @property
     def changes_trust(self) -> bool:
-        """Whether the file claims to be a root, a delegation or a revocation."""
+        """Whether the file claims to change who may sign: a root, delegation or revocation."""
         return self.rank < len(TRUST_DOCUMENT_TYPES)
 
 
@@ -122,7 +122,7 @@ def _read_unverified_metadata(data: bytes) -> CachedFile | None:
 
 
 class DocumentEntry(NamedTuple):
-    """A verified document's summary, its source file, and the trust under which it verified."""
+    """A verified document's summary, its file, and the signing permissions used to verify it."""
 
     summary: StoredDocument
     file: CachedFile
@@ -178,7 +178,7 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         return self._entries[digest]
 
     def get_files_verified_under(self, trust: Trust) -> set[bytes]:
-        """Return the SHA-256 of each file that was verified under exactly this trust."""
+        """Return the SHA-256 of each file verified under exactly these signing permissions."""
         trust_by_id = {id(entry.trust): entry.trust for entry in self._entries.values()}
         matching_ids = {key for key, other in trust_by_id.items() if other == trust}
         return {

@@ -10,7 +10,7 @@ from soma_protocol.governance.verify import StewardDocument
 
 
 def resolve_scope(signing: SigningSession, target: str | None) -> str:
-    """Convert a peer, cluster or region name given by the user to the scope of an order.
+    """Convert a peer, cluster or region name to the scope that a halt or resume will cover.
 
     None and `*` mean the whole network. A short name means a member if there is one, and otherwise
     a cluster or region. `*.eu` always means the region `eu`.

@@ -135,7 +135,7 @@ class CodeUsage:
     epoch_count: int
 
     def get_successor_card(self, key: str) -> Card | None:
-        """Return the card that requests a replacement for the code's `key`, or None."""
+        """Return the invited peer's request (card) to replace the code's `key`, or None."""
         return self.card if self.card is not None and self.card.key != key else None
 
     def is_disputed(self, key: str) -> bool:

@@ -223,7 +223,9 @@ def rotate_root(
     *,
     new_key: bool,
 ) -> Root:
-    """Sign the next root, optionally replacing this steward's key and disowning documents.
+    """Sign the next version of the root, optionally replacing this steward's key.
+
+    The new root can also disown documents, which declares that a thief signed them.
 
     Args:
         signing: The steward's session.

@@ -66,9 +66,10 @@ def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
 
 
 def predict_next_trust(catalog: DocumentCatalog, now_ms: int) -> Trust:
-    """Return the trust after the pending root, or the current trust unless exactly one is pending.
+    """Return who may sign what once the root that awaits signatures takes effect.
 
-    With several pending roots the outcome is unknown, and one may be a thief's.
+    Unless exactly one root is pending, the current permissions are returned. With several pending
+    roots the outcome is unknown, and one may be a thief's.
     """
     pending_roots = [part for part in catalog.incomplete if part.type == ROOT]
     return (
@@ -79,7 +80,7 @@ def predict_next_trust(catalog: DocumentCatalog, now_ms: int) -> Trust:
 
 
 def compute_trust_after(catalog: DocumentCatalog, part: StewardDocument, now_ms: int) -> Trust:
-    """Return the trust that will apply once a pending root or delegation is fully signed.
+    """Return who may sign what once a pending root or delegation is fully signed.
 
     Args:
         catalog: The known steward documents.

@@ -139,7 +139,10 @@ class SigningSession:
             self._copy_documents(catalog.iter_cluster_documents(self.identity.cluster), location)
 
     def copy_orders_to_other_locations(self, orders: Sequence[StewardDocument]) -> None:
-        """Copy orders to former and unverified shared folders, for peers that have not moved."""
+        """Copy halt and resume orders to former and unverified shared folders.
+
+        This reaches the peers that have not followed the cluster's move yet.
+        """
         for location in sorted(self._unverified_locations):
             self._copy_documents(orders, location)
         self.unreachable_locations.update(

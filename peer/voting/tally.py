@@ -128,7 +128,9 @@ def get_vetoed_versions(peer: Context, votable: VotableKey) -> frozenset[int]:
 
 
 def tally_votes(peer: Context) -> list[str]:
-    """Verify received certificates, and publish one for each vote that has reached its quorum.
+    """Verify received proofs of vote results, and publish one for each vote that has been won.
+
+    Such a proof (certificate) holds a quorum of signed yes votes.
 
     Returns:
         Descriptions of the problems found, such as double votes and invalid certificates.

@@ -16,7 +16,7 @@ Level = Literal["info", "warn", "human"]
 
 @record(kw_only=True)
 class Send:
-    """An effect that sends a direct message in reply to the item being handled.
+    """A message handler's request to send a direct reply to the message being handled.
 
     Attributes:
         to: The recipient's full address.
@@ -33,7 +33,7 @@ class Send:
 
 @record(kw_only=True)
 class Publish:
-    """An effect that publishes an item to the local peer's feed."""
+    """A message handler's request to publish a message to all peers."""
 
     name: ClassVar[str] = "publish"
     body: Body
@@ -41,7 +41,7 @@ class Publish:
 
 @record(kw_only=True)
 class StoreKnowledge:
-    """An effect that adds the handled item to the knowledge graph, under additional topics."""
+    """A message handler's request to store the message as knowledge, under additional topics."""
 
     name: ClassVar[str] = "remember"
     topics: tuple[str, ...]
@@ -49,7 +49,7 @@ class StoreKnowledge:
 
 @record(kw_only=True)
 class RecordEvidence:
-    """An effect that records the handled item as an endorsement or dispute of another item.
+    """A message handler's request to record the message as endorsing or disputing another.
 
     Attributes:
         about: The id of the item that is endorsed or disputed.
@@ -63,7 +63,7 @@ class RecordEvidence:
 
 @record(kw_only=True)
 class Escalate:
-    """An effect that raises a notice for the user.
+    """A message handler's request to report a problem to the user.
 
     Attributes:
         text: The description of the problem.
@@ -81,21 +81,21 @@ class Escalate:
 
 @record(kw_only=True)
 class DelegateAnswer:
-    """An effect that lets an agent answer the handled question unless it is read first."""
+    """A message handler's request to let an agent answer the question if it stays unread."""
 
     name: ClassVar[str] = "delegate"
 
 
 @record(kw_only=True)
 class HandleTask:
-    """An effect that passes the handled task offer or task update to the task queue."""
+    """A message handler's request to pass a task offer or task update to the task queue."""
 
     name: ClassVar[str] = "engage"
 
 
 @record(kw_only=True)
 class ResolveAlert:
-    """An effect that marks the author's earlier alert, with item id `about`, as resolved."""
+    """A message handler's request to mark the sender's earlier alert, `about`, as resolved."""
 
     name: ClassVar[str] = "settle"
     about: str
@@ -103,7 +103,7 @@ class ResolveAlert:
 
 @record(kw_only=True)
 class CountVote:
-    """An effect that counts the handled proposal, vote or certificate.
+    """A message handler's request to count a proposal, a vote or a proof of a vote's result.
 
     Its content counts only as far as its own signatures verify; see `soma_protocol.voting`.
     """
@@ -113,7 +113,7 @@ class CountVote:
 
 @record(kw_only=True)
 class RecordEscalation:
-    """An effect that stores the handled item in a steward's mailbox as its topic's latest state.
+    """A message handler's request to file a report to a steward as the latest on its topic.
 
     Attributes:
         topic: The key of the escalation, which is unique per author.

@@ -102,7 +102,7 @@ class _PlaintextHead:
 
 @record
 class DecryptedItem:
-    """A decrypted item, which keeps the encrypted item's id, and its attachments' metadata."""
+    """A decrypted message with its attachments' metadata. It keeps the encrypted message's id."""
 
     item: Item
     files: tuple[EncryptedAttachment, ...]
@@ -117,7 +117,7 @@ def encrypt_item(
     recipient_key: str,
     seed: bytes,
 ) -> tuple[Item, bytes]:
-    """Encrypt an item for one recipient.
+    """Encrypt a message (item) so that only one recipient can read it.
 
     Args:
         head: The head of the item. Its kind, reply id and thread are moved into the ciphertext.
@@ -191,7 +191,10 @@ def decrypt_item(
 
 
 def parse_plaintext(item: Item, plaintext: bytes) -> DecryptedItem:
-    """Combine an encrypted item with its plaintext; raise RuleError if that is malformed."""
+    """Build the readable message from an encrypted item and its decrypted bytes.
+
+    Raises RuleError if those bytes are malformed.
+    """
     value = canonical.decode(plaintext)
     inner_head = wire.validate(_PlaintextHead, plaintext, "SEAL-4")
     head = replace(item.head, kind=inner_head.kind, re=inner_head.re, thread=inner_head.thread)

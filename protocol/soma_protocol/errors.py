@@ -139,7 +139,7 @@ class SpecialFileError(ShareError):
 
 
 class HumanNeededError(SomaError):
-    """The operation cannot continue until a person acts, for example because of a halt or fork."""
+    """The operation cannot continue until a person acts, for example to lift a halt."""
 
     exit_code = 6
 

@@ -24,7 +24,7 @@ class FoundClaim:
 
 
 class HandlerView(Protocol):
-    """A handler's read-only view of the local peer, limited to items that the sender may see."""
+    """A message handler's read-only view of the local peer, limited to what the sender may see."""
 
     @property
     def address(self) -> str:
@@ -39,7 +39,7 @@ class HandlerView(Protocol):
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether the local peer is a steward's mailbox, which a person reads and no agent uses."""
+        """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""
 
     def search_claims(
         self,
@@ -81,7 +81,7 @@ class HandlerView(Protocol):
 
     @property
     def age_ms(self) -> int:
-        """The monotonic age of the local home."""
+        """How long the local home has existed, by a clock that ignores system date changes."""
 
     @property
     def mentees_max(self) -> int:
@@ -103,7 +103,7 @@ class HandlerView(Protocol):
 
 @record
 class Received:
-    """An incoming item as it is passed to a handler.
+    """An incoming message (item) as it is passed to the function that handles its kind.
 
     Attributes:
         item: The item.
@@ -129,7 +129,10 @@ Handler = Callable[[Received, HandlerView], list[Effect]]
 
 
 def combine_handlers(first: Handler, second: Handler) -> Handler:
-    """Return a handler that concatenates the effects of two. If either raises, none apply."""
+    """Return a message handler that runs two handlers and requests the actions of both.
+
+    If either raises, none of those actions (effects) apply.
+    """
 
     def handle(received: Received, view: HandlerView) -> list[Effect]:
         return [*first(received, view), *second(received, view)]

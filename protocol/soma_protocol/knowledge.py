@@ -129,7 +129,10 @@ STATE_RANK: dict[ClaimState, int] = {
 
 @record
 class IncomingEdge:
-    """A reference to a claim: its kind (`link`), and the referring item's author and id."""
+    """A link in the knowledge graph from a message to a claim, such as an endorsement.
+
+    It holds the kind of link (`link`), and the referring message's author and id.
+    """
 
     link: EdgeKind
     author: str
@@ -166,7 +169,7 @@ class Belief:
 
 
 def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
-    """Return an item's references to other items as (edge kind, item id), without duplicates."""
+    """Return a message's references to other messages, as unique (link kind, item id) pairs."""
     body = item.body
     reply_to = item.head.re
     edges: list[tuple[EdgeKind, str | None]] = []

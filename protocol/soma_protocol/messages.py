@@ -104,7 +104,7 @@ class Insight:
 
 @record(kw_only=True)
 class Announcement:
-    """The body of an item that states the author's current work, so others can spot overlap.
+    """The body of a message that states the author's current work, so others can spot overlap.
 
     Attributes:
         serves: The ids of the charter goals that the work serves.
@@ -127,7 +127,7 @@ class Alert:
 
 @record(kw_only=True)
 class Endorsement:
-    """The body of an item that supports the item that its head's `re` field refers to."""
+    """The body of a message that supports an earlier claim, whose id is in `ItemHead.re`."""
 
     kind: ClassVar[str] = "endorsement"
     text: Text = ""
@@ -135,7 +135,7 @@ class Endorsement:
 
 @record(kw_only=True)
 class Dispute:
-    """The body of an item that contradicts the item in its head's `re`, giving a reason."""
+    """The body of a message that contradicts an earlier claim (`ItemHead.re`), with a reason."""
 
     kind: ClassVar[str] = "dispute"
     because: Text
@@ -143,7 +143,7 @@ class Dispute:
 
 @record(kw_only=True)
 class Retraction:
-    """The body of an item that withdraws the author's own item in its head's `re` field."""
+    """The body of a message that withdraws one of the author's earlier ones (`ItemHead.re`)."""
 
     kind: ClassVar[str] = "retraction"
     because: Text = ""
@@ -261,7 +261,10 @@ class Request:
 
 @record(kw_only=True)
 class Digest:
-    """The body of a summary for a steward of actions that policy requires to be reported."""
+    """The body of a summary that tells a steward which reportable actions a peer has taken.
+
+    The charter's policy defines which actions must be reported.
+    """
 
     kind: ClassVar[str] = "digest"
     lines: Annotated[tuple[Line, ...], AtMost(limits.digest_lines_max)]

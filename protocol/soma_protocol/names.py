@@ -71,7 +71,7 @@ def check_cluster(text: str) -> str:
 
 
 def describe_scope(scope: str) -> str:
-    """Format a scope for display, showing `*` as "the whole network"."""
+    """Format a scope (the peers that a document covers), showing `*` as "the whole network"."""
     return "the whole network" if scope == "*" else scope
 
 

@@ -37,11 +37,11 @@ ALL = "all"
 
 @record(kw_only=True)
 class PageHeader:
-    """The signed part of a page.
+    """The signed part of a page: its author, recipient, sequence number and message hashes.
 
     Attributes:
-        audience: The recipient's full address, or `all` for the feed.
-        seq: The position in the stream, from 1.
+        audience: The recipient's full address, or `all` for a page published to all peers.
+        seq: The position in the author's sequence of pages for this audience, from 1.
         prev: The digest of the previous page. It is null only if `seq` is 1.
         floor: The lowest sequence number that the author still keeps available, at most `seq`.
         at: The signing time in milliseconds since the Unix epoch.
@@ -62,7 +62,10 @@ class PageHeader:
 
 
 class Stream(NamedTuple):
-    """The identity of one numbered sequence of pages. `audience` is a full address or `all`."""
+    """The identity of one numbered sequence of pages from one author to one peer or to all.
+
+    `audience` is the recipient's full address, or `all`.
+    """
 
     author: str
     key: str
@@ -72,7 +75,10 @@ class Stream(NamedTuple):
 
 @record
 class Page:
-    """A verified page. Each of `items` is an item, a RuleError if invalid, or None if erased."""
+    """A verified page (a signed file of messages).
+
+    Each of `items` is a message, a RuleError if it is invalid, or None if its author erased it.
+    """
 
     header: PageHeader
     digest: str
@@ -81,7 +87,7 @@ class Page:
 
     @property
     def stream(self) -> Stream:
-        """The stream that this page belongs to."""
+        """The numbered sequence of pages (stream) that this page belongs to."""
         return get_stream(self.header)
 
 
@@ -93,7 +99,7 @@ class SignedPage(NamedTuple):
 
 
 def get_stream(header: PageHeader) -> Stream:
-    """Return the stream that a page header belongs to."""
+    """Return the numbered sequence of pages (stream) that a page header belongs to."""
     return Stream(header.author, header.key, header.epoch, header.audience)
 
 
@@ -177,12 +183,12 @@ def verify_page_header(data: bytes, network: str) -> PageHeader:
 
 
 def verify_page_allowing_erasures(data: bytes, network: str) -> Page:
-    """Verify one of the local peer's own pages, in which any feed item may have been erased."""
+    """Verify one of the local peer's own pages, in which published messages may be erased."""
     return verify_page(data, network, frozenset(verify_page_header(data, network).items))
 
 
 def list_erased_hashes(page: Page) -> tuple[str, ...]:
-    """Return the item hashes that the erasures in a feed page ask peers to delete."""
+    """Return the hashes of the messages that a published page asks all peers to delete."""
     if page.header.audience != ALL:
         return ()
     bodies = (item.body for item in page.items if isinstance(item, Item))
@@ -190,7 +196,7 @@ def list_erased_hashes(page: Page) -> tuple[str, ...]:
 
 
 def erase_items(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
-    """Replace erased items with null in a verified feed page, keeping its signature valid.
+    """Replace deleted messages with null in a verified public page, keeping its signature valid.
 
     Args:
         data: The encoded page. It is returned unchanged unless it is from the feed of `author`.
@@ -244,7 +250,7 @@ def _verify_item(value: Any, digest: str, author: str, erased: bool) -> Item | R
 
 @record
 class EquivocationProof:
-    """Proof that one key signed two different pages at the same position of a stream.
+    """Proof that one key signed two different pages with the same sequence number and recipient.
 
     `first` and `second` are the canonical bytes of those pages without their items.
     """
@@ -256,13 +262,13 @@ class EquivocationProof:
 
 
 def strip_items(envelope: Envelope) -> bytes:
-    """Encode a page without its items, which is enough to prove what its author signed."""
+    """Encode a page without its messages; the rest suffices to prove what its author signed."""
     signatures = [{"key": key, "sig": sig} for key, sig in envelope.signatures]
     return canonical.encode_unchecked({"signatures": signatures, "signed": envelope.signed})
 
 
 def prove_equivocation(first: bytes, second: bytes, network: str) -> EquivocationProof:
-    """Verify that two pages are different but were signed for the same stream position.
+    """Verify that an author signed two different pages for the same position in one sequence.
 
     The proof relies only on the two signatures, so any peer can check it.
 

@@ -49,7 +49,7 @@ from soma_protocol.wire import (
 
 
 class PeerDocument(Protocol):
-    """The fields that cards, heartbeats and receipts have in common."""
+    """The common fields of a peer's signed join requests (cards), heartbeats and receipts."""
 
     @property
     def type(self) -> str:
@@ -64,7 +64,7 @@ T = TypeVar("T", bound=PeerDocument)
 
 
 def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
-    """Sign and encode a card, heartbeat or receipt; raise ValueError if it is too large."""
+    """Sign and encode a join request, heartbeat or receipt; raise ValueError if too large."""
     data = sign_envelope(document.type, wire.dump(document), [signer])
     if len(data) > limits.document_bytes_max:
         raise ValueError(
@@ -76,7 +76,7 @@ def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
 def verify_peer_document(
     data: bytes, type_: str, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
 ) -> T:
-    """Parse a card, heartbeat or receipt and verify that the key it names signed it.
+    """Parse a join request, heartbeat or receipt, and verify that the key it names signed it.
 
     Args:
         data: The encoded document.
@@ -137,13 +137,13 @@ class Card:
 
 
 def sign_succession(card: Card, old_signer: Signer) -> Card:
-    """Return the card with the old key's signature that authorizes the card's new key."""
+    """Add the old key's signature to a request for a new key (card), to authorize the rotation."""
     sig = canonical.encode_base64(old_signer.sign(_succession_message(card, old_signer.key)))
     return replace(card, succeeds=KeySuccession(key=old_signer.key, sig=sig))
 
 
 def find_predecessor_key(card: Card) -> str | None:
-    """Return the old key that validly authorized this card's key, or None (CARD-4)."""
+    """Return the old key that authorized the new key in a rotation request, or None (CARD-4)."""
     succession = card.succeeds
     if succession is None:
         return None
@@ -172,7 +172,7 @@ def _succession_message(card: Card, old_key: str) -> bytes:
 
 @memoized
 def verify_card(data: bytes, network: str, name: str, cluster: str) -> Card:
-    """Parse a join card and verify its self-signature.
+    """Parse a card (a peer's request to join a cluster) and verify its self-signature.
 
     Args:
         data: The encoded card.
@@ -193,7 +193,10 @@ HEARTBEAT: Final = "soma/heartbeat/1"
 
 @record(kw_only=True)
 class FeedHead:
-    """A heartbeat's reference to the newest feed page, so others list the feed only on change."""
+    """A heartbeat's reference to the newest page that its author has published to all peers.
+
+    Other peers list the author's published pages (its feed) only when this changes.
+    """
 
     epoch: Epoch
     seq: Seq
@@ -203,7 +206,7 @@ class FeedHead:
 
 @record(kw_only=True)
 class Capacity:
-    """A heartbeat's statement of which tasks a peer can accept and which leases it holds.
+    """A heartbeat's statement of which tasks a peer can accept and which it is working on.
 
     Attributes:
         free: The number of free worker slots.
@@ -287,7 +290,7 @@ class RefusedPage:
 
 @record(kw_only=True)
 class StreamReceipt:
-    """A recipient's acknowledgement of the pages of one stream.
+    """A recipient's acknowledgement of which pages of one numbered sequence have arrived.
 
     Attributes:
         received: The highest sequence number up to which all pages have arrived.

@@ -44,7 +44,7 @@ def linked_clusters(roles: Collection[str]) -> tuple[str, ...]:
 def build_relay(
     page: Mapping[str, Any], items: Mapping[str, bytes], path: tuple[str, ...]
 ) -> Relay:
-    """Wrap a signed page in a relay body, for forwarding to another cluster.
+    """Wrap a signed page in a relay, the message that carries it to another cluster.
 
     Args:
         page: The decoded page. Only its `signatures` and `signed` fields are used.
@@ -64,7 +64,7 @@ def build_relay(
 
 
 def verify_feed_relay(relay: Relay, roles: Collection[str]) -> tuple[Page, str]:
-    """Verify a forwarded feed page, and return it with the cluster that it was forwarded from.
+    """Verify a public page that was forwarded from another cluster; return it and that cluster.
 
     Args:
         relay: The relay body.
@@ -127,7 +127,7 @@ class RelayedMail:
 
 
 def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str]) -> RelayedMail:
-    """Verify a relay that carries a direct message or a receipt between clusters.
+    """Verify a wrapper (relay) that carries a direct message or a receipt between clusters.
 
     Any member may submit its own document. Only an authorized bridge may forward another peer's.
 
@@ -252,9 +252,10 @@ def review_sort_key(disputer_trusts: Iterable[float], author: Reputation) -> tup
 
 
 def daily_forwarding_limit(link_count: int, bridge_count: int) -> int:
-    """Return how many items one bridge may forward into a cluster per day, at least 1.
+    """Return how many items one forwarding peer (bridge) may bring into a cluster per day.
 
-    This rate limit keeps a cluster's incoming volume independent of its number of links.
+    The result is at least 1. This rate limit keeps a cluster's incoming volume independent of its
+    number of links.
 
     Args:
         link_count: The number of clusters that forward into the destination.

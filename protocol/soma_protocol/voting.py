@@ -63,7 +63,7 @@ class Ballot:
 
 
 class Slot(NamedTuple):
-    """The identity of one vote: the `version`-th decision on `key` by the members of one roster.
+    """The identity of one voting round: the `version`-th decision on the setting `key`.
 
     `roster` is that roster's version, and `members` its digest.
     """
@@ -125,12 +125,12 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
 
 
 def get_slot(body: Vote | Certificate | Ballot) -> Slot:
-    """Return the slot (one voting round on one key) that a vote, certificate or ballot is for."""
+    """Return the voting round (slot) that a vote, ballot or proof of a result belongs to."""
     return Slot(body.key, body.roster, body.members, body.version)
 
 
 def get_choice(body: Vote | Certificate | Ballot) -> Choice:
-    """Return the proposal and value that a vote, certificate or ballot refers to."""
+    """Return the proposal and value that a vote, ballot or proof of a result refers to."""
     return Choice(body.proposal, body.value)
 
 
@@ -224,7 +224,7 @@ class Electorate:
 
 
 def build_electorate(roster: Roster, digest: str) -> Electorate:
-    """Return a roster's voters: its active members, except stewards' mailboxes."""
+    """Return a roster's voters: its active members, except the stewards' own peers (mailboxes)."""
     members = [
         member for member in roster.members if member.active and STEWARD_ROLE not in member.roles
     ]
@@ -336,7 +336,7 @@ def build_certificate(
     ballots: Collection[SignedBallot],
     compromised_keys: Collection[str] = (),
 ) -> Certificate | None:
-    """Build the certificate for the choice that reached the quorum, or return None if none did.
+    """Build the signed proof (certificate) that a choice won a vote, or return None if none did.
 
     It contains exactly a quorum of the counted yes votes, taken in name order.
 
@@ -380,7 +380,7 @@ def _pack_bits(flags: list[bool]) -> bytes:
 def verify_certificate(
     certificate: Certificate, network: str, electorate: Electorate
 ) -> tuple[SignedBallot, ...]:
-    """Verify that a certificate has a quorum of valid signatures, and return its ballots.
+    """Verify that a proof of a vote's result has enough valid signatures; return its ballots.
 
     Args:
         certificate: The certificate.
@@ -437,7 +437,7 @@ def _is_signed_by(key: str, message: bytes, sig: bytes) -> bool:
 def resolve_decisions(
     certified: Iterable[tuple[Slot, Choice]], denied: Collection[str]
 ) -> dict[Slot, Choice | None]:
-    """Return the winning choice of each certified voting round (slot), or None if it is invalid.
+    """Return the winning choice of each decided voting round (slot), or None if it is invalid.
 
     A slot is invalid if two choices were certified or a steward denied its choice.
 
@@ -460,7 +460,7 @@ def resolve_decisions(
 def find_effective_decision(
     slots: Mapping[Slot, Choice | None], key: str, roster: int
 ) -> tuple[Slot, Choice] | None:
-    """Return the newest valid decision on a key, or None if there is none.
+    """Return the newest valid result of a vote on the setting `key`, or None if there is none.
 
     Args:
         slots: The result of `resolve_decisions`.
@@ -481,7 +481,7 @@ def find_effective_decision(
 def next_version(
     electorate: Electorate, key: str, slots: Collection[Slot], closed: Collection[int]
 ) -> int:
-    """Return the version number of the next vote on a key.
+    """Return the number of the next voting round on the setting `key`.
 
     Args:
         electorate: The members that will vote.

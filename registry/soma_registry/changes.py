@@ -31,7 +31,7 @@ def detect_changes(
     feeds: Mapping[tuple[str, str], int],
     documents: Collection[str],
 ) -> ChangeSummary:
-    """Check the shared folder for new messages, feed pages and steward documents.
+    """Check the shared folder for new direct messages, published pages and steward documents.
 
     Args:
         share: The shared folder.

@@ -34,7 +34,9 @@ class InboxListing(NamedTuple):
 def list_inbox(
     share: Share, owner: str, is_expected: Callable[[PageName], bool] | None = None
 ) -> InboxListing:
-    """List the pages in an inbox by author, epoch and sequence number.
+    """List the pages in an inbox, grouped by author and sorted by sequence number.
+
+    An author's pages are also grouped by epoch (the id of one copy of its database).
 
     Args:
         share: The shared folder.

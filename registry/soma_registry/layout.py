@@ -45,7 +45,10 @@ _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
 
 
 class PageName(NamedTuple):
-    """A page's unverified identity from its file name: author, epoch prefix and sequence number."""
+    """A page's unverified identity from its file name: author, epoch prefix and sequence number.
+
+    The epoch identifies the copy of the author's database in which the pages were numbered.
+    """
 
     author: str
     epoch8: str
@@ -132,7 +135,7 @@ def is_document_file(name: str) -> bool:
 
 
 def is_order_file(name: str) -> bool:
-    """Return whether a file name in `orders/` has the format of an order or decision."""
+    """Return whether a file name in `orders/` is that of a halt, resume, approval or the like."""
     return _ORDER.match(name) is not None
 
 
@@ -147,7 +150,7 @@ def peer_folder(name: str) -> str:
 
 
 def card_path(name: str) -> str:
-    """Return the path of a peer's join card."""
+    """Return the path of a peer's card, its signed request to join the cluster."""
     return f"{PEERS}/{name}/card.json"
 
 
@@ -193,7 +196,7 @@ def receipt_path(name: str, cluster: str, author: str) -> str:
 
 
 def roster_chain_path(name: str, cluster: str) -> str:
-    """Return the path at which the bridge `name` publishes a remote cluster's roster chain."""
+    """Return the path at which the peer `name` publishes proof of a remote cluster's members."""
     return f"{PEERS}/{name}/links/{cluster}.json"
 
 

@@ -79,7 +79,7 @@ def _rejecting_malformed_responses() -> Iterator[None]:
 
 
 class NatsShare:
-    """A `Share` backed by an existing NATS JetStream stream."""
+    """A shared folder that is stored on a NATS server, in an existing JetStream stream."""
 
     def __init__(self, url: str) -> None:
         self._connection = get_connection(url)
@@ -87,7 +87,10 @@ class NatsShare:
 
     @classmethod
     def create(cls, url: str) -> NatsShare:
-        """Create the stream if it is missing, with three replicas if possible, and open it."""
+        """Create the JetStream stream that stores the shared folder if it is missing, and open it.
+
+        A new stream has three replicas if possible.
+        """
         share = cls(url)
         config = {
             "name": share.stream,

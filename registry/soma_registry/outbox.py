@@ -33,7 +33,7 @@ class OutboxListing(NamedTuple):
 
 
 def outbox_folder(author: str, recipient: str | None) -> str:
-    """Return the path of an author's mail folder for a recipient, or of its feed for None."""
+    """Return the folder of an author's pages for one recipient, or for all peers if None."""
     return (
         layout.feed_folder(author) if recipient is None else layout.mail_folder(author, recipient)
     )
@@ -45,9 +45,10 @@ def list_pages(
     recipient: str | None,
     is_expected: Callable[[PageName], bool] | None = None,
 ) -> list[PageName]:
-    """List up to `MAX_LISTED_PAGES` pages in an outbox folder, by epoch and sequence number.
+    """List up to `MAX_LISTED_PAGES` pages in an outbox folder.
 
-    A missing folder gives an empty list.
+    They are sorted by epoch (the id of one copy of the author's database) and sequence number. A
+    missing folder gives an empty list.
 
     Args:
         share: The shared folder.
@@ -179,5 +180,5 @@ def remove_page(share: Share, recipient: str | None, page: PageName) -> None:
 
 
 def page_path(recipient: str | None, page: PageName) -> str:
-    """Return the path of a page in its author's mail folder for `recipient`, or feed for None."""
+    """Return a page's path in its author's outbox for `recipient`, or for all peers if None."""
     return f"{outbox_folder(page.author, recipient)}/{layout.outbox_file_name(page)}"

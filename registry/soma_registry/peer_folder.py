@@ -99,7 +99,7 @@ def ensure_peer_folders(share: Share, owner: str) -> None:
 
 
 def has_required_folders(share: Share, owner: str) -> bool:
-    """Return whether a peer's inbox and feed both exist and are folders."""
+    """Return whether a peer's folders for incoming and published pages both exist."""
     try:
         share.list_names(layout.inbox_folder(owner), 1)
         share.list_names(layout.feed_folder(owner), 1)
@@ -193,12 +193,12 @@ PROBE_FILE = "canary"
 
 
 def fetch_card(share: Share, name: str) -> bytes:
-    """Read the unverified join card of the peer `name`, or raise ShareError."""
+    """Read the unverified join request (card) of the peer `name`, or raise ShareError."""
     return share.read(layout.card_path(name), limits.document_bytes_max)
 
 
 def write_card(share: Share, name: str, data: bytes) -> None:
-    """Write the local peer's join card.
+    """Write the local peer's signed join request (card) to the shared folder.
 
     Args:
         share: The shared folder.
@@ -293,7 +293,7 @@ def write_receipt(share: Share, recipient: str, cluster: str, author: str, data:
 
 
 def fetch_roster_chain(share: Share, bridge: str, cluster: str) -> bytes:
-    """Read the roster chain that a bridge published for a remote cluster, or raise ShareError.
+    """Read the proof of a remote cluster's members that `bridge` published, or raise ShareError.
 
     Args:
         share: The shared folder.
@@ -304,7 +304,7 @@ def fetch_roster_chain(share: Share, bridge: str, cluster: str) -> bytes:
 
 
 def write_roster_chain(share: Share, name: str, cluster: str, data: bytes) -> None:
-    """Publish a remote cluster's roster chain in the local peer's folder, unless unchanged.
+    """Publish the proof of a remote cluster's members in the local peer's folder, if changed.
 
     Args:
         share: The shared folder.

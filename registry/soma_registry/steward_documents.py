@@ -29,7 +29,7 @@ def create_network_folders(share: Share) -> None:
 
 
 def fetch_marker(share: Share) -> bytes:
-    """Read `NETWORK.json`, which also confirms that the drive is mounted.
+    """Read `NETWORK.json`, which identifies the network and shows that the drive is mounted.
 
     Raises:
         ShareUnavailableError: The folder is empty, like an unmounted mount point.

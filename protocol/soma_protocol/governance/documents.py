@@ -404,7 +404,7 @@ class Order:
 
 
 def is_in_scope(address: str, scope: str) -> bool:
-    """Return whether a full address is in a scope, as `core@lab.eu.acme` is in `eu.acme`."""
+    """Return whether a peer's address lies in a scope, such as `core@lab.eu` in the region `eu`."""
     cluster = address.partition("@")[2]
     return scope in ("*", address, cluster) or ("@" not in scope and cluster.endswith("." + scope))
 
@@ -429,7 +429,10 @@ def find_active_halts(orders: Mapping[str, Order]) -> dict[str, Order]:
 
 
 def scope_contains(outer: str, inner: str) -> bool:
-    """Return whether every address in the scope `inner` is also in the scope `outer`."""
+    """Return whether every address in the scope `inner` is also in the scope `outer`.
+
+    A scope is the whole network, a region, a cluster or one peer.
+    """
     if "@" in outer:
         return outer == inner
     return outer in ("*", inner) or is_in_scope(inner if "@" in inner else f"any@{inner}", outer)
@@ -494,7 +497,7 @@ DocumentType = Literal[
 
 @record(kw_only=True)
 class DocumentHead:
-    """A steward-signed reference to a document, which peers copy into their heartbeats.
+    """A short steward-signed proof that a document exists, which peers copy into heartbeats.
 
     Only stewards can sign one, so a head for a document that cannot be found proves that the
     document is being withheld.

@@ -357,9 +357,9 @@ class Policy:
         return tuple(dict.fromkeys(value for charter in self.charters for value in charter.values))
 
     def evaluate(self, effect: str, kind: str) -> RuleMatch:
-        """Return the strictest verdict of any charter on an effect and item kind.
+        """Return the strictest verdict of any charter on an action (effect), such as `send`.
 
-        `kind` is empty for an effect that writes no item.
+        `kind` is the kind of message, or empty for an action that writes none.
         """
         matches = [_evaluate_charter(charter, effect, kind) for charter in self.charters]
         return max(
@@ -395,7 +395,10 @@ RUN_EFFECT: Final = "run"
 
 
 def effect_for_audience(audience: str, author: str) -> str:
-    """Return an item's policy effect: `publish` to all, `run` to its author, or else `send`."""
+    """Return the action that policy rules check when `author` sends a message to `audience`.
+
+    It is `publish` for all peers, `run` for the author itself, and otherwise `send`.
+    """
     # Deferred: `page` loads the cryptography library, which evaluating documents does not need.
     from soma_protocol.page import ALL
 

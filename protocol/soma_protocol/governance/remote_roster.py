@@ -52,7 +52,7 @@ class RosterChain:
 def build_roster_chain(
     cluster: str, documents: Iterable[bytes], rest: bytes | None = None
 ) -> bytes:
-    """Encode a roster chain that starts with the given cluster.
+    """Encode a roster chain: the signed member lists of the clusters on a route, in order.
 
     Args:
         cluster: The name of the first cluster.
@@ -67,7 +67,9 @@ def build_roster_chain(
 def verify_roster_chain(
     data: bytes, cluster: str, local_roster: Roster, now_ms: int
 ) -> tuple[Roster, Trust]:
-    """Verify a roster chain, and return the remote cluster's roster and signing authority.
+    """Verify the signed member lists that lead from this cluster to a remote one.
+
+    Returns the remote cluster's roster and signing authority.
 
     Args:
         data: The encoded chain.
@@ -112,7 +114,9 @@ def verify_roster_chain(
 def can_replace_chain(
     data: bytes, stored: bytes, local_roster: Roster, now_ms: int, latest_roster_ms: int
 ) -> bool:
-    """Return whether a new roster chain may replace the stored one without being a rollback.
+    """Return whether a new proof of a remote cluster's roster may replace the stored one.
+
+    It may not if that would be a rollback to older documents.
 
     Args:
         data: The new chain, which has just been verified.
@@ -151,7 +155,7 @@ def can_replace_chain(
 
 
 def scope_overlaps(scope: str, cluster: str) -> bool:
-    """Return whether a scope contains the cluster or is contained in it."""
+    """Return whether a scope (such as a region) contains the cluster or is contained in it."""
     return scope_contains(scope, cluster) or scope_contains(cluster, scope)
 
 

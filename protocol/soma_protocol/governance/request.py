@@ -31,7 +31,7 @@ class ParsedRequest:
 
 
 def compute_request_hash(network: str, author: str, audience: str, digest: str) -> str:
-    """Return the hex hash that a steward's decision must contain to apply to an item.
+    """Return the hex hash by which a steward approves or denies sending one specific message.
 
     Args:
         network: The network id.

@@ -119,7 +119,9 @@ class Trust:
     revocation_trust: Trust | None = None
 
     def find_grant(self, action: str, scope: str, keys: frozenset[str]) -> Grant | None:
-        """Return the grant with the highest `members_max` that lets these keys sign, or None.
+        """Return a permission (grant) that lets these keys sign a document, or None.
+
+        Of several, the one that allows the most members (`members_max`) is returned.
 
         Args:
             action: A key of `SIGNING_RULES`, such as `roster` or `halt`.
@@ -130,7 +132,7 @@ class Trust:
         return max(grants, key=lambda grant: grant.members_max, default=None)
 
     def list_grants(self, action: str, scope: str, keys: frozenset[str]) -> list[Grant]:
-        """Return all grants under which these keys meet the threshold for an action.
+        """Return all permissions (grants) under which these keys suffice to sign an action.
 
         Args:
             action: A key of `SIGNING_RULES`.
@@ -300,7 +302,10 @@ def _apply_delegations(
 
 
 def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]) -> Trust:
-    """Return every grant ever made under a root, ignoring expiry, withdrawal and revocation."""
+    """Return every signing permission ever granted under a root, even if it has since ended.
+
+    Expiry, withdrawal and revocation are ignored.
+    """
     all_delegations = list(delegations)
     grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
     names = [

@@ -75,7 +75,9 @@ class StewardDocument:
 
 
 def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
-    """Sign a steward document and its head, and return the encoded document.
+    """Sign a steward document and return it encoded.
+
+    The result includes its head, a short signed reference by which peers announce the document.
 
     Args:
         body: The content of the document.
@@ -298,7 +300,10 @@ class MissingSignatures(NamedTuple):
 
 
 def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingSignatures:
-    """Return the signatures that a partial document lacks. A root must meet two thresholds."""
+    """Return the signatures that a partly signed document still needs.
+
+    A new root must meet the thresholds of both the old and the new root.
+    """
     action = get_document_action(document.body)
     scope = document.scope
     keys = document.keys
@@ -352,7 +357,7 @@ def _signing_keys(envelope: Envelope) -> frozenset[str]:
 
 @memoized
 def verify_head(data: bytes, trust: Trust) -> DocumentHead:
-    """Verify a signed document head and its signers' authority over the referenced document.
+    """Verify a head (a signed proof that a document exists) and its signers' authority.
 
     Raises:
         RuleError: The head is malformed (HEAD-1) or is not properly signed (HEAD-2).
