@@ -173,7 +173,7 @@ class InboxApi(PeerBase):
         return {key: agreement.value for key, agreement in get_agreed_values(self.context).items()}
 
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
-        """Summarize recently received knowledge by topic.
+        """Return a summary of the knowledge that other peers recently published, by topic.
 
         The digest lists new insights (best supported first), contested and withdrawn claims,
         questions and contributors. Its texts were written by other peers and are untrusted.

@@ -47,13 +47,18 @@ class ReputationApi(PeerBase):
         return list_experts(self.context, valid_topics)
 
     def mentor(self) -> MentoringStatus:
-        """Return this peer's mentor, its onboarding digest and its mentees."""
+        """Return this peer's mentor, the mentor's summary of what to learn, and its mentees.
+
+        A mentor is an experienced peer that introduces a newcomer to the network's knowledge.
+        """
         from peer.knowledge.mentoring.relations import get_mentoring_status
 
         return get_mentoring_status(self.context)
 
     def ask_mentor(self, name: str | None = None) -> Sent:
         """Ask a peer to become this peer's mentor. The answer arrives in a later tick.
+
+        A mentor sends a newcomer a summary of the knowledge to learn first.
 
         Args:
             name: The peer to ask. Defaults to the most knowledgeable peer that is alive.

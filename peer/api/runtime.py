@@ -40,8 +40,9 @@ class RuntimeApi(PeerBase):
 
         Returns:
             The tick's report. Its `state` is "busy" if another tick of this peer is running, and
-            "paused" if the peer may not act; `human` then describes the required action. A
-            link-only peer reports "away" instead of raising if its shared folder is unavailable,
+            "paused" if the peer may not act; `human` then describes the required action. A peer
+            that only links two clusters reports "away" instead of raising if its shared folder is
+            unavailable,
             because that may be a removable drive.
 
         Raises:
@@ -170,7 +171,9 @@ class RuntimeApi(PeerBase):
         return [Goal.from_row(row) for row in list_signed_goals(self.context)]
 
     def verify(self, id: str) -> SignatureProof:
-        """Check offline whether stewards signed something, and return the chain from the root.
+        """Check offline whether stewards signed a goal, halt or approval, and return the proof.
+
+        The proof is the chain of signatures that leads back to the root.
 
         Args:
             id: A goal's id, or the id prefix of a halt or resume order, a decision, a request or a
@@ -217,7 +220,7 @@ class RuntimeApi(PeerBase):
         return build_status(self.context)
 
     def approvals(self) -> list[Approval]:
-        """Return this peer's approval requests, or a steward mailbox's incoming ones."""
+        """Return this peer's requests for a steward's approval, or those sent to this steward."""
         from peer.stewards.decisions import list_approval_requests
         from peer.views.models import Approval
 
@@ -248,7 +251,7 @@ class RuntimeApi(PeerBase):
         return build_briefing(self.context, budget, since, size or measure_text_bytes)
 
     def notices(self) -> list[Notice]:
-        """Return the open notices, starting with those that require a human to act."""
+        """Return the unresolved problems and warnings, those that need a human first."""
         from peer.views.status import list_attention_items
 
         return list_attention_items(self.context)

@@ -28,7 +28,7 @@ def create_and_describe_network(
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> dict[str, Any]:
-    """Create a network with one steward and a mailbox, and return its JSON summary.
+    """Create a network with one steward and that steward's own peer; return a JSON summary.
 
     Args:
         invocation: Selects the home.

@@ -19,7 +19,7 @@ from soma_protocol.records import replace
 
 
 def add_steward_notices(invocation: Invocation, notices: Iterable[Notice]) -> list[Notice]:
-    """Return a peer's notices, preceded by any further ones for this home's steward."""
+    """Return a peer's list of open problems, preceded by any others for this home's steward."""
     peer_notices = list(notices)
     return [
         *collect_steward_notices(invocation, [notice.key for notice in peer_notices]),
@@ -28,7 +28,7 @@ def add_steward_notices(invocation: Invocation, notices: Iterable[Notice]) -> li
 
 
 def collect_steward_notices(invocation: Invocation, known_keys: Collection[str]) -> list[Notice]:
-    """Return the notices for this home's steward: pending signatures and urgent mail.
+    """Return reminders for this home's steward: documents to sign and urgent messages.
 
     Args:
         invocation: Selects the home and the peer.

@@ -58,7 +58,10 @@ def passphrase_option(command: Any) -> Any:
 
 
 def descriptor_option(command: Any) -> Any:
-    """Add `--passphrase-fd`, whose value is stored in the click context."""
+    """Add `--passphrase-fd`, which reads a steward's passphrase from a file descriptor.
+
+    The value is stored in the click context.
+    """
     return click.option(
         "--passphrase-fd",
         metavar="N",
@@ -169,7 +172,7 @@ def open_documents(invocation: Invocation) -> SigningSession:
 def open_signing_with_ring(
     invocation: Invocation, ring: KeyRing, *, read_only: bool = False, allow_offline: bool = False
 ) -> SigningSession:
-    """Open a signing session that uses an existing key ring.
+    """Open a session that signs documents as a steward, with keys that are already loaded.
 
     The session holds the steward's signing lock until the click context closes, so each document
     builds on the previous one. A pending new key is used once the effective root names it.

@@ -20,7 +20,7 @@ _CLOCK_ROLLBACK_MS = 60_000
 
 
 class TickSchedule:
-    """The tick schedule of one daemon, which tracks completed and skipped slots."""
+    """The tick schedule of one daemon, which tracks the scheduled times it ran or skipped."""
 
     def __init__(self, timetable: Timetable, home: Home, clock: Clock) -> None:
         self._timetable = timetable
@@ -50,7 +50,7 @@ class TickSchedule:
         return 0 if is_overdue else max(self.next_due_ms - now_ms, 0)
 
     def record_tick(self, announced_ms: int) -> None:
-        """Record a successful tick and advance to the next slot.
+        """Record a successful tick and advance to the next scheduled time.
 
         Args:
             announced_ms: The interval until the next heartbeat, as the tick announced it.
@@ -69,7 +69,7 @@ class TickSchedule:
         self.next = self._find_next_slot(now_ms)
 
     def skip_slot(self, announced_ms: int) -> str:
-        """Skip the due slot because its tick cannot run, and return the slot's local time.
+        """Skip the scheduled tick that is due but cannot run, and return its local time.
 
         Args:
             announced_ms: The announced interval between heartbeats.

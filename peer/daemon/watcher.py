@@ -54,7 +54,7 @@ class FolderScanner:
         self.select_folders()
 
     def select_folders(self) -> None:
-        """Choose the folders to scan, based on which neighbours' heartbeats announce mail."""
+        """Choose the folders to scan, based on which peers' heartbeats announce new messages."""
         own_name = self._peer.name
         neighbours = self._peer.home.neighbours.all().values()
         self.folders = {
@@ -182,7 +182,7 @@ class NullNotifier:
 
 
 def describe_polling_fallback(error: OSError) -> str:
-    """Return the watch-mode text that explains why the daemon fell back to polling."""
+    """Return a status text that explains why the daemon polls instead of using change events."""
     return f"polling, because file watches are unavailable ({error.strerror or error})"
 
 

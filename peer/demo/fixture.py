@@ -104,7 +104,7 @@ class DemoNetwork:
         self._intruder = Signer(make_seed(INTRUDER) or self._intruder_entropy.random_bytes(32))
 
     def add_peer(self, name: str, *, steward: bool = False) -> None:
-        """Join and admit a peer, as the steward's mailbox if `steward` is set."""
+        """Create and admit a demo peer; with `steward`, it is the steward's personal peer."""
         entropy = self._entropies[name]
         # On separate machines, the owner would read this fingerprint out to the steward.
         fingerprint = join_network(

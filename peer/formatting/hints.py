@@ -48,7 +48,10 @@ _PEERLESS_COMMANDS = (*_SETUP_COMMANDS, "import", "help", "demo", "simulate", "c
 
 
 def complete_hints(text: str) -> str:
-    """Append the current `--home`, `--network` and `--as` to each command in `text`."""
+    """Append the current `--home`, `--network` and `--as` to the commands that `text` suggests.
+
+    The user can then paste a suggested command, and it acts on the same peer.
+    """
     context = click.get_current_context(silent=True)
     if context is None or "peer " not in text or not context.meta.get(GIVEN_OPTIONS_KEY):
         return text

@@ -26,7 +26,7 @@ ErrorCallback = Callable[[str], None]
 
 
 class Ping:
-    """One HTTP request to a monitoring URL, sent in the background."""
+    """A background HTTP request that reports to an external monitoring service."""
 
     def __init__(
         self,

@@ -10,9 +10,10 @@ NOTICE_LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critica
 
 
 def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
-    """Turn another peer's alert into a local notice, or resolve the notice on an all-clear.
+    """Show another peer's health alert to the local user, or clear it once it is resolved.
 
-    A repeated or more severe alert replaces the notice of the original one.
+    A repeated or more severe alert replaces the notice (the entry in `peer status`) of the original
+    one.
     """
     item = received.item
     assert isinstance(item.body, Alert)

@@ -38,7 +38,7 @@ MAX_GRACE_INTERVALS = 3
 
 
 def update_liveness(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """Update the stored liveness of every neighbour, and open or resolve dead-peer notices.
+    """Reassess which other peers are alive, and raise or clear the warnings about dead ones.
 
     Args:
         peer: The local peer.

@@ -190,8 +190,8 @@ def _is_designated_reporter(peer: Context) -> bool:
 def check_missed_ticks(peer: Context) -> list[HealthIssue]:
     """Return an issue if too many scheduled ticks were missed since the last completed one.
 
-    Elapsed time comes from the home's monotonic age, so a wrong date causes no false alert. The
-    latest slot belongs to the current tick and is not counted.
+    Elapsed time comes from a monotonic clock, so a wrong date causes no false alert. The latest
+    scheduled time belongs to the current tick and is not counted.
     """
     threshold = peer.settings.checks.missed_ticks
     elapsed_ms = peer.since_last_tick_ms

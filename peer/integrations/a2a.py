@@ -40,10 +40,10 @@ _TASK_NOT_FOUND = -32001
 
 
 def check_client_peer(peer: Peer) -> None:
-    """Check that an A2A client may act as `peer`.
+    """Check that an external agent using the Agent2Agent (A2A) protocol may act as `peer`.
 
     Raises:
-        HumanNeededError: The peer is a steward's mailbox.
+        HumanNeededError: The peer is a steward's mailbox, which speaks for a person.
     """
     if get_authorization(peer.context).is_mailbox:
         raise HumanNeededError(
@@ -53,7 +53,9 @@ def check_client_peer(peer: Peer) -> None:
 
 
 def build_agent_card(peer: Peer, name: str, url: str) -> Row:
-    """Build the A2A agent card of a member, with the topics that it has published on.
+    """Build the agent card that describes a member to Agent2Agent (A2A) protocol clients.
+
+    It lists the topics that the member has published on.
 
     Args:
         peer: The local peer.
@@ -91,7 +93,7 @@ def build_agent_card(peer: Peer, name: str, url: str) -> Row:
 
 
 def handle_rpc_call(peer: Peer, name: str, data: bytes) -> Row:
-    """Handle an A2A JSON-RPC request and return the response, which also carries any error.
+    """Handle an Agent2Agent (A2A) JSON-RPC request, and return its result or error response.
 
     Args:
         peer: The local peer, which acts for the client.

@@ -15,7 +15,9 @@ from soma_protocol.errors import UsageError
 def prepare_scheduled_ticks(
     identities: Iterable[tuple[str, Identity]],
 ) -> list[tuple[int, str, Identity]]:
-    """Trim each peer's scheduler log and order the peers by their jitter.
+    """Trim each peer's scheduler log, and order the peers by the delay before their ticks.
+
+    The delays (jitter) keep the peers from all using the shared folder at the same moment.
 
     Returns:
         The delay in milliseconds, the directory and the identity of each peer, earliest first.
@@ -28,7 +30,10 @@ def prepare_scheduled_ticks(
 
 
 def compute_jitter_ms(folder: str, identity: Identity) -> int:
-    """Return a peer's jitter, or 0 if its settings are invalid; the tick reports that error."""
+    """Return the delay that keeps a peer's scheduled ticks from coinciding with other peers'.
+
+    It is 0 if the peer's settings are invalid; the tick reports that error.
+    """
     try:
         schedule = load_settings(folder, os.environ).schedule
     except UsageError:

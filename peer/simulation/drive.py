@@ -31,7 +31,7 @@ StepHook = Callable[[str, str, str, bytes], None]
 
 
 class StaleEntry(NamedTuple):
-    """An outdated node that a machine still sees at a path.
+    """An outdated file or folder that a machine still sees at a path, as if from a cache.
 
     Attributes:
         node: The old content, or None if the path did not exist.
@@ -96,7 +96,7 @@ class Drive:
         self._files_at_split: dict[str, bytes] = {}
 
     def mount(self, owner: str, rng: SeededRng) -> DriveView:
-        """Create a machine's view, inheriting the lags and interceptors common to all views."""
+        """Create one machine's view of the drive, with the faults that affect all machines."""
         view = DriveView(self, owner, rng)
         views = [*self.views.values()]
         for first in views[:1]:
@@ -229,6 +229,7 @@ class DriveView:
     # ---------------------------------------------------------------------------- Share interface
 
     def read(self, path: str, bytes_max: int) -> bytes:
+        """Read a file as this machine sees it, which may be an outdated version."""
         self._begin_call("read", path)
         stale = self._get_stale_entry(path) if self._stale else None
         if stale is None or not stale.in_reads:
@@ -247,6 +248,7 @@ class DriveView:
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
+        """Read several files, in one fast batch if no fault affects this machine."""
         is_faulty = self.interceptors or self._stale
         if is_faulty or self.skip is None or not self.skip(len(paths)):
             return read_sequentially(self.read, paths, bytes_max, known)
@@ -260,9 +262,11 @@ class DriveView:
         return data
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
+        """Read at most `bytes_max` bytes of a file from `offset`, as this machine sees it."""
         return self.read(path, _UNLIMITED)[offset : offset + bytes_max]
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+        """List the names and sizes in a folder as this machine sees it, possibly outdated."""
         self._begin_call("entries", folder)
         stale = self._get_stale_listing(folder)
         if not stale:
@@ -278,6 +282,7 @@ class DriveView:
         ]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+        """List the names in a folder as this machine sees it, possibly outdated."""
         self._begin_call("names", folder)
         stale = self._get_stale_listing(folder)
         if not stale:
@@ -291,34 +296,39 @@ class DriveView:
         return select_names(names, names_max, rank, is_listed)
 
     def write(self, path: str, data: bytes) -> None:
+        """Write a file to the simulated drive; other machines may see it only after a delay."""
         self._begin_call("place", path, data)
         before = peek_node(self.store, path)
         self.store.write(path, data)
         self._end_write("place", path, data, before)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
+        """Join the chunks in memory and write them to the simulated drive as one file."""
         self.write(path, b"".join(parts))
 
     def remove(self, path: str) -> None:
+        """Remove a path from the simulated drive; other machines may still see it for a while."""
         self._begin_call("remove", path)
         before = peek_node(self.store, path)
         self.store.remove(path)
         self._end_write("remove", path, b"", before)
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
+        """Remove several names from a folder in one call, and return how many were removed."""
         self._begin_call("remove", folder)
         removed = self.store.remove_many(folder, names)
         self._end_write("remove", folder, b"", {})
         return removed
 
     def make_folder(self, path: str, shared: bool = False) -> None:
+        """Create a folder on the simulated drive, unless an injected fault fails the call."""
         self._begin_call("make_folder", path)
         self.store.make_folder(path, shared)
 
     # ---------------------------------------------------------------------------- visibility
 
     def delay_change(self, path: str, before: Node) -> None:
-        """Keep showing the old node at a path that another machine changed, if a lag applies."""
+        """Keep showing a path's old content after another machine changed it, if this one lags."""
         if isinstance(before, dict):
             return
         folder, _, name = path.rpartition("/")

@@ -49,7 +49,7 @@ NeighbourRow = tuple[str, str, int, str]  # (name, heartbeat epoch, heartbeat se
 
 
 class ObservedSigner(Signer):
-    """A signer that reports every signed message to a callback and exposes its seed."""
+    """A signer that lets the simulator see everything that a peer signs, and its private key."""
 
     __slots__ = ("on_sign", "seed")
 
@@ -174,7 +174,7 @@ class Instance:
 
     @property
     def neighbours(self) -> dict[str, NeighbourRow]:
-        """The home's neighbour rows by name, cached until that table changes."""
+        """The last heartbeat that this peer accepted from each other peer, cached, by name."""
         if not self.in_large_network and not self.has_changed("neighbours", "neighbour"):
             return self._neighbours
         rows = self.home.db.read("SELECT name, epoch, seq, state FROM neighbour")
@@ -202,12 +202,12 @@ class Instance:
             )
 
     def snapshot_heartbeats(self, log: HeartbeatLog) -> None:
-        """Record for the checkers which heartbeats are visible as an operation starts."""
+        """Record which heartbeats the peer can see as an operation starts, for later checks."""
         self.visible_heartbeats = self.view.peek_heartbeats()
         self.genuine_heartbeats = log.filter_genuine(self.visible_heartbeats)
 
     def release_snapshot(self) -> None:
-        """Discard the heartbeat snapshot, and in large networks the home's caches too."""
+        """Free memory after an operation: the recorded heartbeats and, in large runs, caches."""
         self.visible_heartbeats = {}
         self.genuine_heartbeats = {}
         # With 1,000 peers that each cache all others, there would be a million rows in memory.
@@ -228,7 +228,7 @@ class Instance:
         self.agents.clear()
 
     def get_context(self) -> Context:
-        """Return the context for the next operation: the daemon's existing one, or a new one."""
+        """Return the runtime state for the next operation; only a daemon reuses its old one."""
         if self._process is None or not self.is_daemon or self.running_processes > 1:
             context = self._create_context()
             if self.running_processes > 1:
@@ -267,7 +267,7 @@ class Instance:
         return None if is_admitted else "not-admitted"
 
     def begin_operation(self) -> None:
-        """Mark the start of an operation, resetting the step count unless it is nested."""
+        """Start counting the steps at which a fault can occur, unless the operation is nested."""
         self.running_processes += 1
         if self.running_processes == 1:
             self.steps = 0
@@ -276,7 +276,7 @@ class Instance:
                 self.durable_state = self.create_backup(0)
 
     def end_operation(self) -> None:
-        """Mark the end of an operation, discarding armed actions that were not reached."""
+        """Mark the end of a tick or send, and drop the scheduled faults that it did not reach."""
         self.running_processes -= 1
         if self.running_processes == 0:
             # Decay slowly, so that the estimate follows ticks and not the shorter sends between
@@ -288,13 +288,16 @@ class Instance:
                 self.durable_state = None
 
     def arm_action(self, step: int, action: StepAction) -> None:
-        """Schedule an action for the given step of the peer's next operation."""
+        """Schedule a fault, such as a kill, for a given step of the peer's next operation.
+
+        A step is a point just before or after a drive call or a database commit.
+        """
         self.armed.append((step, action))
         self.armed.sort(key=lambda armed: armed[0])
 
     @contextmanager
     def suspend_armed_actions(self) -> Iterator[None]:
-        """Keep the actions armed for the next tick from firing inside this context."""
+        """Keep the faults scheduled for the next tick from firing inside this context."""
         armed = self.armed
         self.armed = []
         power_cut_armed = self.power_cut_armed
@@ -305,7 +308,7 @@ class Instance:
             self.power_cut_armed = power_cut_armed
 
     def pass_step(self, phase: str, op: str, path: str, data: bytes) -> None:
-        """Count one step of the current operation and run the action armed for it, if any.
+        """Count one drive call or commit, and trigger the fault scheduled for it, if any.
 
         Args:
             phase: "before" or "after" a drive call, or "commit" or "committed".
@@ -319,14 +322,14 @@ class Instance:
             action(phase, op, path, data)
 
     def try_skip_steps(self, count: int) -> bool:
-        """Count several steps at once; return False if an action is armed for one of them."""
+        """Count several drive calls at once; return False if a fault is scheduled for one."""
         if self.armed and self.steps + count >= self.armed[0][0]:
             return False
         self.steps += count
         return True
 
     def kill_processes(self) -> None:
-        """End all processes and agents of the peer, discarding uncommitted effects."""
+        """End all simulated processes and agents of the peer, discarding uncommitted work."""
         self._process = None
         self.agents.clear()
         self._pending.clear()

@@ -17,7 +17,7 @@ ALL = "all"
 
 @dataclass(slots=True)
 class Message:
-    """The ledger's entry for an item that a simulated peer wrote.
+    """The simulator's record of one sent message, used to check that it is delivered.
 
     Attributes:
         author: The author's short name.
@@ -113,7 +113,7 @@ class Ledger:
             self.waiting |= pairs - self.processed.keys()
 
     def record_processed(self, recipient: str, item_id: str, round_number: int) -> None:
-        """Record the first time that a recipient committed a message's effects.
+        """Record the first time that a recipient processed a message, completing its delivery.
 
         Args:
             recipient: The recipient's short name.

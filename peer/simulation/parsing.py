@@ -43,8 +43,8 @@ class PagePath(NamedTuple):
     """The components of a page's path in the shared folder.
 
     Attributes:
-        to: The recipient's short name, or "all" for a feed.
-        epoch8: The first eight characters of the author's epoch.
+        to: The recipient's short name, or "all" for a page published to all peers.
+        epoch8: The first eight characters of the author's epoch (its database's id).
         location: "inbox", "mail" (the author's outbox) or "feed".
     """
 
@@ -64,7 +64,7 @@ class SignedPayload(NamedTuple):
 
 
 def parse_page_path(path: str) -> PagePath | None:
-    """Parse the path of an inbox, outbox or feed page; return None for any other path."""
+    """Parse a page's path into its author, recipient and number; None for any other path."""
     if match := _INBOX.match(path):
         return PagePath(match[2], match[1], match[3], int(match[4]), "inbox")
     if match := _MAIL.match(path):
@@ -122,7 +122,10 @@ def compute_request_hash(network: str, author: str, audience: str, item_hash: st
 
 
 def parse_signed_message(message: bytes) -> SignedPayload | None:
-    """Parse a DSSE pre-authentication encoding: `DSSEv1 <n> <type> <n> <body>`."""
+    """Extract a document's type and body from the bytes that a peer signed.
+
+    The bytes are a DSSE pre-authentication encoding: `DSSEv1 <n> <type> <n> <body>`.
+    """
     parts = message.split(b" ", 4)
     if len(parts) != 5 or parts[0] != b"DSSEv1":
         return None

@@ -45,7 +45,7 @@ class Plan:
     names: tuple[str, ...] | None = None
 
     def count_rounds(self) -> tuple[int, int]:
-        """Return the number of rounds with faults and the number of quiet rounds after them."""
+        """Return the number of rounds with faults and of the fault-free rounds after them."""
         ticks = self.scenario.ticks if self.ticks is None else self.ticks
         return ticks, self.scenario.quiet if self.quiet is None else self.quiet
 
@@ -90,11 +90,14 @@ class Plan:
         return self.only is None or key in self.only
 
     def allows_messages(self, slot: str) -> bool:
-        """Return whether messages may be sent in this "peer:round" slot."""
+        """Return whether a peer may send messages in a round, both given as "peer:round"."""
         return self.messages is None or slot in self.messages
 
     def format_command(self) -> str:
-        """Return the `peer simulate` command that repeats the run, ignoring minimiser overrides."""
+        """Return the `peer simulate` command that repeats the run.
+
+        It omits the restrictions that were added to shrink a failing run.
+        """
         argv = ["peer simulate", quote_argument(self.scenario.name), f"--seed {self.seed}"]
         argv += [f"--peers {self.peers}"] if self.peers is not None else []
         argv += [f"--ticks {self.ticks}"] if self.ticks is not None else []

@@ -99,7 +99,7 @@ class RoundStats:
 
 @record
 class RunResult:
-    """The result of one simulation run, from the first tick to the end of the quiet phase.
+    """The result of one simulation run: its faults, statistics and any violated invariant.
 
     Attributes:
         scenario: The name of the scenario.

@@ -76,7 +76,10 @@ class SpreadEstimate:
 
 
 def estimate_spread(peers: int, bridges: int) -> SpreadEstimate:
-    """Estimate how a claim spreads among `peers` peers with `bridges` bridges per link."""
+    """Estimate how fast, and at what cost, published knowledge spreads through a large network.
+
+    The network has `peers` peers, and `bridges` peers forward between each two linked clusters.
+    """
     curve = compute_coverage_curve(peers, bridges)
     level_fractions = _compute_level_fractions(peers, bridges)
     base_bytes = TICK_BYTES + min(peers, members_max) * MEMBER_BYTES
@@ -100,7 +103,7 @@ def estimate_spread(peers: int, bridges: int) -> SpreadEstimate:
 
 
 def compute_coverage_curve(peers: int, bridges: int) -> list[float]:
-    """Return the fraction of peers that have a claim at each time step after its publication.
+    """Return the fraction of peers that a published claim has reached at each time step.
 
     Args:
         peers: The size of the network.

@@ -40,7 +40,7 @@ APPROVAL_TTL_MS = 7 * 24 * 3_600_000
 
 
 class MemoryDocuments:
-    """An in-memory archive of signed steward documents that also updates the ledger."""
+    """An in-memory archive of signed steward documents that also records them for checkers."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -48,7 +48,7 @@ class MemoryDocuments:
         self.step: StepHook | None = None
 
     def store(self, document: StewardDocument) -> None:
-        """Archive a signed document, passing a step before and after at which it may crash."""
+        """Archive a signed document; a simulated crash may occur just before or after."""
         if self.step is not None:
             self.step("before", "keep", document.digest[:8], document.data)
         self._documents[document.digest] = document.data
@@ -114,7 +114,7 @@ class SimulatedSteward:
 
     @contextmanager
     def observe_steps(self, step: StepHook) -> Iterator[None]:
-        """Call a hook at every step of the commands run in this context; it may kill them."""
+        """Let a callback crash the steward's commands partway while this context is active."""
         self.view.step = self.archive.step = step
         try:
             yield
@@ -157,7 +157,7 @@ class SimulatedSteward:
         )
 
     def admit(self, name: str, signer: Signer, *, reuse: bool = False) -> bool:
-        """Admit a peer to the roster, checking its card against the fingerprint of its real key.
+        """Admit a peer to the roster, if the key that it published matches its real key.
 
         Args:
             name: The peer's short name.
@@ -210,7 +210,9 @@ class SimulatedSteward:
         return self._attempt(sign)
 
     def decide(self, request_hash: str, address: str, *, approve: bool) -> bool:
-        """Approve or deny a request; if it was already decided, restore any missing documents.
+        """Approve or deny a peer's approval request, as the simulated steward.
+
+        If the request was already decided, any missing documents are restored instead.
 
         Args:
             request_hash: The hash that identifies the request.

@@ -81,7 +81,10 @@ MAX_REPAIRS = 6  # Per peer in the quiet phase; more would mask a failure to con
 
 
 def simulate_operator(world: World, instance: Instance) -> None:
-    """Act as a peer's operator before its tick: get decisions, repair, resume or rejoin."""
+    """Simulate the human who looks after a peer, just before the peer's tick.
+
+    The operator gets approval requests decided, and has a stuck peer repaired, resumed or rejoined.
+    """
     if world.steward.has_required_approval and instance.honest:
         _decide_pending_requests(world, instance)
     if world.quiet and _needs_repair(world, instance):

@@ -121,12 +121,12 @@ class World:
         return SeededRng(self.seed, *labels)
 
     def schedule(self, delay_ms: int, action: Callable[[], object]) -> None:
-        """Run an action after a simulated delay, unless the quiet phase starts first."""
+        """Run an action after a simulated delay, unless the final fault-free phase starts first."""
         self._event_count += 1
         heapq.heappush(self._events, (self.now_ms + delay_ms, self._event_count, action))
 
     def schedule_recovery(self, delay_ms: int, undo: Callable[[], object]) -> None:
-        """Schedule the end of a fault after a delay, or at the start of the quiet phase.
+        """Schedule the end of a fault after a delay, or when the fault-free phase starts.
 
         If `undo` returns False, it is retried half a round later.
         """
@@ -135,7 +135,7 @@ class World:
         self._until_ms = self.now_ms + delay_ms
 
     def reset_fault_end(self) -> None:
-        """Clear the recorded end time before the next fault is injected."""
+        """Forget when the previous fault ends, so that the next one reports its own end time."""
         self._until_ms = None
 
     def _run_recovery(self, event_id: int) -> None:
@@ -225,7 +225,7 @@ class World:
         self.reaction_trackers[instance] = ReactionTracker()
 
     def join_network(self, instance: Instance) -> bool:
-        """Write a peer's card and folders to the drive; return whether that succeeded."""
+        """Write a peer's request to join and its folders to the drive; return False on failure."""
 
         def register() -> None:
             join.register_peer(
@@ -262,7 +262,7 @@ class World:
         return clone
 
     def stop_clone(self, name: str) -> None:
-        """Shut down a peer's clone, if it has one, and repair the original with a new epoch."""
+        """Shut down the second machine running a copy of a peer, if any; repair the original."""
         clone = self.clones.pop(name, None)
         if clone is None:
             return
@@ -287,7 +287,7 @@ class World:
     # ---------------------------------------------------------------------------- operations
 
     def tick(self, instance: Instance) -> None:
-        """Run one tick of a peer under observation and add its I/O to the round's totals."""
+        """Run one tick of a peer while the checkers watch, and add its I/O to the totals."""
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
             checker.before_operation(instance, "tick")
@@ -385,7 +385,10 @@ class World:
         self._collect_new_items(instance)
 
     def repair(self, instance: Instance) -> None:
-        """Simulate `peer repair`, which starts a new epoch for a peer."""
+        """Simulate `peer repair`, which lets a cloned or restored peer safely send again.
+
+        The peer starts a new epoch (an id for this copy of its database), so no number is reused.
+        """
 
         def start_epoch() -> None:
             history = load_epoch_history(instance.view, instance.identity)
@@ -401,7 +404,7 @@ class World:
         self.record_reaction("repaired")
 
     def restore_backup(self, instance: Instance, backup: Backup) -> None:
-        """Restore a peer's home from a backup and waive delivery of the messages that it loses."""
+        """Restore a peer's home from a backup; messages that it loses need not be delivered."""
         instance.kill_processes()
         instance.cloned_epochs.add(instance.home.state.epoch)
         instance.restore_backup(backup)
@@ -420,7 +423,7 @@ class World:
         )
 
     def make_hostile(self, instance: Instance) -> None:
-        """Mark a peer as hostile and waive delivery of its messages and of those sent to it."""
+        """Mark a peer as an attacker, whose sent and incoming messages need not be delivered."""
         instance.honest = False
         self.ledger.waive_lost_messages(instance.name, ())
         self.ledger.waive_messages_to(instance.name)
@@ -460,7 +463,7 @@ class World:
         self.add_to_digest(f"{key} {text}".encode())
 
     def add_to_digest(self, data: bytes) -> None:
-        """Add an event and the current time to the hash that identifies this run."""
+        """Add an event and the current time to the hash that shows if two runs are identical."""
         self._trace.update(b"%d %d " % (self.now_ms, len(data)))
         self._trace.update(data)
 
@@ -519,13 +522,13 @@ def summarize_report(report: TickReport | None) -> Counter[str]:
 
 @dataclass(slots=True)
 class ReactionTracker:
-    """The quarantine entries and notices of one peer that have already been counted."""
+    """Tracks how one peer reacts to faults, so that each reaction is counted only once."""
 
     last_quarantine_row_id: int = 0
     notices: set[str] = field(default_factory=set)
 
     def collect_new(self, instance: Instance) -> list[str]:
-        """Return a label for each pause, quarantined file and notice since the last call."""
+        """Return a label for each pause, rejected file and user warning since the last call."""
         report = instance.report
         if report is None:
             return []

@@ -117,7 +117,8 @@ def unpack_artifacts(peer: Context, task: Task) -> None:
     After an error the attachments are kept, so a repeated call fails in the same way.
 
     Raises:
-        ChangeRefusedError: A result changes a filtered file or a submodule.
+        ChangeRefusedError: A result changes a submodule or a file with a git filter, such as Git
+            LFS.
         SomaError: The commits are invalid, or git failed.
     """
     is_result = not task.options.coordinator

@@ -43,7 +43,7 @@ def build_remote_key(coordinator: str, task: str, attempt: int) -> str:
 
 
 def accept_offer(peer: Context, item: Item) -> str | None:
-    """Add another peer's task offer to the local queue, or reply with a refusal.
+    """Queue a task that another peer asks the local peer to run, or reply with a refusal.
 
     Must be called inside a transaction.
 
@@ -165,7 +165,7 @@ def _reply_to_offer(
 
 
 def handle_coordinator_update(peer: Context, item: Item) -> str | None:
-    """Apply a coordinator's note or cancellation to a task that it assigned to the local peer.
+    """Apply a note or cancellation from the peer that assigned a task to the local peer.
 
     Must be called inside a transaction.
 
@@ -202,10 +202,10 @@ def handle_coordinator_update(peer: Context, item: Item) -> str | None:
 
 
 def cancel_unauthorized_tasks(peer: Context) -> None:
-    """Cancel received tasks, and their subtasks, if their coordinator was halted or removed.
+    """Cancel the tasks, and their subtasks, that came from a peer now halted or removed.
 
-    A stolen peer would not cancel them itself. A halted coordinator is notified, so that it can
-    reassign the task later.
+    A stolen peer would not cancel them itself. A halted coordinator (the assigning peer) is
+    notified, so that it can reassign the task later.
     """
     authorization = get_authorization(peer)
     tasks = peer.home.tasks
@@ -232,7 +232,9 @@ def cancel_unauthorized_tasks(peer: Context) -> None:
 
 
 def record_capacity(peer: Context, *, may_act: bool) -> None:
-    """Store the free slots and held leases for the next heartbeat, and report denied tasks.
+    """Store how many more tasks this peer can take and which it holds, for its next heartbeat.
+
+    Tasks whose approval a steward denied are reported to the peers that assigned them.
 
     Args:
         peer: The local peer.
@@ -250,7 +252,11 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
 
 
 def get_local_capacity(peer: Context) -> Capacity:
-    """Return the local peer's free slots, methods and labels, and the leases that it holds."""
+    """Return what the local peer tells others about its ability to run tasks.
+
+    That is the number of free workers, its methods and labels, and its leases (the tasks that other
+    peers have assigned to it).
+    """
     tasks = peer.home.tasks
     work = peer.settings.work
     has_agent = has_available_engine(peer)

@@ -76,7 +76,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
 
 
 def admit_answer_task(peer: Context, task: Task) -> bool:
-    """Return whether an auto-answer task should run now; if not, cancel or postpone it.
+    """Return whether a task that answers a question automatically should run now.
 
     The task is cancelled if its question has been read, and postponed by an hour if a budget or
     rate limit would block the reply.

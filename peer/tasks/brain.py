@@ -89,7 +89,9 @@ _ALL_STATES = (*queue.OPEN_STATES, *FINISHED_STATES)
 
 
 def get_brain_dir(peer: Context) -> str:
-    """Return the directory of the brain's goals, identity and skills, which may not exist yet.
+    """Return the directory with the goals, identity and skills of the peer's agents.
+
+    It configures the brain (the planner that proposes tasks), and may not exist yet.
 
     Raises:
         UsageError: The peer runs in memory and has no directory.
@@ -100,7 +102,10 @@ def get_brain_dir(peer: Context) -> str:
 
 
 def initialize_brain(peer: Context) -> str:
-    """Copy the template files into the brain directory on first use, and return its path."""
+    """Create the directory of the brain (the task planner) from templates, and return its path.
+
+    The templates are copied only on first use.
+    """
     folder = Path(get_brain_dir(peer))
     templates = Path(__file__).with_name("brain_files")
     if not (folder / "GOALS.md").exists():
@@ -114,7 +119,10 @@ def initialize_brain(peer: Context) -> str:
 
 
 def read_brain_file(peer: Context, name: str) -> str:
-    """Return a file of the brain directory without HTML comments, or "" if it is unreadable."""
+    """Return one of the user's files that guide the peer's agents, such as `GOALS.md`.
+
+    HTML comments are removed. The result is "" if the file is unreadable.
+    """
     try:
         path = os.path.join(get_brain_dir(peer), name)
         with open(path, encoding="utf-8-sig", errors="replace") as file:
@@ -136,7 +144,9 @@ def _hash_value(value: object) -> str:
 
 
 def schedule_cycle(peer: Context) -> str:
-    """Add a planning task if anything external to the brain has happened since the last cycle.
+    """Add a task in which the brain (the planning agent) chooses the peer's next task.
+
+    It is added only if something other than the brain's own work has happened since the last one.
 
     Returns:
         The reason if policy or validation rejected the planning task, otherwise an empty string.
@@ -235,7 +245,7 @@ def _build_sections(peer: Context, triggers: str) -> Iterator[str]:
 
 
 def write_proposal_schema(folder: str) -> str:
-    """Write the JSON Schema for the brain's proposals into a directory, and return its path."""
+    """Write the JSON Schema that a model must follow to propose a task, and return its path."""
     path = os.path.join(folder, "schema.json")
     with open(path, "wb") as file:
         file.write(canonical.encode(SCHEMA))
@@ -342,7 +352,7 @@ def apply_proposal(peer: Context, task: Task, answer: str) -> str:
 
 
 def describe_added_task(task: Task) -> str:
-    """Return a one-line summary of a task that the brain added, with its goal or approval state."""
+    """Summarize a task that the planning agent added in one line, with its goal or approval."""
     status = (
         "needs a steward's approval" if task.awaiting_approval else f"for {task.options.labels[-1]}"
     )

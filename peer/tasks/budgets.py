@@ -83,7 +83,7 @@ def compute_allowance(peer: Context, task: Task) -> Allowance:
 
 
 def is_fully_reserved(peer: Context, task: Task) -> bool:
-    """Return whether a task must wait because remote attempts have reserved too much of a budget.
+    """Return whether a task must wait because too much of its budget is promised to other peers.
 
     The last portion of a budget is left for local agents.
     """
@@ -112,7 +112,9 @@ def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
 
 
 def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
-    """Reserve part of the budgets for a remote attempt. Must be called inside a transaction.
+    """Set aside the tokens and money that another peer may spend on a task assigned to it.
+
+    Must be called inside a transaction.
 
     Args:
         peer: The local peer.
@@ -130,7 +132,7 @@ def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
 
 
 def release_allowance(peer: Context, task: Task, worker: str, attempt: int) -> Allowance:
-    """Release the budget reserved for an assignee, once it has reported its usage.
+    """Free the budget set aside for another peer's work on a task, once it reports its usage.
 
     Args:
         peer: The local peer.

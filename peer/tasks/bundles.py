@@ -21,7 +21,7 @@ _FIRST_REF = re.compile(rb"^([0-9a-f]{40}|[0-9a-f]{64}) ", re.MULTILINE)
 
 @record
 class Bundle:
-    """A bundle's first commit, its hash function and its pack, none of them verified."""
+    """The unverified parts of a git bundle: its first commit, hash function and packed objects."""
 
     commit: str
     object_format: str
@@ -29,7 +29,7 @@ class Bundle:
 
 
 def parse_bundle(data: bytes) -> Bundle:
-    """Split a bundle into its parts.
+    """Split a git bundle (commits packed into one file) into its header fields and its pack.
 
     Raises:
         SomaError: The data is not a bundle or names no commit.
@@ -42,7 +42,7 @@ def parse_bundle(data: bytes) -> Bundle:
 
 
 def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -> None:
-    """Store a bundle's objects, and verify that its commit can safely be checked out.
+    """Store a git bundle's objects, and verify that its commit can safely be checked out.
 
     Args:
         staging: The repository that receives the objects.

@@ -26,7 +26,7 @@ MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squ
 
 
 def claim_task(peer: Context, prefix: str = "") -> Task:
-    """Claim a task to work on by hand. For an advertised task, this asks its coordinator.
+    """Claim a task for the user to do by hand; another peer's task is requested from that peer.
 
     Args:
         peer: The local peer.
@@ -139,7 +139,9 @@ def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Ta
 
 
 def handle_claimable_offer(peer: Context, item: Item) -> bool:
-    """Store an advertised task, or start a claimed task once its coordinator grants the claim.
+    """Handle a task that another peer has opened for anyone to claim.
+
+    The task is stored, or started if this message grants the local peer's earlier claim.
 
     Must be called inside a transaction.
 
@@ -189,7 +191,10 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
 
 
 def advertise_tasks(peer: Context) -> None:
-    """Advertise tasks that no squad member is free for, and withdraw outdated advertisements."""
+    """Invite squad members to claim the tasks that no member is free to run automatically.
+
+    Invitations that are out of date are withdrawn.
+    """
     home = peer.home
     pending = [
         candidate
@@ -252,7 +257,7 @@ def _notify_squad(
 
 
 def handle_claim(peer: Context, task: Task, author: str) -> None:
-    """Assign an advertised task to the peer that claims it, or reply that it is unavailable.
+    """Assign an open task to the peer that asks to take it, or reply that it is unavailable.
 
     Must be called inside a transaction.
 

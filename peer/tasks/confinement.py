@@ -40,7 +40,9 @@ def is_trusted(peer: Context, task: Task) -> bool:
 
 
 def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:
-    """Return how a task's commands run on this machine. This may run the sandbox's probe.
+    """Decide whether a task's commands run sandboxed, unconfined or not at all on this machine.
+
+    This may run a test command to see whether the sandbox works.
 
     Args:
         peer: The local peer.
@@ -78,7 +80,7 @@ def describe_missing_sandbox(peer: Context, need: str) -> str:
 
 
 def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | None:
-    """Return a warning for a new local task if there is no sandbox that the user could expect."""
+    """Return a warning if a new local task needs a sandbox and none is available, else None."""
     by_agent = options.by_agent or is_called_by_agent()
     mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
     if mode in ("on", "off"):

@@ -17,7 +17,10 @@ CHECK_OUTPUT = "check-output"
 
 
 def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
-    """Return a task's context files as a mapping from safe names, without a suffix, to texts."""
+    """Return the texts that a task's agent gets as files, keyed by a safe name without suffix.
+
+    They are the results of the tasks that it depends on, and the output of its last failed check.
+    """
     if task.options.coordinator:
         return _read_from_offer(peer, task)
     files = {

@@ -59,9 +59,9 @@ _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 
 
 def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = "") -> int:
-    """Return how long an assignee may go without renewing its lease on a task.
+    """Return how long a task stays assigned to a peer that sends no heartbeat for it.
 
-    The lease covers several heartbeat intervals of the slower of the two peers.
+    This period, the lease, covers several heartbeat intervals of the slower of the two peers.
 
     Args:
         peer: The local peer.
@@ -180,7 +180,7 @@ def _list_pending_tasks(peer: Context) -> list[Task]:
 def can_assign_to(peer: Context, to: str) -> bool:
     """Return whether a peer is a member that may receive tasks without a steward's approval.
 
-    A peer that needs approval is excluded because its lease would expire during the wait.
+    A peer that needs approval is excluded because the assignment would time out during the wait.
     """
     verdict = (
         "free"
@@ -272,7 +272,7 @@ def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, tas
 
 
 def assign_task(peer: Context, task: Task, to: str) -> bool:
-    """Start a new attempt on another peer by queueing an offer with the task's files and context.
+    """Send a task to another peer to run, with its files and context, as a new attempt.
 
     Args:
         peer: The local peer.
@@ -388,7 +388,11 @@ def _quote_section(heading: str, text: str) -> str:
 
 
 def expire_leases(peer: Context) -> list[str]:
-    """Requeue the remote tasks whose lease has expired, and return one report line for each."""
+    """Requeue the tasks whose assignee has stopped confirming that it still runs them.
+
+    An assignee confirms this (renews its lease) in its heartbeats. One report line is returned for
+    each task.
+    """
     tasks = peer.home.tasks.list_dispatched()
     reports = list[str]()
     lease_ages = _update_lease_ages(peer, tasks) if tasks else {}

@@ -19,14 +19,18 @@ COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and
 
 
 def get_cooldown(peer: Context, engine: str) -> tuple[int, str] | None:
-    """Return the end (Unix milliseconds) and cause of an engine's cooldown, or None."""
+    """Return until when (Unix milliseconds) and why an agent program is not used, or None.
+
+    An engine (an agent program such as Claude Code) is in cooldown after a rate limit, an outage or
+    a login failure.
+    """
     stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}")
     until_ms, _, reason = (stored or "0").partition(" ")
     return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 
 
 def clear_cooldown(peer: Context, engine: str) -> None:
-    """End an engine's rate-limit or login cooldown, and resolve its notice."""
+    """Let tasks use an agent program again after a rate limit or logout, and clear the warning."""
     if peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") is not None:
         with peer.home.transaction():
             peer.home.state.delete(f"{COOLDOWN_KEY_PREFIX}{engine}")
@@ -34,7 +38,7 @@ def clear_cooldown(peer: Context, engine: str) -> None:
 
 
 def clear_expired_cooldowns(peer: Context) -> None:
-    """Clear the cooldowns that ended over a day ago, so that their notices do not stay forever."""
+    """Clear the warnings about agent programs whose pause after an error ended over a day ago."""
     for engine in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         until_ms = int(
             (peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") or "0").partition(" ")[0]
@@ -44,7 +48,7 @@ def clear_expired_cooldowns(peer: Context) -> None:
 
 
 def has_available_engine(peer: Context) -> bool:
-    """Return whether any configured agent engine is installed and not in cooldown."""
+    """Return whether any configured agent program is installed and not paused after an error."""
     work = peer.settings.work
     commands = peer.settings.engines
     path = get_search_path(peer)

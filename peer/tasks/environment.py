@@ -19,12 +19,15 @@ def is_called_by_agent() -> bool:
 
 
 def slot_lock_name(slot: int) -> str:
-    """Return the name of a worker slot's lock file. The kernel unlocks it when the worker exits."""
+    """Return the name of the lock file that a worker holds while it occupies a slot.
+
+    Each slot runs one task at a time. The kernel unlocks the file when the worker exits.
+    """
     return f"worker-{slot}.lock"
 
 
 def list_worker_slots(peer: Context) -> range:
-    """Return the numbers of the slots in which workers may run.
+    """Return the numbers of the worker slots, one for each task that may run in parallel.
 
     Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
     """

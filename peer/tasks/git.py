@@ -87,7 +87,7 @@ class Git:
 
     @classmethod
     def isolated(cls, directory: str, **variables: str) -> Git:
-        """Return a runner that reads no system or global configuration.
+        """Return a git runner that ignores the system's and the user's git configuration.
 
         It inherits only allowlisted variables, because git may enter a directory with untrusted
         files. An empty entry in `LD_LIBRARY_PATH`, for example, would load libraries from there.
@@ -99,7 +99,10 @@ class Git:
 
     @classmethod
     def with_user_config(cls, directory: str, **variables: str) -> Git:
-        """Return a runner that reads the user's configuration but runs no repository's programs."""
+        """Return a git runner that uses the user's configuration but runs no repository hooks.
+
+        Nor does it run other programs that a repository configures.
+        """
         probe = cls(directory, _build_environment(os.environ, _SETTINGS) | variables)
         overrides = _override_programs(probe.run("config", "--list", "--show-scope", "-z"))
         return cls(directory, _build_environment(os.environ, _SETTINGS | overrides) | variables)
@@ -243,12 +246,12 @@ def find_git() -> str:
 
 
 def split_paths(output: str) -> list[str]:
-    """Split the output of a command that was run with `-z`."""
+    """Split the NUL-separated output of a git command run with `-z` into paths."""
     return output.split("\0")[:-1]
 
 
 def join_paths(paths: Sequence[str]) -> str:
-    """Build the input of a command that is run with `-z --stdin`."""
+    """Join paths with NUL characters, as input for a git command run with `-z --stdin`."""
     return "".join(f"{path}\0" for path in paths)
 
 

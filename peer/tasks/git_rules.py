@@ -16,7 +16,7 @@ _LINE_ENDING_SETTINGS = ("core.autocrlf", "core.eol")
 
 @record(kw_only=True)
 class GitRules:
-    """Rules from outside a repository's commits.
+    """The user's git ignore patterns, attributes and line ending settings that no commit holds.
 
     Attributes:
         excludes: The global exclude patterns, followed by those of `info/exclude`.
@@ -32,7 +32,7 @@ class GitRules:
 
 
 def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
-    """Read the rules that the user's own git applies in a repository.
+    """Read the uncommitted ignore, attribute and line ending rules of the user's repository.
 
     Args:
         git: A runner that reads the user's configuration for the working tree.
@@ -53,7 +53,10 @@ def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
 
 
 def install_rules(rules: GitRules, git_directory: str) -> None:
-    """Write rules into a new git directory that no agent or check has used yet."""
+    """Make a new git directory ignore and convert the same files as the user's own git.
+
+    No agent or check may have used the directory yet.
+    """
     info = os.path.join(git_directory, "info")
     os.makedirs(info, exist_ok=True)
     files = {

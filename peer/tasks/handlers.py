@@ -7,5 +7,8 @@ from soma_protocol.handler import HandlerView, Received
 
 
 def handle_task_message(received: Received, view: HandlerView) -> list[Effect]:
-    """Return the effect that processes a task offer or update, if it is addressed to this peer."""
+    """Return the action that processes a received task assignment or progress update.
+
+    Nothing is returned if the message is not addressed to this peer.
+    """
     return [HandleTask()] if received.audience == view.address else []

@@ -15,12 +15,12 @@ from soma_protocol.tasks import AGENT, BUILTIN_METHODS, SHELL, THINK
 
 
 def list_methods(peer: Context) -> list[str]:
-    """Return the names of all task methods: built-in ones, configured commands and skills."""
+    """Return the names of all ways to run a task: built-in methods, configured commands, skills."""
     return [*BUILTIN_METHODS, AGENT, SHELL, *sorted({*peer.settings.methods, *list_skills(peer)})]
 
 
 def list_skills(peer: Context) -> list[str]:
-    """Return the sorted names of the skills in the peer's `brain/skills` directory."""
+    """Return the sorted names of the skills (reusable agent instructions) in `brain/skills`."""
     folder = os.path.join(peer.folder or "", SKILLS)
     if peer.folder is None or not os.path.isdir(folder):
         return []

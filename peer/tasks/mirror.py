@@ -38,7 +38,7 @@ _TASK_REFS = "refs/tasks/"
 
 
 def name_mirror(submitter: str, repository_id: str) -> str:
-    """Return the directory name of a mirror.
+    """Return the directory name of the peer's private git copy of one submitter's repository.
 
     Args:
         submitter: The full address of the peer that submitted the tasks.
@@ -49,7 +49,10 @@ def name_mirror(submitter: str, repository_id: str) -> str:
 
 
 class Mirror:
-    """A bare repository in the peer's home, which may not exist yet."""
+    """The peer's private bare git repository with the commits of one submitter's tasks.
+
+    There is one for each submitter and repository. It may not exist on disk yet.
+    """
 
     def __init__(self, peer_folder: str, name: str) -> None:
         self.name = name
@@ -60,7 +63,7 @@ class Mirror:
         self._lock_name = f"{name}.lock"
 
     def register_task(self, task_id: str, object_format: str) -> None:
-        """Create the mirror if necessary, and keep it for as long as a task has a folder."""
+        """Create this private repository if needed, and keep it while the task's folder exists."""
         make_private_folder(self._parent)
         with self._lock():
             if not os.path.isdir(self.path):
@@ -84,7 +87,7 @@ class Mirror:
             git.fetch(repository.git_directory, commit, *options)
 
     def fetch_from_staging(self, staging: StagingRepository, commit: str) -> None:
-        """Copy an accepted commit. Objects that it does not reach stay behind."""
+        """Copy a checked commit from a temporary repository, without any unrelated objects."""
         with self._lock():
             self.git.fetch(staging.path, commit)
 
@@ -113,7 +116,7 @@ class Mirror:
         return split_paths(self.git.run("diff-tree", *options, old_commit, new_commit))
 
     def merge_commits(self, ours: str, theirs: str, author: str) -> str | None:
-        """Return a commit that contains two others, or None if they conflict.
+        """Merge two commits and return the resulting commit, or None if they conflict.
 
         Before version 2.38, git cannot merge without a working tree, so all diverged commits count
         as conflicting.
@@ -132,7 +135,7 @@ class Mirror:
         return self.git.create_commit(tree, [ours, theirs], author, "Merge concurrent changes")
 
     def prune(self, has_folder: Callable[[str], bool]) -> None:
-        """Drop the refs of tasks without a folder, and the mirror with its last task.
+        """Drop the git refs of deleted tasks, and delete this repository once no task is left.
 
         A mirror that is in use is left for the next call.
         """
@@ -183,7 +186,7 @@ class StagingRepository:
 def open_staging_repository(
     task_folder: str, object_format: str, rules: GitRules, mirror: Mirror | None
 ) -> Iterator[StagingRepository]:
-    """Create a staging repository, and delete it with all of its objects afterwards.
+    """Create a temporary git repository for checking untrusted commits; delete it afterwards.
 
     Args:
         task_folder: The folder of the task, whose lock the caller holds.
@@ -205,14 +208,14 @@ def open_staging_repository(
 
 
 def borrow_objects(object_directory: str, mirror: Mirror) -> None:
-    """Let a new object directory read the objects of a mirror."""
+    """Let a new git repository read the objects of the peer's mirror without copying them."""
     os.makedirs(os.path.join(object_directory, "info"), exist_ok=True)
     with open(os.path.join(object_directory, "info", "alternates"), "wb") as file:
         file.write(os.fsencode(mirror.objects) + b"\n")
 
 
 def prune_mirrors(peer_folder: str, has_folder: Callable[[str], bool]) -> None:
-    """Remove deleted tasks from all mirrors, and delete the mirrors that have no task left.
+    """Remove deleted tasks from the peer's private git repositories, and delete unused ones.
 
     Args:
         peer_folder: The identity's directory.

@@ -138,18 +138,21 @@ def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]
 
 
 def is_brain_task(peer: Context, task: Task) -> bool:
-    """Return whether a task is a planning cycle of the brain or descends from one."""
+    """Return whether a task comes from the brain (the peer's planning agent).
+
+    That is true of a planning task itself and of all tasks that descend from one.
+    """
     return any(ancestor.method == THINK for ancestor in peer.home.tasks.list_ancestry(task))
 
 
 def count_open_brain_tasks(peer: Context) -> int:
-    """Return the number of unfinished tasks that the brain proposed, including their subtasks."""
+    """Count the unfinished tasks that the peer's planning agent proposed, with their subtasks."""
     unfinished = peer.home.tasks.list_by_state(("waiting", "open", "running", "review"))
     return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
 
 
 def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
-    """Check that a new subtask of `parent` stays within the limit on the brain's open tasks.
+    """Check that a new subtask does not give the brain (the planning agent) too many open tasks.
 
     Must be called inside a transaction.
 
@@ -228,7 +231,7 @@ def _check_remote_task(
 
 
 def can_resume_remote_task(peer: Context, earlier: Task, offer: TaskOffer) -> bool:
-    """Return whether a new offer may continue in the directory and session of an earlier attempt.
+    """Return whether a task that is assigned again may reuse its earlier directory and session.
 
     The method and text must be unchanged. An approval covers one attempt, so a task that needed one
     is never resumed.

@@ -74,7 +74,7 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
 
 
 def has_active_brain_cycle(peer: Context) -> bool:
-    """Return whether a planning task of the brain (method `think`) is queued or running."""
+    """Return whether a task that plans the peer's next work (`think`) is queued or running."""
     return any(task.method == THINK for task in peer.home.tasks.list_by_state(OPEN_STATES, "think"))
 
 

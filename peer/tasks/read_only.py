@@ -37,7 +37,7 @@ class ChangeRefusedError(SomaError):
 
 @record
 class Change:
-    """A path that differs between two trees. The modes and hash are zeros where it is absent."""
+    """A path that differs between two git trees. Modes and hash are zeros where it is absent."""
 
     path: str
     old_mode: str
@@ -46,7 +46,7 @@ class Change:
 
     @property
     def is_added(self) -> bool:
-        """Whether the old tree lacks the path."""
+        """Whether the change creates the path, which the old git tree lacks."""
         return int(self.old_mode) == 0
 
 
@@ -68,7 +68,9 @@ def check_read_only_paths(
     references: Collection[str],
     repository: UserRepository | None,
 ) -> None:
-    """Verify that a tree leaves filtered files, submodules and the user's ignored files alone.
+    """Verify that a task's changes touch no file that git could not commit or merge safely.
+
+    These are files with a git filter (git-crypt, Git LFS), submodules and the user's ignored files.
 
     Args:
         staging: The repository that has the tree and the user's attribute rules.

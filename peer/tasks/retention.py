@@ -18,8 +18,8 @@ _RETAINED_FILES_NOTICE_KEY = "worktrees"
 def delete_old_tasks(peer: Context) -> None:
     """Delete the tasks that finished more than `work.keep_days` days ago, with their files.
 
-    Days are counted by the home's monotonic age. A task whose work never reached the user's
-    repository is retained, and the user gets a notice.
+    Days are counted by a monotonic clock, so a wrong date deletes nothing. A task whose work never
+    reached the user's repository is retained, and the user is notified.
     """
     day = peer.home.state.age_days
     with peer.home.transaction():

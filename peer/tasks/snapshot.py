@@ -78,7 +78,7 @@ printf '%s\n^%s\n' "$tree" "$SNAPSHOT_PARENT" | git pack-objects -q --revs --win
 
 @record
 class Snapshot:
-    """The tree of a working directory, and the files and directories that it leaves out.
+    """An agent's working directory saved as a git tree, and the paths that were left out.
 
     Attributes:
         tree: The hash of the tree.
@@ -92,19 +92,22 @@ class Snapshot:
 
 
 def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
-    """Return no prefix. This is the `Confine` function for use without a sandbox."""
+    """Return an empty command prefix, so that git runs directly and not inside a sandbox.
+
+    This is the `Confine` function for use without a sandbox, so it ignores the paths.
+    """
     return ()
 
 
 def take_snapshot(
     directory: str, parent: str, mirror: Mirror, staging: StagingRepository, confine: Confine
 ) -> Snapshot:
-    """Store the files of a working directory in a staging repository.
+    """Save an agent's working directory as a git tree in a temporary repository.
 
     Args:
         directory: The working directory. Ignored files are left out unless `parent` tracks them.
         parent: The commit on which the agent worked.
-        mirror: The mirror that has `parent`.
+        mirror: The peer's private repository, which has `parent`.
         staging: The repository that receives the objects.
         confine: Provides the sandbox for the process that reads `directory`.
 

@@ -40,10 +40,10 @@ _LOCK_FILE = "branch.lock"
 
 @record(kw_only=True)
 class BranchState:
-    """The persistent state of a task's branch.
+    """The persistent state of the git branch that holds a task's commits.
 
     Attributes:
-        mirror: The name of the mirror.
+        mirror: The name of the peer's private repository that stores the branch.
         base: The commit at which the task started.
         tip: The task's latest commit.
         published: The commit that the branch had in the user's repository when it was last seen.
@@ -68,7 +68,7 @@ class BranchState:
 
 
 class TaskBranch:
-    """The branch of a task. Use it only inside `open_branch`, which holds the task's lock.
+    """The git branch with a task's commits. Use it only inside `open_branch`, which locks it.
 
     Attributes:
         name: The name of the branch in the mirror, in clones and in the user's repository.
@@ -89,7 +89,7 @@ class TaskBranch:
         self.state = state
 
     def update(self, **changes: str | bool) -> None:
-        """Change fields of the state and store it."""
+        """Change the given fields of the branch's `BranchState`, and save it to disk."""
         state = replace(self.state, **changes)
         other_commits = {"base": state.base, "workspace": state.workspace}
         self.mirror.update_refs(self._task_id, state.tip, other_commits)
@@ -113,14 +113,17 @@ class TaskBranch:
 
     @contextmanager
     def open_staging_repository(self) -> Iterator[StagingRepository]:
-        """Create a staging repository that has the task's commits and rules."""
+        """Create a temporary git repository in which to check new commits for this task.
+
+        It has the task's existing commits and its ignore and attribute rules.
+        """
         object_format = self.mirror.git.read_object_format()
         rules = self.read_rules()
         with open_staging_repository(self.folder, object_format, rules, self.mirror) as staging:
             yield staging
 
     def check_tree(self, staging: StagingRepository, parent: str, tree: str) -> None:
-        """Check that a tree does not change a path that is read-only in tasks.
+        """Check that a git tree changes no path that tasks must leave alone, like a submodule.
 
         Args:
             staging: The repository that holds the new objects.
@@ -134,7 +137,7 @@ class TaskBranch:
         check_read_only_paths(staging, parent, tree, references, self.repository)
 
     def merge_into_tip(self, commit: str) -> str:
-        """Return a commit that contains both the tip and another commit.
+        """Merge a commit with the task's latest commit, and return the resulting commit.
 
         Raises:
             SomaError: The commits conflict.
@@ -145,7 +148,7 @@ class TaskBranch:
         return merged
 
     def adopt_user_commits(self) -> None:
-        """Take over the changes that people made to the branch in the user's repository.
+        """Bring in the commits that people added to the task's branch in the user's repository.
 
         Raises:
             UsageError: They conflict with commits of the task that are not published yet.
@@ -168,7 +171,9 @@ class TaskBranch:
         self.update(tip=tip, published=user_tip)
 
     def synchronize(self) -> None:
-        """Make the branch in the user's repository equal to the tip, losing no commit of either.
+        """Bring the task's branch in the user's repository up to date with the peer's copy.
+
+        No commit of either side is lost.
 
         Raises:
             SomaError: The branch must move but is checked out, or the two sides conflict.
@@ -183,7 +188,10 @@ class TaskBranch:
             self.update(published=self.state.tip)
 
     def write_bundle(self, path: str) -> bool:
-        """Write the submitter's whole history, or a worker's result, to a bundle file.
+        """Write the commits to send to another peer into a git bundle file.
+
+        The peer that submitted the task sends its whole history; the peer that ran it sends its
+        result.
 
         Returns:
             False if a worker has no commit to send, in which case nothing is written.
@@ -204,10 +212,10 @@ class TaskBranch:
         return True
 
     def receive_result(self, bundle: Bundle, worker: str) -> None:
-        """Add another peer's result to the branch and publish it.
+        """Add the commits of the peer that ran the task to its branch in the user's repository.
 
-        Only the final tree counts. Intermediate commits could hold anything, so they are dropped.
-        A single commit is kept only if it names the worker as its author and committer.
+        Only the final tree counts. Intermediate commits could hold anything, so they are dropped. A
+        single commit is kept only if it names the worker as its author and committer.
 
         Args:
             bundle: The commits that the worker sent.
@@ -255,7 +263,7 @@ class TaskBranch:
 
 @contextmanager
 def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
-    """Lock a task's branch, and start it at the user's HEAD if the task is new.
+    """Lock and open a task's git branch, starting it at the user's HEAD if the task is new.
 
     Raises:
         UsageError: The repository is unusable, or the task's folder needs the user's attention.
@@ -278,7 +286,7 @@ def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
 
 
 def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> None:
-    """Store the commits that another peer sent with its task, and make them the task's base.
+    """Store the git history that another peer sent with its task, as the starting point.
 
     Args:
         peer: The local peer.

@@ -35,7 +35,9 @@ _MAX_TEXT_BYTES = 24_000
 
 
 def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> None:
-    """Queue an update about a received task, with its usage and result files, for its coordinator.
+    """Queue a progress or result message for the peer that assigned a task to this one.
+
+    The message includes the usage and the result files.
 
     Must be called inside the transaction that changes the task.
 
@@ -82,10 +84,10 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
 def send_update(
     peer: Context, to: str, body: TaskUpdate, priority: int = 1, files: tuple[Attachment, ...] = ()
 ) -> None:
-    """Queue a task update, or hold it for approval if policy requires that.
+    """Queue a message about a task for another peer, or hold it if policy requires approval.
 
-    An update that is never delivered lets the lease expire, after which the task is reassigned.
-    Must be called inside a transaction.
+    An update that is never delivered lets the assignment time out, after which the task is
+    reassigned. Must be called inside a transaction.
 
     Args:
         peer: The local peer.
@@ -137,7 +139,7 @@ def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
 
 
 def flush_task_updates(peer: Context, task: Task) -> None:
-    """Deliver queued updates to a task's remote assignee or coordinator right away."""
+    """Deliver queued messages about a task now, to the peer that runs it or assigned it."""
     addresses = {task.assignee, task.options.coordinator} - {None, "", peer.address}
     if addresses:
         flush_outbox(peer, [address for address in addresses if address])

@@ -69,7 +69,9 @@ class UserRepository:
         return self.git.run("rev-parse", "--show-toplevel")
 
     def list_filtered_paths(self, paths: Sequence[str]) -> set[str]:
-        """Return the paths that have a filter according to the user's working tree or index.
+        """Return the paths that have a git filter, such as Git LFS, in the user's repository.
+
+        The attributes in both the working tree and the index count.
 
         Args:
             paths: Paths relative to the top of the repository. They need not exist.
@@ -107,7 +109,7 @@ class UserRepository:
         ]
 
     def is_shallow(self) -> bool:
-        """Return whether older commits are missing."""
+        """Return whether this is a shallow git clone, which lacks older commits."""
         return self.git.run("rev-parse", "--is-shallow-repository") == "true"
 
     def is_partial(self) -> bool:

@@ -37,7 +37,10 @@ _CHECK = "check"
 
 @record
 class Clone:
-    """The two directories of a private clone. `directory/.git` is a file that names the second."""
+    """The working directory and the separate git directory of a task's private git clone.
+
+    `directory/.git` is a file that points to the git directory.
+    """
 
     directory: str
     git_directory: str
@@ -58,12 +61,12 @@ class TaskCommit:
 
 
 def locate_workspace(task_folder: str) -> Clone:
-    """Return the paths of the agent's clone, whether or not it exists."""
+    """Return the paths of the git clone in which a task's agent works; it may not exist yet."""
     return _locate_clone(task_folder, WORKSPACE)
 
 
 def prepare_workspace(peer: Context, task: Task, confine: Confine) -> Clone:
-    """Return the agent's clone, at the task's latest commit.
+    """Return the private git clone in which a task's agent works, at the task's latest commit.
 
     An existing clone is kept as it is, with its ignored files, unless the commit has changed.
 
@@ -117,14 +120,17 @@ def commit_workspace(peer: Context, task: Task, confine: Confine) -> TaskCommit:
 
 
 def read_result(peer: Context, task: Task) -> TaskCommit:
-    """Publish and return the task's latest commit without looking at the working directory."""
+    """Update the task's branch in the user's repository, and return its latest commit.
+
+    Uncommitted changes in the agent's working directory are not looked at.
+    """
     with open_branch(peer, task) as branch:
         return _publish_tip(branch)
 
 
 @contextmanager
 def clone_for_check(peer: Context, task: Task) -> Iterator[Clone]:
-    """Create a fresh clone of the task's latest commit, and delete it afterwards."""
+    """Clone the task's latest commit for its check command to run in; delete it afterwards."""
     clone = _locate_clone(get_task_dir(peer, task.id), _CHECK)
     try:
         with open_branch(peer, task) as branch:

@@ -73,7 +73,7 @@ SECTIONS: tuple[SectionSpec, ...] = (
 
 @record
 class BriefingEntry(JsonModel):
-    """One entry of an agent's briefing.
+    """One entry of a briefing, the summary that brings a restarted agent up to date.
 
     Attributes:
         line: A description generated from a template.
@@ -94,7 +94,7 @@ class BriefingEntry(JsonModel):
 
 @record
 class BriefingSection(JsonModel):
-    """One section of an agent's briefing.
+    """One section of a briefing, the summary that brings a restarted agent up to date.
 
     Attributes:
         name: A stable identifier for JSON consumers.
@@ -137,7 +137,7 @@ class Briefing(JsonModel):
     parts: tuple[BriefingSection, ...]
 
     def lines(self) -> Iterator[str]:
-        """Yield the briefing as lines of text, ending with its cursor."""
+        """Yield the briefing as text, ending with the cursor for requesting later changes."""
         yield UNTRUSTED_NOTICE
         for section in self.parts:
             yield from section.lines()
@@ -176,7 +176,9 @@ def build_briefing(
     since: str | None = None,
     size: SizeFunction = measure_text_bytes,
 ) -> Briefing:
-    """Build an agent's briefing, and store its cursor as the start of the next one.
+    """Build a summary of open work and recent changes that brings a restarted agent up to date.
+
+    The position that it covers (its cursor) is stored as the start of the next briefing.
 
     Args:
         peer: The local peer.

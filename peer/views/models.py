@@ -64,7 +64,7 @@ class Approval(JsonModel):
         sender: The requesting peer.
         to: The recipient of the item that needs approval.
         state: "open", "approved" or "denied". If unanswered, "lapsed" for the requester and
-            "expired" for the mailbox. Also "forbidden" by a newer charter, "withdrawn" by its
+            "expired" for the steward. Also "forbidden" by a newer charter, "withdrawn" by its
             author, or "invalid".
         because: The reason given for the decision.
         rule: The policy rule that requires approval.
@@ -141,12 +141,12 @@ class Task(JsonModel):
 
     @property
     def is_taken_by_user(self) -> bool:
-        """Whether the local user has claimed the task, or has asked its coordinator for it."""
+        """Whether the local user has claimed the task, or has asked the owning peer for it."""
         return self.who == LOCAL_USER
 
     @property
     def is_unassigned(self) -> bool:
-        """Whether another peer has advertised the task without assigning it."""
+        """Whether the task belongs to another peer, which has opened it for anyone to claim."""
         return self.who == UNASSIGNED
 
     def to_json(self) -> Row:
@@ -163,7 +163,8 @@ class Status(JsonModel):
     Attributes:
         paused: The reason why the peer signs nothing, or None.
         halts: The stewards' halt orders that apply to it.
-        hidden_orders: The number of halt or resume orders that are known to exist but are withheld.
+        hidden_orders: The number of halt or resume orders that are known to exist but are missing
+            from the shared folder.
         agreed: The values that the members have agreed on by vote.
         last_tick_result: One of ok, halted, paused, failed or unfinished.
         last_tick_error: The error of the last tick, if it failed.
@@ -173,12 +174,12 @@ class Status(JsonModel):
         waiting: The same messages, counted by delivery state.
         peers: The number of neighbours in each liveness state.
         held: The number of items waiting for a steward's approval.
-        questions: For a steward's mailbox, the number of undecided approval requests.
+        questions: For a steward's own peer, the number of undecided approval requests.
         votes: The number of open proposals waiting for this peer's vote.
         notices: Informational lines about unconfirmed halts and escalation digests.
         tasks: The number of tasks in each state.
         recent_tasks: The task outcomes, tokens and dollars of the last day.
-        concerns: The open notices.
+        concerns: The unresolved problems to show to the user.
     """
 
     peer: str

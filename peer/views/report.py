@@ -122,12 +122,12 @@ def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> 
 
 
 def list_pending_actions(peer: Context) -> list[Notice]:
-    """Return the notices that need the user, including this peer's open approval requests."""
+    """Return the open problems that need the user, including unanswered approval requests."""
     return [*list_outgoing_request_notices(peer), *list_attention_items(peer)]
 
 
 def build_report(peer: Context, hours: float) -> WorkReport:
-    """Build the report of the last `hours`: tasks, events, cost and open notices."""
+    """Build the report of the last `hours`: tasks, events, cost and unresolved problems."""
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
     notices = list_pending_actions(peer)
     tasks = [*_list_task_rows(peer, since_ms)]

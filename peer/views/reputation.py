@@ -105,7 +105,10 @@ class Expert(JsonModel):
 
 
 def load_beliefs(peer: Context) -> Beliefs:
-    """Open a peer's stored knowledge at the current time, without visibility restrictions."""
+    """Open a view of the claims that a peer has stored and how certain it is of them now.
+
+    Nothing is hidden from this view.
+    """
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 

@@ -204,7 +204,7 @@ def _check_outage(peer: Context) -> Row:
 
 
 def list_attention_items(peer: Context) -> list[Notice]:
-    """Return everything that needs the user: admissions, signatures, approvals, tasks, notices."""
+    """Return all that needs the user: admissions, signatures, approvals, tasks and problems."""
     read_local_documents(peer)
     now_ms = peer.clock.wall_ms()
     to_sign = [
@@ -224,7 +224,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
 def list_signature_notices(
     folder: str, steward: Identity, share: Share, now_ms: int
 ) -> list[Notice]:
-    """Return a notice if any steward documents are waiting for co-signatures.
+    """Return a reminder for a steward if any documents still need more stewards' signatures.
 
     Args:
         folder: The steward's directory in the home.
@@ -364,7 +364,9 @@ def _make_admission_notice(
 
 
 def list_notices(peer: Context) -> list[Notice]:
-    """Return the open notices, including unresolved escalations to a steward's mailbox.
+    """Return the notices (unresolved problems to show to the user) of a peer.
+
+    For a steward's own peer, they include the problems that other peers have escalated to it.
 
     They are sorted with level "human" first, then local before remote, then oldest first.
     """
@@ -440,7 +442,10 @@ def describe_network_for_peer(peer: Context) -> Row:
 
 
 def describe_network_for_steward(signing: SigningSession) -> Row:
-    """Describe the network from the shared folder and a steward's archive, with applicants."""
+    """Describe the network's current state for a steward, including peers that ask to join.
+
+    The data comes from the shared folder and the steward's archive of signed documents.
+    """
     catalog = signing.load_catalog()
     current = load_current_roster(signing)
     assert isinstance(current.body, Roster)

@@ -15,7 +15,10 @@ LIMITS_REMINDER = (
 
 
 def format_note(peer: Context, task: Task, note: TaskNote) -> str:
-    """Return a note as its agent sees it. A note without a sender comes from the user."""
+    """Format a note that was sent to a task's agent, as that agent will see it.
+
+    A note without a sender comes from the user.
+    """
     if not note.sender:
         return note.text
     ancestors = peer.home.tasks.list_ancestry(task)[1:]

@@ -168,7 +168,7 @@ def summarize_last_day(peer: Context) -> Row:
 
 
 def list_attention_items(peer: Context) -> list[Notice]:
-    """Return attention items for results awaiting review, failed tasks and expired leases.
+    """Return the task problems that need the user: reviews, failures, unresponsive assignees.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
     """

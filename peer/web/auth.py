@@ -84,7 +84,7 @@ def is_valid_session(home: Home, session: str, clock: Clock) -> bool:
 
 
 def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
-    """Create the bearer token for the A2A endpoint, and revoke the previous one."""
+    """Create the bearer token for the Agent2Agent (A2A) endpoint, and revoke the previous one."""
     with home.transaction():
         for digest in list(home.state.list_suffixes(_A2A_TOKEN_PREFIX)):
             home.state.delete(_A2A_TOKEN_PREFIX + digest)
@@ -92,7 +92,7 @@ def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
 
 
 def is_valid_a2a_token(home: Home, token: str, clock: Clock) -> bool:
-    """Return whether `token` is the current A2A token and has not expired."""
+    """Return whether `token` is the current, unexpired token of the Agent2Agent (A2A) endpoint."""
     return clock.wall_ms() < home.state.get_int(_secret_key(_A2A_TOKEN_PREFIX, token))
 
 

@@ -189,7 +189,7 @@ def _list_headline_problems(status: Status) -> list[str]:
 
 
 def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> list[Row]:
-    """Return the approvals, questions, votes and notices that need the user to act.
+    """Return the approvals, questions, votes and problems that need the user to act.
 
     Args:
         peer: The local peer.

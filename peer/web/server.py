@@ -123,7 +123,10 @@ class Dashboard:
             return is_valid
 
     def accepts_a2a_token(self, token: str) -> bool:
-        """Return whether `token` is valid. The result is not cached, so revocation is immediate."""
+        """Return whether `token` grants access to the Agent2Agent (A2A) endpoint.
+
+        The result is not cached, so revocation is immediate.
+        """
         with closing(open_home_in(self.folder)) as home:
             return auth.is_valid_a2a_token(home, token, self.clock)
 

@@ -11,7 +11,10 @@ from peer.web import charts
 
 
 def build_topology(peer: Peer) -> Row:
-    """Return the template variables `links` and `map`, which are empty for a single cluster."""
+    """Return the dashboard's data on linked clusters: the status of each link, and a map.
+
+    The template variables `links` and `map` are empty for a single cluster.
+    """
     home = get_home_root(peer.folder)
     local_cluster = peer.identity.cluster
     members = {entry[1].cluster: entry for entry in list_identities(home, "peers", errors=[])}

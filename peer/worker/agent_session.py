@@ -43,7 +43,7 @@ MAX_IDLE_MS = 30 * 60_000
 
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
-    """Run one attempt of a task with the best available agent engine, and return its outcome."""
+    """Run one attempt of a task with the best available agent program, and return its outcome."""
     if (budget_outcome := _check_budget(attempt.peer, attempt.task)) is not None:
         return budget_outcome
     choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)

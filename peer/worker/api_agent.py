@@ -230,7 +230,7 @@ class SessionLog:
             self.call_results[entry["done"]] = entry["said"]
 
     def add(self, **entry: Any) -> None:
-        """Append an entry and sync it to disk, then apply it to the in-memory state."""
+        """Append an entry to the log and sync it to disk, then update the in-memory session."""
         descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         with open(descriptor, "ab") as file:
             file.write(json.dumps(entry).encode() + b"\n")

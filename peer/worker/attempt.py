@@ -89,7 +89,7 @@ class Attempt:
 
     @cached_property
     def sandbox_mode(self) -> confinement.SandboxMode:
-        """The confinement of this attempt's commands, which does not change while it runs."""
+        """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
         options = self.task.options
         mode = confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
         if mode in ("off", "unavailable"):
@@ -97,7 +97,10 @@ class Attempt:
         return mode
 
     def weakest_sandbox_mode(self) -> str:
-        """Return the mode to report with a result, which includes the work of earlier attempts."""
+        """Return the sandbox mode to report: unconfined if any attempt at this task ran that way.
+
+        A result includes the work of earlier attempts.
+        """
         marker = Path(self.folder, _UNCONFINED_MARKER)
         return marker.read_text() if marker.exists() else self.sandbox_mode
 
@@ -130,7 +133,11 @@ class Attempt:
                 self._log.flush()
 
     def check_interrupt(self) -> AttemptOutcome | None:
-        """Return an outcome if the attempt must stop for a cancellation, halt or expiring lease."""
+        """Return an outcome if the attempt must stop early, or None if it may continue.
+
+        It must stop if the task was cancelled, the peer was halted, or the lease (the time-limited
+        right to run another peer's task) is expiring.
+        """
         current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
         if current.state != "running" or current.attempt != self.task.attempt:
             return AttemptOutcome(error="stopped", is_permanent=True)
@@ -249,7 +256,9 @@ class Attempt:
         return self.start(Launch(command, directory, environment))
 
     def start(self, launch: Launch) -> TaskProcess:
-        """Start a process behind `work.wrap`, with this attempt's name in its environment.
+        """Start a process for this attempt, through the user's `work.wrap` command if set.
+
+        The attempt's name is put in the environment of the process.
 
         Raises:
             OSError: The program or the `work.wrap` command cannot be started.
@@ -286,8 +295,8 @@ def format_attempt_id(peer: Context, task: Task) -> str:
 def resolve_sender_address(peer: Context, engine: str = "") -> str:
     """Return the address that a task's processes send messages as, or "" if they cannot send.
 
-    A user's mailbox is never impersonated. Its tasks send as the peer that `engine` is connected
-    as.
+    A user's mailbox (the peer that represents a person) is never impersonated. Its tasks send as
+    the peer that `engine` is connected as.
     """
     if not get_authorization(peer).is_mailbox:
         return peer.address

@@ -13,13 +13,15 @@ from peer.worker.engines import Engine
 
 
 def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
-    """Return the names of the environment variables that an engine must not receive."""
+    """Return the API key variables to hide from an agent program, to avoid unapproved billing."""
     keys = _list_unapproved_keys(peer, engine)
     return [] if keys and engine.uses_custom_endpoint() else keys
 
 
 def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
-    """Return a notice if an agent program has an API key although `api.paid` is `no`.
+    """Return a warning if an agent program has an API key although paid API use is turned off.
+
+    The setting is `api.paid`.
 
     Args:
         peer: The local peer.

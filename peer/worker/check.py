@@ -50,7 +50,7 @@ _AFFECTS_CHECK = re.compile(
 
 
 def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -> AttemptOutcome:
-    """Prepare a task's inputs, call `work`, then commit and check the result."""
+    """Prepare a task's inputs, call `work`, commit the result and run the task's check command."""
     task = attempt.task
     try:
         artifacts.unpack_artifacts(attempt.peer, task)
@@ -211,7 +211,10 @@ def _run_check(
 
 
 def list_files_affecting_check(files: Sequence[str], attempt: Attempt) -> list[str]:
-    """Return the changed files that can affect the check: tests, build files and files it names."""
+    """Return the changed files with which an agent could have influenced the task's check.
+
+    These are tests, build files and the files that the check command names.
+    """
     command_tokens = set(re.findall(r"[\w.-]+", attempt.task.options.check))
     return [
         name for name in files if _AFFECTS_CHECK(name) or name.rpartition("/")[2] in command_tokens

@@ -15,7 +15,10 @@ from soma_protocol.tasks import LEVELS
 
 
 def clear_cooldowns(peer: Context) -> None:
-    """End every engine's cooldown, cancel the delays of waiting tasks and start a worker."""
+    """Retry all agent programs now, even those paused after a rate limit or a logout.
+
+    This also cancels the delays of waiting tasks and starts a worker.
+    """
     for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         clear_cooldown(peer, name)
     with peer.home.transaction():
@@ -24,7 +27,7 @@ def clear_cooldowns(peer: Context) -> None:
 
 
 def describe_engines(peer: Context) -> list[dict[str, Any]]:
-    """Return a JSON row for each engine: whether it is installed and any active cooldown."""
+    """Return a JSON row for each agent program: whether it is installed, and any pause."""
     rows = list[dict[str, Any]]()
     for name in select_engine.list_engine_names(peer):
         engine = select_engine.get_engine(peer, name)
@@ -45,7 +48,7 @@ def describe_engines(peer: Context) -> list[dict[str, Any]]:
 
 
 def select_engines_by_level(peer: Context) -> dict[str, Any]:
-    """Map each difficulty level to the engine and model that would run it now, or to None."""
+    """Map each task difficulty level to the agent program and model to use now, or to None."""
     return {
         level: next(
             (

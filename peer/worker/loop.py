@@ -60,6 +60,8 @@ def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -
 def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
     """Claim and run tasks until none is ready, and return the number of attempts.
 
+    A slot is one of the numbered places for running tasks in parallel; it runs one at a time.
+
     Args:
         peer: The local peer.
         slot: A slot whose lock this process holds.
@@ -98,7 +100,8 @@ def _sync_telegram(peer: Context) -> None:
 def recover_orphaned_tasks(peer: Context) -> None:
     """Kill the leftover processes of dead workers, and finish or requeue their tasks.
 
-    All slots are checked, because no other worker may ever use the dead worker's slot.
+    The workers of all slots (places for parallel tasks) are checked, because no other worker may
+    ever use the dead worker's slot.
     """
     for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
@@ -110,7 +113,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
 
 
 def recover_task(peer: Context, task: Task) -> None:
-    """Finish an orphaned task if its submitted result needs no more work; otherwise requeue it."""
+    """Finish a dead worker's task if its submitted result needs no more work; else requeue it."""
     if task.result is not None and not task.options.needs_postprocessing:
         queue.finish_attempt(peer, task, task.result, task.metadata_json)
     else:

@@ -42,7 +42,7 @@ _REPORT_HOURS = 24
 
 
 def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
-    """Return the function that runs one attempt of any task in a worker slot."""
+    """Return the function that runs one attempt of any task for the worker numbered `slot`."""
 
     def run_task(peer: Context, task: Task) -> AttemptOutcome:
         builtin_runner = _BUILTIN_RUNNERS.get(task.method)
@@ -213,7 +213,7 @@ def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
 def run_brain_cycle(
     peer: Context, task: Task, run_engine: Callable[[], AttemptOutcome]
 ) -> AttemptOutcome:
-    """Run one planning cycle of the brain and apply its proposal.
+    """Let the brain (the planning agent) propose the peer's next task, and add that task.
 
     A cycle that added its task before it was killed does not add a second one.
 

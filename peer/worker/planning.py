@@ -22,13 +22,15 @@ _TIMEOUT_S = 3_600
 
 
 def preview_planning_prompt(peer: Context) -> str:
-    """Return the prompt that `run_planning_cycle` would give to an agent."""
+    """Return the prompt that would ask an agent to choose the peer's next task from its goals."""
     _prepare_brain(peer)
     return brain.build_planning_prompt(peer, _TRIGGER_TEXT)
 
 
 def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> Task:
-    """Submit a planning task, wait for it and return it with the decision as its result.
+    """Have an agent choose the peer's next task from its goals, and wait for the decision.
+
+    The planning task is returned, with the decision as its result.
 
     Args:
         peer: The peer whose goals are reviewed.

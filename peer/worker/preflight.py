@@ -14,7 +14,7 @@ from soma_protocol.tasks import SHELL, infer_method
 def predict_assignee(
     peer: Context, text: str, method: str, options: TaskOptions, key: str | None
 ) -> str | None:
-    """Predict which engine or remote peer will run a new task.
+    """Predict which local agent program or remote peer will run a new task.
 
     Args:
         peer: The submitting peer.

@@ -34,7 +34,7 @@ _LOGIN_COOLDOWN_MS = 10 * 60_000
 
 
 def cooldown_end_ms(error: str, now_ms: int, *, is_outage: bool = False) -> int | None:
-    """Return the Unix time until which an engine should be avoided after reporting an error.
+    """Return the Unix time until which an agent program is avoided after reporting an error.
 
     Args:
         error: The error text that the engine reported.
@@ -71,7 +71,7 @@ def _parse_reset_time(error: str, now_ms: int) -> int | None:
 def start_cooldown(
     peer: Context, engine: str, error: str, until_ms: int, login_command: str
 ) -> None:
-    """Put an engine into cooldown for all tasks, and notify the user of a rate limit or logout.
+    """Stop using an agent program for a while, and notify the user of a rate limit or logout.
 
     Args:
         peer: The local peer.

@@ -26,7 +26,7 @@ API = "api"
 
 @record
 class EngineChoice:
-    """The engine and model selected for an attempt.
+    """The engine (an agent program such as Claude Code) and model selected to run a task.
 
     Attributes:
         name: The engine's name in the settings.
@@ -42,7 +42,7 @@ class EngineChoice:
 
 
 def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
-    """Select the engine for an attempt, preferring one whose session can be resumed.
+    """Select the agent program that runs a task, preferring one whose session can be resumed.
 
     Args:
         peer: The local peer.
@@ -118,7 +118,7 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
 def list_candidates(
     peer: Context, options: TaskOptions, failed_attempts: int = 0
 ) -> list[tuple[str, str]]:
-    """Return the (engine, model) pairs that could run a task, in order of preference.
+    """Return the (agent program, model) pairs that could run a task, in order of preference.
 
     Args:
         peer: The local peer.
@@ -137,7 +137,7 @@ def list_candidates(
 
 
 def predict_engine(peer: Context, options: TaskOptions) -> str:
-    """Return the name of the engine that would run a new task with these options.
+    """Return the name of the agent program that would run a new task with these options.
 
     Raises:
         UsageError: The options name an unknown engine.
@@ -162,13 +162,13 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
 
 
 def list_engine_names(peer: Context) -> list[str]:
-    """Return the names of all built-in and configured engines, installed or not."""
+    """Return the names of all built-in and configured agent programs, installed or not."""
     paid = [API] if peer.settings.api.paid == "yes" else []
     return [*ENGINES, *paid, *(name for name in peer.settings.engines if name not in ENGINES)]
 
 
 def get_engine(peer: Context, name: str) -> Engine:
-    """Return the engine for a name from `list_engine_names`."""
+    """Return the adapter that runs the agent program with a name from `list_engine_names`."""
     command = peer.settings.engines.get(name)
     if command is not None:
         return CommandEngine(command, ENGINES)
@@ -176,12 +176,12 @@ def get_engine(peer: Context, name: str) -> Engine:
 
 
 def is_engine_installed(peer: Context, name: str) -> bool:
-    """Return whether an engine is known and its executable is on PATH."""
+    """Return whether an agent program is known and its executable is on PATH."""
     return (
         name in list_engine_names(peer) and find_program(get_engine(peer, name).program) is not None
     )
 
 
 def is_engine_available(peer: Context, name: str) -> bool:
-    """Return whether an engine is installed and not in cooldown."""
+    """Return whether an agent program is installed and not paused after a rate limit or error."""
     return is_engine_installed(peer, name) and get_cooldown(peer, name) is None

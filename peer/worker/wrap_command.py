@@ -35,7 +35,9 @@ _REMEDIES: Final = {
 def check_wrap_command(
     wrap: Sequence[str], folder: str, environment: Mapping[str, str], lock_fd: int
 ) -> None:
-    """Check that a wrapper command can start programs and preserves the environment and the lock.
+    """Check that the user's `work.wrap` command, which starts each task process, is usable.
+
+    It must start the given program and pass on the environment and the worker's lock.
 
     Args:
         wrap: The wrapper's program and arguments.

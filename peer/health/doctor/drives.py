@@ -20,7 +20,7 @@ _COARSE_NS = 1_000_000_000
 
 @record
 class DriveKind:
-    """A type of drive, with its display name, its main limitation and its watch mode."""
+    """A type of drive: its display name, its main limitation and how to detect changes on it."""
 
     label: str
     caveat: str
@@ -62,7 +62,10 @@ def classify_drive(filesystem: str, root: str) -> DriveKind:
 
 
 def select_watch_mode(kind: DriveKind, probe: DriveCapabilities) -> WatchMode:
-    """Return the drive's usual watch mode, or "polling" if the probe saw no change events."""
+    """Return how to detect new files on a drive: "polling" if a test saw no change events.
+
+    Otherwise it is the usual mode for that kind of drive.
+    """
     return kind.watch_mode if probe.supports_change_events else "polling"
 
 

@@ -11,7 +11,7 @@ MAX_FIX_ROUNDS = 3
 
 
 class Finding(NamedTuple):
-    """The result of one doctor check.
+    """The result of one of the diagnostic checks that `peer doctor` runs.
 
     Attributes:
         check: The name of the check.
@@ -50,7 +50,7 @@ def finding_ok(check: str, text: str) -> Finding:
 def finding_warn(
     check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
 ) -> Finding:
-    """Create a finding for a problem that does not stop the peer from working.
+    """Create a `peer doctor` warning about a problem that does not stop the peer from working.
 
     Args:
         check: The name of the check.
@@ -64,7 +64,7 @@ def finding_warn(
 def finding_bad(
     check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
 ) -> Finding:
-    """Create a finding for something that is broken or unsafe, with exit code 1.
+    """Create a `peer doctor` result for something that is broken or unsafe, with exit code 1.
 
     Args:
         check: The name of the check.

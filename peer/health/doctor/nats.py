@@ -14,7 +14,10 @@ MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored
 
 
 def check_nats_stream(identity: Identity) -> Findings:
-    """Check that the stream's retention, replication and sync settings prevent data loss."""
+    """Check that the NATS stream that serves as the shared folder is set up not to lose data.
+
+    This covers its retention, replication and sync settings.
+    """
     check = f"{identity.name}: stream"
     info = get_stream_info(identity.share)
     config = info["config"]

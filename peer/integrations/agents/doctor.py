@@ -11,7 +11,7 @@ from peer.integrations.agents.config_files import ConfigFileError
 
 
 def check_connections(peer_names: Collection[str]) -> Findings:
-    """Report each program that still has the unsafe settings of version 0.2.
+    """Report each connected agent program that still has the unsafe settings of version 0.2.
 
     There is no automatic fix, because Codex skips changed hooks until the user trusts them again.
 

@@ -35,7 +35,7 @@ FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
-    """Return whether a tool call can proceed without running the full `peer hook` command.
+    """Return whether an agent's tool call can proceed without the slower, full `peer hook` check.
 
     Args:
         argv: The arguments. Only `hook EVENT --home DIR --as ADDRESS`, as written by `peer

@@ -73,7 +73,10 @@ class ClaudeApprovals:
         return edit_object(text, self.file, ("permissions",), add_rules)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Remove the rules, including an identical rule that the user wrote before connecting."""
+        """Return the settings text without the allow rules for the pre-approved tools.
+
+        An identical rule that the user wrote before connecting is removed too.
+        """
 
         def remove_rules(permissions: Json) -> None:
             _remove_elements(permissions, "allow", _list_claude_rules())
@@ -83,7 +86,10 @@ class ClaudeApprovals:
 
 @record
 class CodexApprovals:
-    """An approval mode for each pre-approved tool, unless the user has chosen a mode for it."""
+    """The Codex settings that let it call the pre-approved MCP tools without asking the user.
+
+    A tool for which the user has chosen an approval mode is left alone.
+    """
 
     file: str
 
@@ -102,18 +108,21 @@ class CodexApprovals:
         return edit_object(text, self.file, ("mcp_servers", "peer"), approve_tools)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Do nothing, because the approval modes are removed with the server."""
+        """Return the text unchanged, because these settings go with the MCP server's entry."""
         return text
 
 
 @record
 class OpencodePrompts:
-    """A prompt for each task tool. opencode runs any MCP tool that no rule mentions."""
+    """The opencode rules that make it ask the user before it calls a task-related MCP tool.
+
+    Without them, opencode runs any MCP tool that no rule mentions.
+    """
 
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add a rule for each task tool that none of the user's rules covers."""
+        """Return the settings text with an "ask" rule for each task tool that has no rule yet."""
 
         def add_rules(config: Json) -> None:
             rules = config.setdefault("permission", {})
@@ -144,7 +153,10 @@ class OpencodePrompts:
 
 @record
 class LegacyClaudeGrants:
-    """The rules with which version 0.2 allowed the whole MCP server and 19 shell commands."""
+    """The overly broad Claude Code permissions that version 0.2 added and that are now removed.
+
+    They allowed the whole MCP server and 19 shell commands.
+    """
 
     file: str
 
@@ -156,7 +168,10 @@ class LegacyClaudeGrants:
         return updated
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Withdraw the rules. A copy that the user had written before connecting stays."""
+        """Return the settings text without the allow rules that version 0.2 added.
+
+        A copy that the user had written before connecting stays.
+        """
 
         def remove_rules(permissions: Json) -> None:
             rules = permissions.get("allow")
@@ -169,7 +184,10 @@ class LegacyClaudeGrants:
 
 @record
 class LegacyCodexGrants:
-    """The server-wide approval, writable roots and comment markers that version 0.2 wrote."""
+    """The overly broad Codex permissions that version 0.2 added and that are now removed.
+
+    They consist of a server-wide approval, writable directories and marker comments.
+    """
 
     file: str
 
@@ -184,7 +202,10 @@ class LegacyCodexGrants:
         return updated
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Withdraw the grants, wherever they are now: Codex moves and drops comments."""
+        """Return the settings text without the permissions that version 0.2 added.
+
+        They are found wherever they are now, because Codex moves and drops comments.
+        """
 
         def withdraw_approval(server: Json) -> None:
             if is_our_server(server) and server.get("default_tools_approval_mode") == "approve":

@@ -67,19 +67,19 @@ class Checker:
         """
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
-        """Observe a signature by a peer; `message` is the DSSE pre-authentication encoding."""
+        """Observe that a peer signs a document; `message` is the exact bytes being signed."""
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
-        """Observe that a peer has committed the effects of a received item."""
+        """Observe that a peer has processed a received item and committed the changes."""
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
         """Observe newly stored items from other peers, given as (item id, author address)."""
 
     def on_round_end(self) -> None:
-        """Check invariants at the end of a round, after every peer has had its slot."""
+        """Check invariants at the end of a round, after every peer has had its turn to tick."""
 
     def on_run_end(self) -> None:
-        """Check the invariants that must hold once the quiet phase has ended."""
+        """Check the invariants that must hold after the final, fault-free rounds of a run."""
 
     def is_past_retention(self, message: Message) -> bool:
         """Return whether a message is old enough (nearly a year) for homes to have deleted it."""

@@ -57,6 +57,7 @@ class ResourceBoundsChecker(Checker):
         self._genuine_pages: dict[bytes, PagePath] = {}
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Check that the protocol allows the path and that few enough pages are unread."""
         if not instance.honest:
             return
         if _match_protocol_path(path) is None:
@@ -69,6 +70,7 @@ class ResourceBoundsChecker(Checker):
             self._check_send_window(instance, page, data)
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Estimate the number of files before a tick, which sets its limit on calls."""
         drive = self.world.drive
         new_changes = drive.changes - self._changes_at_count
         # Counting files is expensive with many peers, so an error of one eighth is tolerated while
@@ -83,6 +85,7 @@ class ResourceBoundsChecker(Checker):
             self._uncounted_changes[instance] = new_changes
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check that a tick did not make too many shared-folder calls."""
         if operation != "tick" or not instance.honest:
             return
         members = len(self.world.instances)
@@ -97,6 +100,7 @@ class ResourceBoundsChecker(Checker):
                 )
 
     def on_round_end(self) -> None:
+        """Check the limits on unread pages and on the size of each peer's quarantine."""
         files = self.world.drive.list_files("peers")
         self._file_count = len(files)
         self._changes_at_count = self.world.drive.changes
@@ -203,6 +207,7 @@ class QuiescenceChecker(Checker):
         self._expirable_paths: dict[str, set[str]] = {}  # By feed owner.
 
     def on_round_end(self) -> None:
+        """Check that the shared folder stays unchanged in the final rounds, heartbeats aside."""
         if self.world.quiet and self.world.round >= self._last_round - FINAL_ROUNDS:
             files = {
                 path: data
@@ -219,6 +224,7 @@ class QuiescenceChecker(Checker):
             self._previous_files = files
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Fail if a peer still writes more than routine files in the final rounds."""
         if "/outbox/feed/" in path:
             self._first_written_ms.setdefault(path, self.world.now_ms)
         if (
@@ -234,10 +240,12 @@ class QuiescenceChecker(Checker):
             )
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Record which old files a tick in the final rounds may delete as expired."""
         if self._in_final_rounds and operation == "tick":
             self._expirable_paths[instance.name] = self._find_expirable_files(instance.name)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check that a tick in the final, idle rounds makes only a few shared-folder calls."""
         if self._in_final_rounds and instance.honest and operation == "tick":
             members = len(self.world.instances)
             feed = min(8, len(self.world.drive.list_files(f"peers/{instance.name}/outbox/feed")))
@@ -267,6 +275,7 @@ class QuiescenceChecker(Checker):
                 )
 
     def on_run_end(self) -> None:
+        """Check that every peer is healthy, has nothing pending and sees the others alive."""
         if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
         members = [member for member in self.world.list_honest_members() if member.powered_on]

@@ -37,6 +37,7 @@ class EffectsChecker(Checker):
     name = "effects"
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        """Check that processing an item stored the data and sent the replies that it should."""
         if not instance.honest:
             return
         row = instance.home.db.read_one(
@@ -260,6 +261,7 @@ class TerminationChecker(Checker):
     name = "ended"
 
     def on_run_end(self) -> None:
+        """Check that no conversation has too many automatic questions or answers."""
         answers = Counter[str]()
         for instance in self.world.list_honest_members():
             asked = Counter[str]()
@@ -302,6 +304,7 @@ class MentoringChecker(Checker):
     name = "guided"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check a peer's mentoring messages and relations whenever they may have changed."""
         if instance.honest and instance.has_changed(self.name, "mentoring", "item"):
             self._check_messages(instance)
             self._check_relations(instance)

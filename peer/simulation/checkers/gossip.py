@@ -28,6 +28,7 @@ class GossipChecker(Checker):
         self._seen: dict[Instance, tuple[Home, int]] = {}
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if a bridge forwarded an item that it knew had already been forwarded."""
         if not (
             instance.remote_identities
             and instance.honest
@@ -55,6 +56,7 @@ class GossipChecker(Checker):
             )
 
     def on_run_end(self) -> None:
+        """Check that claims reached the linked clusters and that forged ones are disputed."""
         members = [
             member
             for member in self.world.list_honest_members()
@@ -142,6 +144,7 @@ class CrossClusterMailChecker(Checker):
     name = "abroad"
 
     def on_run_end(self) -> None:
+        """Check that each message to another cluster was processed there exactly once."""
         if not (self.world.linked and self.world.quiet):
             return
         for author in self.world.list_honest_members():

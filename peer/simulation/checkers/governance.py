@@ -35,7 +35,7 @@ class SignedOrder:
 
 
 class OrderIndex:
-    """An incrementally updated index of every order that the steward has signed."""
+    """An incrementally updated index of all halt and resume orders that the steward signed."""
 
     def __init__(self, world: World) -> None:
         self._signed = world.ledger.signed
@@ -43,7 +43,7 @@ class OrderIndex:
         self._orders: dict[str, SignedOrder] = {}
 
     def by_digest(self) -> dict[str, SignedOrder]:
-        """Return all orders signed so far, keyed by digest."""
+        """Return all halt and resume orders signed so far, keyed by their hash."""
         if len(self._signed) == self._indexed_count:
             return self._orders
         for data in [*self._signed.values()][self._indexed_count :]:
@@ -56,7 +56,7 @@ class OrderIndex:
         return self._orders
 
     def find_effective_halts(self, address: str, known: Collection[str]) -> set[str]:
-        """Return the digests of the unlifted halts among `known` that cover an address."""
+        """Return the hashes of the halts in `known` that apply to a peer and are not lifted."""
         known_orders = {
             digest: order.body for digest, order in self.by_digest().items() if digest in known
         }
@@ -121,9 +121,10 @@ class HaltChecker(Checker):
     operation and still is, until the home stores a resume that lifts it. It must not build or write
     pages, process items or create messages.
 
-    A peer is *paused* if it has the signed head of an order that it cannot find, or receives one
-    from an honest neighbour in this tick. In addition to the above, it must write nothing except a
-    missing marker (LAYOUT-12), which it needs in order to look for the order.
+    A peer is *paused* if it has the signed head (a short proof of existence) of an order that it
+    cannot find, or receives one from an honest neighbour in this tick. In addition to the above, it
+    must write nothing except a missing NETWORK.json (LAYOUT-12), which it needs in order to look
+    for the order.
 
     Files that a drive fault hid from the peer do not count as visible. Heartbeats of an epoch that
     existed in two homes are ignored, because the peer may consider that epoch ended.
@@ -139,6 +140,7 @@ class HaltChecker(Checker):
         self._ever_stored: dict[Instance, tuple[Home, set[str]]] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Record which halts and missing orders forbid the peer to act in this operation."""
         stack = self._stacks.setdefault(instance, [])
         restrictions = _Restrictions(instance.home, -1)
         stack.append(restrictions)
@@ -158,6 +160,7 @@ class HaltChecker(Checker):
                 restrictions.announced = self._find_announced_orders(instance, orders.keys() - seen)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the peer created a message while it was halted or paused."""
         restrictions = self._stacks[instance][-1]
         # A halted worker still records the result of a task and sends it later.
         if (
@@ -180,9 +183,11 @@ class HaltChecker(Checker):
         self._ended_ms[instance] = self.world.now_ms
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        """Fail if the peer processed the item while it was halted or paused."""
         self._require_permitted(instance, f"processed item {item_id[:8]}")
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
+        """Fail if the peer signed a page while it was halted or paused."""
         if b" soma/page/1 " in message[:40] and self._is_restricted(instance):
             page = parse_signed_message(message)
             if page is not None and page.type == PAGE:
@@ -190,6 +195,7 @@ class HaltChecker(Checker):
                 self._require_permitted(instance, action)
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Fail if a halted peer wrote a page, or a paused peer wrote any file of its own."""
         if self._is_restricted(instance) and path != "NETWORK.json":
             if parse_page_path(path) is not None:
                 self._require_permitted(instance, f"wrote {path}")
@@ -336,6 +342,7 @@ class ApprovalChecker(Checker):
         self._denials: dict[tuple[str, str], list[str]] = {}  # Digests of the denials.
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
+        """Remember the items that a page sends for the first time, to check their approval."""
         page = parse_signed_message(message) if b" soma/page/1 " in message[:40] else None
         if page is None or page.type != PAGE:
             return
@@ -348,6 +355,7 @@ class ApprovalChecker(Checker):
                 self._unchecked.setdefault(instance, []).append(item)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the peer sent an item that was denied or lacks a required approval."""
         # By now the item has been committed or rolled back.
         for item in self._unchecked.pop(instance, ()):
             if instance.home.db.read_one("SELECT 1 FROM item WHERE id = ?", item.id) is None:
@@ -457,6 +465,7 @@ class AuthorizationChecker(Checker):
         self._verified: set[bytes] = set()
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check that stored steward documents are genuine and automatic items have a cause."""
         if not instance.honest:
             return
         if instance.has_changed(self.name, "document", "hidden"):
@@ -566,10 +575,10 @@ _BALLOT_FIELDS = ("key", "roster", "members", "version", "proposal", "value")
 class QuorumChecker(Checker):
     """Check that every accepted vote result has yes votes from two thirds of the voters.
 
-    The checker counts the ballots that members' keys were seen to sign for exactly this slot and
-    value. The voters are those in the steward-signed roster that the certificate names. A hostile
-    member is assumed to have signed anything. Agreement is not required: members may vote no or
-    abstain.
+    The checker counts the ballots that members' keys were seen to sign for exactly this vote and
+    value. The voters are those in the steward-signed roster that the certificate (the proof of the
+    result) names. A hostile member is assumed to have signed anything. Agreement is not required:
+    members may vote no or abstain.
     """
 
     name = "agreed"
@@ -580,12 +589,14 @@ class QuorumChecker(Checker):
         self._seen: dict[Home, set[str]] = {}
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
+        """Record each yes vote that a member signs."""
         ballot = parse_signed_message(message) if b" soma/ballot/1 " in message[:40] else None
         if ballot is not None and ballot.type == BALLOT and ballot.body["yes"]:
             fields = tuple(ballot.body[field] for field in _BALLOT_FIELDS)
             self._yes_voters.setdefault(fields, set()).add(instance.signer.key)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check that each vote result that the peer newly accepted has enough real yes votes."""
         if not instance.honest or not instance.has_changed(self.name, "certificate"):
             return
         seen = self._seen.setdefault(instance.home, set())

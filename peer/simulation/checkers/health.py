@@ -63,6 +63,7 @@ class FalseDeathChecker(Checker):
         self._observers: dict[Instance, _Observer] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Record which genuine heartbeats the peer can see as its tick starts."""
         if operation != "tick" or not instance.honest:
             return
         observer = self._observers.get(instance)
@@ -104,6 +105,7 @@ class FalseDeathChecker(Checker):
         return instance.view.interceptors.was_hidden(f"peers/{name}/heartbeat.json")
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the tick declared a live neighbour dead."""
         observer = self._observers.get(instance)
         hostile = not instance.honest
         if operation != "tick" or hostile or observer is None or observer.home is not instance.home:
@@ -237,6 +239,7 @@ class FailureDetectionChecker(Checker):
         self._observers: dict[Instance, _GapObserver] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Record when the peer last saw a new heartbeat from each neighbour."""
         if operation != "tick" or not instance.honest:
             return
         observer = self._get_observer(instance)
@@ -266,6 +269,7 @@ class FailureDetectionChecker(Checker):
         return observer
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the peer still does not report a long-unresponsive neighbour as dead."""
         observer = self._observers.get(instance)
         if operation != "tick" or not instance.honest or observer is None:
             return
@@ -329,6 +333,7 @@ class RecoveryChecker(Checker):
     name = "recovered"
 
     def on_run_end(self) -> None:
+        """Check that each health issue caused few alerts and is resolved on every peer."""
         members = [
             member
             for member in self.world.list_honest_members()

@@ -45,11 +45,13 @@ class DeliveryChecker(Checker):
         self._sending: dict[Instance, list[tuple[Home, int]]] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Remember the peer's newest message before a send, to detect the new one."""
         if operation == "send":
             snapshot = (instance.home, instance.newest_row_id(1))
             self._sending.setdefault(instance, []).append(snapshot)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if a send succeeded without storing a message in the sender's home."""
         if operation != "send":
             return
         home, newest = self._sending[instance].pop()
@@ -64,6 +66,7 @@ class DeliveryChecker(Checker):
             )
 
     def on_run_end(self) -> None:
+        """Check that every guaranteed message was processed and its author still has it."""
         if self.world.quiet:  # A minimised run may have no quiet phase.
             self._check_all_processed()
         for author in self.world.list_honest_members():
@@ -223,6 +226,7 @@ class ExactlyOnceChecker(Checker):
     name = "twice"
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        """Fail if the peer has processed this item before."""
         times = instance.processed[item_id]
         if times > 1:
             self.fail(
@@ -231,6 +235,7 @@ class ExactlyOnceChecker(Checker):
             )
 
     def on_run_end(self) -> None:
+        """Check that the processed marks are accurate and no question was answered twice."""
         for instance in self.world.list_honest_members():
             self._check_processed_marks(instance)
             if not instance.has_custom_handlers:
@@ -285,12 +290,14 @@ class ExactlyOnceChecker(Checker):
 class AttachmentChecker(Checker):
     """Check that a message is stored only after all its attachments are stored intact.
 
-    Each direct message is checked on arrival. Feed items are stored without their attachments.
+    Each direct message is checked on arrival. Items published to all peers are stored without their
+    attachments.
     """
 
     name = "attached"
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
+        """Fail if a direct message was stored with a missing or damaged attachment."""
         for item_id, author in items if instance.honest else ():
             row = instance.home.db.read_one("SELECT data, audience FROM item WHERE id = ?", item_id)
             if row is None or row[1] == "all":
@@ -312,9 +319,9 @@ class ReceiptChecker(Checker):
     """Check that a receipt acknowledges only pages that are stored with all their items.
 
     For each newly acknowledged page of an honest author, the home must store a digest that the
-    author signed and every item that the header lists. The receipt's head must be the digest of the
-    last page, and no item may be pending below the position reported as processed. Pages below the
-    stream's floor and the items of refused pages are exempt.
+    author signed and every item that the header lists. The receipt must give the hash of the last
+    page, and no item may be pending below the position reported as processed. Pages that the author
+    no longer resends (those below the stream's floor) and the items of refused pages are exempt.
     """
 
     name = "whole"
@@ -325,6 +332,7 @@ class ReceiptChecker(Checker):
         self._checked: dict[Instance, tuple[Home, set[_PagePosition]]] = {}
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
+        """Record the items of each signed page, to compare later receipts with them."""
         if b" soma/page/1 " not in message[:40]:
             return
         payload = parse_signed_message(message)
@@ -334,6 +342,7 @@ class ReceiptChecker(Checker):
             self._pages.setdefault(position, {})[payload.digest] = list_page_item_ids(body)
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """If the file is a receipt, check that the peer has stored all that it acknowledges."""
         if not instance.honest or parse_receipt_path(path) is None:
             return
         receipt = parse_document(data)

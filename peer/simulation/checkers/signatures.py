@@ -35,10 +35,10 @@ from peer.storage import Home
 class ForgeryChecker(Checker):
     """Check that a home accepts only data that the named member wrote for that recipient.
 
-    Every stored item of an honest author must be in the ledger with that author and recipient. Its
-    bytes must hash to its id, and a steward must have admitted its stream's key for the author.
-    Only received items may be processed. Every accepted receipt and heartbeat of an honest peer
-    must have been signed with that peer's key.
+    Every stored item of an honest author must be in the ledger (the simulator's record of all sent
+    messages) with that author and recipient. Its bytes must hash to its id, and a steward must have
+    admitted the signing key for the author. Only received items may be processed. Every accepted
+    receipt and heartbeat of an honest peer must have been signed with that peer's key.
     """
 
     name = "forged"
@@ -50,6 +50,7 @@ class ForgeryChecker(Checker):
         self._signed: set[tuple[str, str, int, str]] = set()
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
+        """Record each genuine heartbeat and receipt, so that forged ones can be recognised."""
         payload = parse_signed_message(message) if b" soma/page/1 " not in message[:40] else None
         if payload is not None and payload.type == HEARTBEAT:
             self._signed.add((instance.name, payload.body["epoch"], payload.body["seq"], ""))
@@ -58,6 +59,7 @@ class ForgeryChecker(Checker):
             self._signed.add((instance.name, body["reader_epoch"], body["n"], body["author"]))
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the peer accepted a heartbeat or receipt that its sender never signed."""
         if not instance.honest:
             return
         db = instance.home.db
@@ -90,6 +92,7 @@ class ForgeryChecker(Checker):
         return member is None or member.honest
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
+        """Fail if a stored item is forged, meant for another peer or has an unadmitted key."""
         placeholders = ", ".join("?" * len(items))
         rows = instance.home.db.read(
             "SELECT item.id, item.author, item.audience, item.data, stream.author, stream.key,"
@@ -119,6 +122,7 @@ class ForgeryChecker(Checker):
                 )
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        """Fail if the peer processed an item that it did not receive from another peer."""
         row = instance.home.db.read_one("SELECT mine, state FROM item WHERE id = ?", item_id)
         if row is None or row[0]:
             label = "its own item" if row else "an item that is not in its home"
@@ -189,6 +193,8 @@ class ForgeryChecker(Checker):
 class SequenceNumberChecker(Checker):
     """Check that a key never publishes two different documents with one sequence number.
 
+    Numbering restarts with each epoch (the id of one copy of a peer's database).
+
     Pages are numbered per (epoch, audience), heartbeats per epoch and receipts per (epoch, author).
     A document signed in a rolled-back transaction never left memory and does not count. Hostile
     peers and epochs that existed in two homes are exempt.
@@ -201,6 +207,7 @@ class SequenceNumberChecker(Checker):
         self._digests: dict[tuple[Any, ...], str] = {}
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Fail if the peer already wrote a different document with this sequence number."""
         payload = parse_document(data)
         sequence_key = None if payload is None else _get_sequence_key(payload.type, payload.body)
         if payload is None or sequence_key is None:
@@ -242,8 +249,9 @@ class _AcceptedNumbers:
 class ReplayChecker(Checker):
     """Check that no peer accepts an older heartbeat or receipt after a newer one.
 
-    Within an epoch, the accepted numbers never decrease. An epoch that a neighbour was seen to
-    leave is never accepted again. This also holds for hostile neighbours.
+    Within an epoch (one copy of the sender's database), the accepted numbers never decrease. An
+    epoch that a neighbour was seen to leave is never accepted again. This also holds for hostile
+    neighbours.
     """
 
     name = "replayed"
@@ -254,6 +262,7 @@ class ReplayChecker(Checker):
         self._accepted: dict[Instance, _AcceptedNumbers] = {}
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the peer replaced an accepted heartbeat or receipt with an older one."""
         if not instance.honest:
             return
         accepted = self._accepted.get(instance)
@@ -304,7 +313,8 @@ class ForkDetectionChecker(Checker):
     Suppose that a home stores one page, and its inbox holds a genuine page with another digest
     under the correct name. After a completed tick that could read that file, the home must have
     `double-use` evidence against the author, whether the author is hostile or was cloned. Likewise,
-    a feed must be frozen if a stored page differs from the head that a heartbeat announced.
+    the peer must freeze (stop reading) an author's published pages if a stored one differs from the
+    hash that the author's heartbeat announced.
     """
 
     name = "fork"
@@ -315,11 +325,13 @@ class ForkDetectionChecker(Checker):
         self._heads: dict[Instance, list[tuple[bytes, str, str, int]]] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
+        """Find the conflicting versions of pages that the coming tick should detect."""
         if operation == "tick" and instance.honest:
             self._forks[instance] = self._find_inbox_forks(instance)
             self._heads[instance] = self._find_conflicting_heads(instance)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the tick saw two conflicting versions of a page and did not react."""
         if operation == "tick" and instance.honest and instance.failure is None:
             self._check_feeds_frozen(instance)
         forks = self._forks.pop(instance, set()) if operation == "tick" else set()
@@ -457,6 +469,9 @@ def _is_valid_page(page: SignedPayload, data: bytes) -> bool:
 class FalseAccusationChecker(Checker):
     """Check that no honest peer is accused of equivocation or has its stream frozen.
 
+    Equivocation is signing two different pages with the same number. Recipients react by freezing
+    the stream: they stop reading that sequence of pages.
+
     An accusation is justified only for an epoch that existed in two homes (a clone or a restored
     backup). That applies to evidence recorded by others and to a peer that pauses itself.
     """
@@ -464,6 +479,7 @@ class FalseAccusationChecker(Checker):
     name = "accused"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Fail if the tick accused an honest peer, or paused this one, without a reason."""
         if operation != "tick" or not instance.honest:
             return
         db = instance.home.db
@@ -526,6 +542,7 @@ class WriteAheadChecker(Checker):
     name = "kept"
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Fail if the peer wrote the file before committing its content to the database."""
         if not instance.honest:
             return
         if instance.database.has_open_transaction:

@@ -25,6 +25,9 @@ LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
 class TaskChecker(Checker):
     """Check that no task is lost, live leases are honoured and each result counts once.
 
+    A lease is a peer's right to run a task that another peer (the coordinator) assigned to it. The
+    assignee renews the lease with its heartbeats.
+
     - A lease must not expire if the task's coordinator could see a genuine heartbeat that lists the
       attempt and is at most 30 minutes old.
     - Only the result of the latest attempt known to the coordinator is accepted.
@@ -48,10 +51,12 @@ class TaskChecker(Checker):
         self._agents: dict[str, set[ScriptedAgent]] = {}  # Every agent that ever ran each task.
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        """Record when a peer writes a heartbeat, which renews its right to run its tasks."""
         if is_heartbeat_path(path):
             self._last_heartbeat_ms[instance] = self.world.now_ms
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        """Check that the peer runs no cancelled or expired task and made only valid changes."""
         for agent in instance.agents if operation == "work" else ():
             renewed_ms = max(agent.started_ms, self._last_heartbeat_ms.get(instance, 0))
             if self.world.now_ms - renewed_ms > (
@@ -151,6 +156,7 @@ class TaskChecker(Checker):
             )
 
     def on_round_end(self) -> None:
+        """Count the tasks that more than one agent is running at the same time."""
         instances = [*self.world.instances.values(), *self.world.clones.values()]
         agent_counts = Counter(
             agent.lease_id.partition(":")[0] for instance in instances for agent in instance.agents
@@ -163,6 +169,7 @@ class TaskChecker(Checker):
             self.world.totals["tasks_double"] = len(self._duplicated_tasks)
 
     def on_run_end(self) -> None:
+        """Check that all tasks between live peers have finished and their agents have ended."""
         if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
         live_names = {

@@ -109,8 +109,9 @@ def write_false_heartbeat(
 def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make a hostile member sign two different pages at the same stream position.
 
-    The attacker's software continues normally. The second page is written where a recipient will
-    read it.
+    The two pages have the same recipient and sequence number, so the author contradicts itself. The
+    attacker's software continues normally. The second page is written where a recipient will read
+    it.
 
     Args:
         world: The simulated network.
@@ -155,8 +156,8 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
 def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make a hostile member sign a receipt with false positions, heads or epochs.
 
-    The receipt has either a properly allocated number or one so high that the attacker's own
-    software notices it.
+    The attacker thus lies about which pages it has received. The receipt has either a properly
+    allocated number or one so high that the attacker's own software notices it.
 
     Args:
         world: The simulated network.
@@ -233,7 +234,8 @@ def _falsify_receipt(
 def inject_false_heads(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make a hostile member's heartbeat announce a false feed head or steward head.
 
-    A head signed only by a peer must not pause anyone.
+    A head tells other peers that a published page or a steward's document exists. Peers pause if a
+    steward's order is missing, but a head signed only by a peer must not pause anyone.
 
     Args:
         world: The simulated network.
@@ -297,6 +299,7 @@ def _make_false_steward_heads(
 def inject_false_epochs(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make a hostile member's heartbeat declare arbitrary epochs ended, or start a new one.
 
+    An epoch identifies one copy of a peer's database, and peers reject heartbeats from ended ones.
     The epochs may belong to other peers, be the attacker's current one or be invented. The
     declaration must affect only the attacker.
 

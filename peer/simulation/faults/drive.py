@@ -69,12 +69,12 @@ def make_failing_interceptor(
 def maybe_delay_interceptor(
     instance: Instance, rng: SeededRng, interceptor: Callable[[str, str], None]
 ) -> tuple[Callable[[str, str], None], str]:
-    """Return an interceptor either unchanged or delayed until a random step of the next tick.
+    """Randomly make a drive fault start either at once or partway through the next tick.
 
     Args:
         instance: The peer in whose slot the fault occurs.
         rng: The source of random choices.
-        interceptor: The interceptor to delay.
+        interceptor: The callback that runs before each drive call and causes the fault.
 
     Returns:
         The interceptor to install and a suffix for the description of the fault.

@@ -128,7 +128,7 @@ def remove_node(world: World, store: MemoryShare, path: str) -> bool:
 
 
 def restore_steward_documents(world: World) -> None:
-    """Restore the top-level folders, the marker and all signed documents, as a steward would."""
+    """Restore the top-level folders, NETWORK.json and all signed documents, as a steward would."""
     expected = {_get_document_path(data): data for data in world.steward.archive.read_all()}
     if world.steward.marker is not None:
         expected[layout.MARKER] = world.steward.marker

@@ -101,14 +101,14 @@ def _sign_envelope(value: dict[str, Any], signer: Signer, key: str = "") -> None
 
 
 def forge_item(author: str, body: Body, rng: SeededRng, timestamp_ms: int, **head: Any) -> Item:
-    """Build an item that claims to be from any author.
+    """Build a message that claims to be from any given author, to test forgery detection.
 
     Args:
         author: The full address to claim.
         body: The content of the item.
         rng: The source of random choices.
         timestamp_ms: The creation time to claim.
-        **head: Further fields of the item's head.
+        **head: Further fields of the item's header.
     """
     salt = canonical.encode_base32(rng.random_bytes(16))
     return build_item(
@@ -142,7 +142,7 @@ def forge_page(
 
 
 def forge_card(world: World, signer: Signer, name: str) -> bytes:
-    """Build a card that claims a peer name under an attacker's key.
+    """Build a forged card (a peer's request to join) that pairs a name with an attacker's key.
 
     Args:
         world: The simulated network.

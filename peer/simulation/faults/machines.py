@@ -17,7 +17,7 @@ from soma_registry import layout
 
 
 def make_kill_action(world: World, view: DriveView, *, torn: bool) -> StepAction:
-    """Return a step action that kills the running process.
+    """Return a callback that kills a simulated process partway through an operation.
 
     Args:
         world: The simulated network.
@@ -38,7 +38,10 @@ def make_kill_action(world: World, view: DriveView, *, torn: bool) -> StepAction
 
 
 def make_power_cut_action(world: World, instance: Instance) -> StepAction:
-    """Return a step action that cuts a machine's power; set `power_cut_armed` before using it."""
+    """Return a callback that cuts a simulated machine's power partway through an operation.
+
+    Set `power_cut_armed` before using the callback.
+    """
 
     def cut_power(phase: str, op: str, path: str, data: bytes) -> None:
         if instance.running_processes > 1:  # Let the nested process finish first.
@@ -324,7 +327,7 @@ def _is_rollback_detectable(world: World, instance: Instance) -> bool:
 def inject_backup_restore(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Back up a home now and restore that backup several rounds later.
 
-    Messages created in between are lost, and the ledger waives their delivery.
+    Messages created in between are lost, so the simulator no longer requires their delivery.
 
     Args:
         world: The simulated network.

@@ -55,7 +55,8 @@ def leave_network(world: World, instance: Instance) -> bool:
 def try_admit(world: World, instance: Instance) -> object:
     """Make the steward admit a peer; return False if this must be retried later.
 
-    If the peer's join crashed or its card was replaced, the peer joins again first.
+    If the peer's join crashed or its card (the file with its name and key) was replaced, the peer
+    joins again first.
     """
     if world.instances.get(instance.name) is not instance or instance.home.state.get_int("left"):
         return True
@@ -79,7 +80,7 @@ COMMAND_STEPS = {"repair": 12, "join": 11, "goodbye": 7}  # Approximate step cou
 
 
 def defer_until_commit(instance: Instance, phase: str, action: StepAction) -> StepAction:
-    """Wrap a step action so that it waits for the peer's next database commit.
+    """Wrap a fault, such as a kill, so that it occurs at the peer's next database commit.
 
     Args:
         instance: The peer in whose slot the fault occurs.

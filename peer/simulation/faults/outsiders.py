@@ -147,7 +147,8 @@ def _remove_forgery(world: World, path: str, data: bytes) -> None:
 def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Write a card with an outsider's key, under a member's name or a new name.
 
-    A steward who checks the fingerprint given by the real owner is not deceived.
+    A card is the file with which a peer asks to be admitted. A steward who checks the fingerprint
+    given by the real owner is not deceived.
 
     Args:
         world: The simulated network.

@@ -62,7 +62,7 @@ class Turn:
 
     @property
     def uses_owner_settings(self) -> bool:
-        """Whether the owner's own settings, rules and hooks for the agent's program apply."""
+        """Whether the agent program loads the user's personal settings, rules and hooks."""
         return self.is_trusted and self.sandbox is None and self.access_level != "answer"
 
     def program_environment(self) -> dict[str, str]:
@@ -126,7 +126,7 @@ class Engine(Protocol):
     paid_keys: Sequence[str]
 
     def launch(self, turn: Turn) -> Launch:
-        """Return the process to start, which must enforce `turn.sandbox` if that is set.
+        """Return the command that runs the agent; it must enforce `turn.sandbox` if set.
 
         Raises:
             UsageError: The program's configuration cannot be read.
