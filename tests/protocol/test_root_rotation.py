@@ -14,50 +14,50 @@ real peers in `tests/governance/test_root_rotation.py`.
 
     updater_key_rotations
       root_rotation, basic_init_and_refresh
-        root_rotation_needs_old_and_new_thresholds (same case ids)
+        changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys (same case ids)
       non_root_rotations
-        rotated_role_needs_threshold_of_its_new_keys (same case ids)
+        after_key_rotation_a_charter_needs_enough_signatures_from_the_new_keys (same case ids)
     rollback
       simple_snapshot_rollback, snapshot_rollback, targets_rollback
-        older_version_never_replaces_newer
+        older_steward_document_version_never_replaces_newer
       new_timestamp_version_rollback
-        root_with_wrong_version_is_rejected *
+        root_document_with_wrong_version_is_rejected *
       new_{targets,snapshot,timestamp}_fast_forward_recovery
-        key_rotation_recovers_from_fast_forward_attack *
+        key_rotation_overrides_charter_with_inflated_version_signed_by_stolen_key *
       new_snapshot_version_mismatch
-        head_that_mismatches_its_document_is_rejected
+        steward_document_that_contradicts_its_signed_summary_is_rejected
     basic
       timestamp_content_changes
-        root_with_wrong_version_is_rejected
+        root_document_with_wrong_version_is_rejected
       timestamp_eq_versions_check
-        lower_hash_wins_between_equal_versions
+        lower_hash_wins_between_steward_documents_of_the_same_version
       new_targets_{hash,version}_mismatch
-        head_that_mismatches_its_document_is_rejected
+        steward_document_that_contradicts_its_signed_summary_is_rejected
       invalid_initial_root
-        invalid_first_root_is_rejected
+        invalid_first_root_document_of_a_network_is_rejected
       unsigned_initial_root
-        unsigned_root_is_rejected
+        unsigned_root_document_is_rejected
       custom_fields
-        unknown_fields_are_signed_and_ignored
+        unknown_fields_in_steward_document_are_covered_by_signature_but_ignored
       max_root_rotations
-        long_root_chain_verifies_only_in_order
+        long_chain_of_root_document_versions_verifies_only_in_order
     keys
       root_has_keys_but_not_snapshot
-        keys_of_another_role_do_not_count
+        signatures_by_keys_of_another_role_do_not_count_toward_required_number
       snapshot_threshold
-        unreachable_threshold_is_rejected
+        role_that_requires_more_signatures_than_it_has_keys_is_rejected
       duplicate_keys_root
-        root_with_duplicate_key_is_rejected, duplicate_signature_is_rejected
+        root_document_with_duplicate_key_is_rejected, duplicate_signature_is_rejected
       wrong_hashing_algorithm
-        unknown_fields_are_signed_and_ignored
+        unknown_fields_in_steward_document_are_covered_by_signature_but_ignored
     expiration
       root_expired, expired_metadata, {timestamp,snapshot,targets}_expired
-        expired_root_blocks_charters_until_renewed *
+        expired_root_document_blocks_charters_until_renewed *
     delegated_expiration (ours are in test_trust.py)
         ending_a_delegation_ends_its_subdelegations, delegation_expires_after_48_hour_grace
     quoting_issues
       unusual_role_name
-        malformed_scope_is_rejected
+        steward_document_with_malformed_scope_is_rejected
 
 Further tests cover wrong types, oversized roots, signature order, other networks, changed scopes,
 skipped versions and a wrong `prev`.

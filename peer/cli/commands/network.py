@@ -76,8 +76,9 @@ def create_network(
     can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
     are asked for a passphrase unless you give one of the passphrase options.
 
-    With --under, your existing key is used. Later commands act on the cluster that --network names,
-    or by default on the cluster where the key was created.
+    With --under, DIR instead becomes another cluster of an existing network, signed with your
+    existing key. Later commands act on the cluster that --network names, or by default on the
+    cluster where the key was created.
     """
     share = parse_shared_folder(dir)
     if under is not None:
