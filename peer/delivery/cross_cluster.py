@@ -104,7 +104,8 @@ def queue_relay(
         recipient: The full address of the next hop.
         page: The signed page or receipt, decoded.
         path: The addresses of the bridges that it has passed through.
-        card: The author's card. Defaults to the local peer's.
+        card: The signed document that announces the author's public keys to remote recipients.
+            Defaults to the local peer's.
         files: The attachments that travel with it.
         thread: The thread in which to file the relay.
         ttl_ms: The relay's time to live, or None for the default.

@@ -151,7 +151,10 @@ def _is_linked(remote: Context, peer: Context) -> bool:
 
 
 def has_body(node: KnowledgeNode) -> bool:
-    """Return whether a stored item still has its body; an erased opinion does not."""
+    """Return whether a stored item still has its body.
+
+    An erased endorsement or dispute stays in the knowledge graph without one.
+    """
     return "body" in canonical.decode(node.data)
 
 

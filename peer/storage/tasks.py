@@ -756,7 +756,10 @@ class TaskStore:
         self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)
 
     def cancel_delays(self, now_ms: int) -> None:
-        """Cancel the start delays and retry backoff of all waiting tasks."""
+        """Cancel the start delays and retry backoff of all waiting tasks.
+
+        Tasks that also need an approval or another task keep waiting.
+        """
         self._db.write("UPDATE task SET not_before = 0 WHERE state = 'waiting'")
         self.promote_due(now_ms)
 

@@ -348,8 +348,8 @@ class ForkDetectionChecker(Checker):
             if row is None:
                 self.fail(
                     instance.name,
-                    f"saw two conflicting versions of page {seq} of {author} but failed to record "
-                    "the evidence",
+                    "should have recorded evidence after seeing two conflicting versions of page "
+                    f"{seq} of {author}, but recorded none",
                 )
 
     def _find_conflicting_heads(self, instance: Instance) -> list[tuple[bytes, str, str, int]]:

@@ -382,7 +382,10 @@ class Policy:
         )
 
     def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
-        """Return the keys that a cluster may vote on, as declared by the broadest charter."""
+        """Return the settings that the charters let a cluster decide by vote.
+
+        If several charters declare the same setting, the one with the widest scope applies.
+        """
         by_key: dict[str, VotableKey] = {}
         for charter in self.charters:
             for votable in charter.votable:
