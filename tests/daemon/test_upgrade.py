@@ -106,7 +106,7 @@ def test_following_the_uninstall_guide_restores_all_files_outside_the_home(
         cli("connect", agent)
     assert tools.crontab or list(account.rglob("*.timer"))
     guide = (ROOT / "docs/guides/upgrade-and-remove.md").read_text(encoding="utf-8")
-    for line in guide.partition("## Remove everything")[2].splitlines():
+    for line in guide.partition("## Uninstall")[2].splitlines():
         if line.startswith("$ peer "):
             cli(*line.split()[2:])
     assert snapshot() == before
