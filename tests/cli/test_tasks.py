@@ -28,7 +28,9 @@ def peer(tmp_path: Path) -> Iterator[PeerCli]:
     cli.env["PEER_NAME"] = "core"
     yield cli
     for task in cli("tasks", "--limit", "100", "--json").json:
-        cli("task", "stop", task["id"])
+        # The command fails if the task has finished since it was listed.
+        if cli.run(["task", "stop", task["id"]]).exit_code != 0:
+            assert cli("task", "show", task["id"], "--json").json["state"] == "done"
 
 
 def wait_for_condition(condition: Callable[[], object]) -> None:
