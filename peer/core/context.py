@@ -153,7 +153,7 @@ class Context:
 
     @property
     def age_ms(self) -> int:
-        """How long this home has existed, which a wrong system date cannot inflate (AGE-1)."""
+        """The age of this home, which a wrong system date cannot inflate (AGE-1)."""
         return self.home.state.get_int("lived_ms") + self.since_last_tick_ms
 
     def resolve_ttl_ms(self, requested_ms: int | None = None) -> int | None:

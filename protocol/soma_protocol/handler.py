@@ -81,7 +81,7 @@ class HandlerView(Protocol):
 
     @property
     def age_ms(self) -> int:
-        """How long the local home has existed, by a clock that ignores system date changes."""
+        """The age of the local home, by a clock that ignores system date changes."""
 
     @property
     def mentees_max(self) -> int:

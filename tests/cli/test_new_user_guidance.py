@@ -44,7 +44,9 @@ def plant(laptop: PeerCli) -> str:
 
 
 @pytest.mark.usefixtures("mailbox")
-def test_steward_can_search_for_an_insight_and_see_who_disputed_it(peer: PeerCli) -> None:
+def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
+    peer: PeerCli,
+) -> None:
     insight = peer("share", "copper conducts", *CORE).stdout.strip()
     peer.tick_all()
     peer("knowledge", "dispute", insight, "--because", "not mine", "--as", "scout")

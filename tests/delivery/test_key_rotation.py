@@ -600,7 +600,7 @@ def test_admitting_new_key_signed_by_old_key_needs_rekey_flag_but_no_fingerprint
     network.close()
 
 
-def test_thief_who_copies_a_key_rotation_proof_is_not_admitted_automatically(
+def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically(
     network: FolderNetwork,
 ) -> None:
     """CARD-4, JOIN-4."""

@@ -166,7 +166,7 @@ def test_alert_flood_from_one_peer_does_not_crowd_out_other_escalations() -> Non
     assert remaining == ["smith@lab.eu: smoke"]
 
 
-def test_escalation_reaches_every_steward_except_the_one_who_raised_it() -> None:
+def test_escalation_reaches_every_steward_except_its_sender() -> None:
     """BOX-4."""
     network = make_network_with_mailboxes("kay", "lee")
     raise_issue(network)

@@ -167,7 +167,7 @@ def test_repeated_endorsement_or_dispute_of_a_claim_by_one_author_counts_once(
 
 
 @given(STANCES, TRUSTS, st.sampled_from(["refutes", "supersedes"]))
-def test_author_who_both_endorses_and_disputes_a_claim_is_flagged_and_ignored(
+def test_peer_that_both_endorses_and_disputes_a_claim_is_flagged_and_ignored(
     edges: list[IncomingEdge], trust: dict[str, float], no: EdgeKind
 ) -> None:
     """KNOW-3."""

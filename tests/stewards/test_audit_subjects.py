@@ -35,7 +35,7 @@ def sign_approval(network: Network, request_hash: str, scope: str) -> None:
     )
 
 
-def test_audit_on_a_voters_machine_describes_what_a_vetoed_proposal_was_about() -> None:
+def test_audit_on_a_voters_machine_describes_the_content_of_a_vetoed_proposal() -> None:
     network = make_network("core", "scout")
     allow_voting(network, "pace")
     network.run_rounds()

@@ -141,7 +141,7 @@ def test_newlines_in_charter_texts_cannot_forge_lines_in_signing_preview() -> No
     assert describe_document(body)[1:] == ["goal a: A. value: B.", "value: C. D."]
 
 
-def test_signing_preview_shows_what_changed_since_the_previous_version() -> None:
+def test_signing_preview_lists_changes_since_the_previous_version() -> None:
     new = replace(
         FULL,
         version=2,
@@ -246,7 +246,7 @@ def test_signing_preview_warns_of_added_permission_but_not_of_removed_one(
     )
 
 
-def test_signing_preview_warns_when_charter_changes_who_may_vote() -> None:
+def test_signing_preview_warns_when_charter_changes_the_eligible_voters() -> None:
     other = make_charter(votable=(replace(VOTABLE, roster=5),))
     assert list_warnings(describe_changes(other, make_charter(votable=(VOTABLE,))))
 

@@ -282,7 +282,7 @@ def test_later_double_vote_does_not_invalidate_a_certified_result() -> None:
     assert any(key.startswith("double-vote:") for key in network.notice_keys("core"))
 
 
-def test_conflicting_vote_results_are_void_and_peers_who_voted_twice_are_named() -> None:
+def test_conflicting_vote_results_are_void_and_double_voters_are_named() -> None:
     """VOTE-16."""
     network = make_voting_network()
     base = propose_value(network, "core", "slow")
