@@ -1,8 +1,9 @@
 """A scripted language model on 127.0.0.1, against which real agent programs run.
 
-It implements Anthropic's Messages API for Claude Code and OpenAI's Responses API for Codex. The
-test's script receives a `ModelRequest` and returns a text, a `ToolCall` or an `ErrorResponse`. Any
-API key is accepted, and token counts are arbitrary.
+It implements Anthropic's Messages API for Claude Code and opencode, OpenAI's Responses API for
+Codex, and Google's generateContent API for Gemini CLI. The test's script receives a `ModelRequest`
+and returns a text, a `ToolCall` or an `ErrorResponse`. Any API key is accepted, and token counts
+are arbitrary.
 """
 
 from __future__ import annotations
@@ -104,6 +105,9 @@ class _Handler(BaseHTTPRequestHandler):
         if path.endswith("/count_tokens"):
             self._send(200, json.dumps({"input_tokens": 1}))
             return
+        if path.startswith("/v1beta/"):
+            self._answer_google_request(path.rpartition(":")[2], body)
+            return
         read, write = (
             (_parse_anthropic_request, _build_anthropic_events)
             if path.endswith("/messages")
@@ -117,6 +121,21 @@ class _Handler(BaseHTTPRequestHandler):
         events = write(answer, body["model"])
         lines = [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events]
         self._send(200, "".join(lines), "text/event-stream")
+
+    def _answer_google_request(self, method: str, body: Json) -> None:
+        if method == "countTokens":
+            self._send(200, json.dumps({"totalTokens": 1}))
+            return
+        if method == "generateContent":  # Gemini CLI streams every request of the conversation.
+            self._send(200, json.dumps(_build_google_response("{}")))
+            return
+        answer = self.server.respond(_parse_google_request(body))
+        if isinstance(answer, ErrorResponse):
+            error = {"code": answer.status, "message": "scripted error"}
+            self._send(answer.status, json.dumps({"error": error}))
+            return
+        event = json.dumps(_build_google_response(answer))
+        self._send(200, f"data: {event}\n\n", "text/event-stream")
 
     def _send(self, status: int, text: str, kind: str = "application/json") -> None:
         self.send_response(status)
@@ -198,6 +217,31 @@ def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
     yield {"type": "response.created", "response": response | {"output": []}}
     yield {"type": "response.output_item.done", "output_index": 0, "item": item}
     yield {"type": "response.completed", "response": response | {"output": [item]}}
+
+
+def _parse_google_request(body: Json) -> ModelRequest:
+    """Parse a request to Google's `streamGenerateContent`."""
+    messages = [("system", _extract_text(body.get("systemInstruction", {}).get("parts", [])))]
+    for content in body["contents"]:
+        role = "assistant" if content["role"] == "model" else content["role"]
+        for part in content["parts"]:
+            if "functionResponse" in part:
+                values = part["functionResponse"]["response"].values()
+                messages.append(("tool", "\n".join(map(str, values))))
+            else:
+                messages.append((role, _extract_text(part)))
+    groups = [group.get("functionDeclarations", ()) for group in body.get("tools", ())]
+    return _build_request(messages, [tool["name"] for group in groups for tool in group])
+
+
+def _build_google_response(answer: str | ToolCall) -> Json:
+    """Return an answer as a response of Google's API."""
+    part: Json = {"text": answer}
+    if isinstance(answer, ToolCall):
+        part = {"functionCall": {"name": answer.tool, "args": answer.arguments}}
+    candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
+    usage = {"promptTokenCount": 1, "candidatesTokenCount": 1, "totalTokenCount": 2}
+    return {"candidates": [candidate], "usageMetadata": usage}
 
 
 def _build_request(messages: Sequence[tuple[str, str]], tools: Sequence[str]) -> ModelRequest:
