@@ -53,6 +53,11 @@ class AgentAccount(PeerCli):
     def create(cls, base: Path, programs: Path) -> AgentAccount:
         """Create an account with three peers, and with `programs` and `peer` on its PATH."""
         make_network(base)
+        return cls.create_empty(base, programs)
+
+    @classmethod
+    def create_empty(cls, base: Path, programs: Path) -> AgentAccount:
+        """Create an account without a network, and with `programs` and `peer` on its PATH."""
         environment = FakeSchedulerTools(base / "tools").environment
         path = [environment["PATH"], str(Path(sys.executable).parent), str(programs)]
         path.append(os.path.dirname(require_program("node")))

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.agents.account import AgentAccount
+from tests.agents.terminal import create_two_machines
 
 PROGRAMS = os.environ.get("AGENTS", "")
 collect_ignore_glob = [] if PROGRAMS else ["test_*.py"]
@@ -24,3 +25,10 @@ def account() -> Iterator[AgentAccount]:
     # Other tests use /dev/shm, but the sandbox of Codex has its own /dev.
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         yield AgentAccount.create(Path(base), Path(PROGRAMS).resolve())
+
+
+@pytest.fixture
+def machines() -> Iterator[tuple[AgentAccount, AgentAccount]]:
+    """Return the steward's account and an account that joined its network as `desktop`."""
+    with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
+        yield create_two_machines(Path(base), Path(PROGRAMS).resolve())
