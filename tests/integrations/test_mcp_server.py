@@ -12,7 +12,7 @@ from anyio import create_task_group, move_on_after
 
 from peer import Peer
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.integrations.mcp import server as mcp_server
+from peer.integrations.mcp import runner
 from peer.tasks import submit
 from tests.support.mcp_client import McpClient, connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
@@ -226,7 +226,7 @@ def test_blocked_tool_call_times_out_without_blocking_others(
             ) as home:
                 home.execute("BEGIN IMMEDIATE")
                 with monkeypatch.context() as patched:
-                    patched.setattr(mcp_server, "CALL_TIMEOUT_S", 0.1)
+                    patched.setattr(runner, "CALL_TIMEOUT_S", 0.1)
                     error = await core("send_message", to="scout", text="hi", fails=True)
                 assert "`peer outbox`" in error
                 assert "No matching knowledge" in await scout("recall", query="copper")

@@ -22,6 +22,11 @@ from peer.core.validation import validate_text
 from peer.formatting.messages import format_quoted_text, format_search_hit
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp import server
+from peer.integrations.mcp.mail_tools import send_message
+from peer.integrations.mcp.runner import (
+    ToolHandler,
+    ToolRunner,
+)
 from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.knowledge.visibility import filter_visible
 from peer.locator import Locator
@@ -58,13 +63,13 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
         attempt: The value of PEER_TASK, in the form `address/task_id:attempt_number`.
     """
     address, _, name = attempt.partition("/")
-    owner_runner = server.ToolRunner(
+    owner_runner = ToolRunner(
         Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
     )
-    agent_runner = server.ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
+    agent_runner = ToolRunner(locator) if os.environ.get(AGENT_VARIABLE) else None
     tools = _AttemptTools(name, owner_runner, agent_runner)
     owner_runner.precondition = tools.check_running
-    handlers: list[server.ToolHandler] = [tools.finish, tools.read_notes]
+    handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     if (
         tools.task.method == THINK
         or get_access_level(owner_runner.get_peer().context, tools.task) != "own"
@@ -77,8 +82,8 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     if agent_runner is None:
         return [*map(owner_runner.make_tool, handlers)]
     agent_runner.precondition = tools.check_running
-    sending_handlers: list[server.ToolHandler] = [
-        server.send_message,
+    sending_handlers: list[ToolHandler] = [
+        send_message,
         server.ask,
         server.share_insight,
     ]
@@ -91,8 +96,8 @@ class _AttemptTools:
     def __init__(
         self,
         name: str,
-        owner_runner: server.ToolRunner,
-        agent_runner: server.ToolRunner | None,
+        owner_runner: ToolRunner,
+        agent_runner: ToolRunner | None,
     ) -> None:
         self._id, _, self._attempt = name.partition(":")
         self._owner_runner = owner_runner

@@ -1,0 +1,138 @@
+"""Turn plain functions into MCP tools, and run them in worker threads.
+
+Each thread has its own `Peer`, so calls do not block each other. A call that hangs on the shared
+folder is abandoned. The docstring of a handler is the description that the model reads, so it is
+kept short and does not list every argument.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Awaitable, Callable, Iterable
+from functools import wraps
+from inspect import signature
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from peer.api.peer import Peer
+from peer.core.context import stat_identity_files
+from peer.daemon.upgrade import is_installation_replaced
+from peer.formatting import output
+from peer.formatting.hints import complete_hints
+from peer.formatting.output import format_os_error
+from peer.locator import Locator
+from soma_protocol.errors import SomaError, UsageError
+
+if TYPE_CHECKING:
+    from mcp.server.mcpserver.tools import Tool
+
+
+# A handler takes a `Peer` and the tool's arguments, and returns the lines of the result.
+ToolHandler = Callable[..., Iterable[str]]
+
+CALL_TIMEOUT_S = 90
+MAX_ITEMS = 50
+
+
+def make_strict_tool(handler: Callable[..., Awaitable[str]]) -> Tool:
+    """Create a tool that rejects unknown arguments, which the SDK would silently ignore."""
+    from mcp.server.mcpserver.tools import Tool
+
+    tool = Tool.from_function(handler, structured_output=False)
+    arguments = tool.fn_metadata.arg_model
+    arguments.model_config["extra"] = "forbid"
+    arguments.model_rebuild(force=True)
+    tool.parameters["additionalProperties"] = False
+    return tool
+
+
+class ToolRunner:
+    """Runs MCP tool handlers in worker threads, each of which has its own `Peer`.
+
+    Attributes:
+        precondition: Called before each handler. It raises `SomaError` to refuse the call.
+    """
+
+    def __init__(self, locator: Locator) -> None:
+        self._locator = locator
+        self._context = click.get_current_context()
+        self._thread_state = threading.local()
+        self.precondition: Callable[[], None] = lambda: None
+
+    async def run_handler(self, handler: ToolHandler) -> str:
+        """Run a handler in a worker thread and return its output lines as one text.
+
+        Raises:
+            ToolError: The handler failed or did not finish within `CALL_TIMEOUT_S`.
+        """
+        from anyio import fail_after, to_thread
+        from mcp.server.mcpserver.exceptions import ToolError
+
+        try:
+            with fail_after(CALL_TIMEOUT_S):
+                return await to_thread.run_sync(
+                    self._run_in_thread, handler, abandon_on_cancel=True
+                )
+        except TimeoutError as error:
+            raise ToolError(
+                f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
+                "unresponsive. Check `peer outbox` before sending again"
+            ) from error
+
+    def _run_in_thread(self, handler: ToolHandler) -> str:
+        """Run a handler with this thread's peer and convert expected errors to `ToolError`."""
+        from mcp.server.mcpserver.exceptions import ToolError
+
+        if is_installation_replaced():
+            raise ToolError(
+                "soma-network was upgraded or removed, so this call did nothing; ask your user"
+                " to restart this session, or its MCP server `peer`"
+            )
+        with self._context.scope(cleanup=False):
+            try:
+                self.precondition()
+                lines = [
+                    line if output.MARGIN in line else complete_hints(line)
+                    for line in handler(self.get_peer())
+                ]
+            except SomaError as error:
+                raise ToolError(output.sanitize_line(complete_hints(str(error)))) from error
+            except OSError as error:
+                raise ToolError(
+                    output.sanitize_line(complete_hints(format_os_error(error)))
+                ) from error
+        return click.unstyle("\n".join(lines))
+
+    def get_peer(self) -> Peer:
+        """Return this thread's `Peer`, reopening it if its database, key or settings changed."""
+        folder, identity = self._locator.identity()
+        files = stat_identity_files(folder)
+        if getattr(self._thread_state, "files", None) != files:
+            self._thread_state.peer = Peer(folder, identity)
+            self._thread_state.files = files
+        peer: Peer = self._thread_state.peer
+        return peer
+
+    def make_tool(self, handler: ToolHandler) -> Tool:
+        """Wrap a handler as an MCP tool with the same name, docstring and arguments.
+
+        The handler's first parameter, the peer, is supplied by the runner and hidden from the
+        client.
+        """
+
+        @wraps(handler)
+        async def call(*args: Any, **kwargs: Any) -> str:
+            return await self.run_handler(lambda peer: handler(peer, *args, **kwargs))
+
+        handler_signature = signature(handler, eval_str=True)
+        _, *tool_parameters = handler_signature.parameters.values()
+        call.__signature__ = handler_signature.replace(parameters=tool_parameters)  # type: ignore[attr-defined]
+        return make_strict_tool(call)
+
+
+def check_range(name: str, value: int, minimum: int, maximum: int) -> int:
+    """Return `value`, or raise `UsageError` if it is out of range."""
+    if not minimum <= value <= maximum:
+        raise UsageError(f"{name} must be from {minimum} to {maximum}, not {value}")
+    return value
