@@ -15,6 +15,9 @@ from typing import Any
 
 TERMINATE = signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
+# Programs that only start another command. On Windows, a virtual environment's Python is one too.
+_LAUNCHERS = ("sh", "bash", "dash", "ash", "zsh", "ksh", "fish", "cmd", "powershell", "pwsh")
+_WINDOWS_LAUNCHERS = ("python", "peer")
 
 
 def get_detached_options(inherited_fd: int | None = None) -> dict[str, Any]:
@@ -79,3 +82,37 @@ def is_process_running(pid: int) -> bool:
         return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
     except (psutil.Error, OSError):
         return False
+
+
+def find_host_pid() -> int:
+    """Return the PID of the program that started this process, looking past any shells."""
+    import psutil
+
+    launchers = _LAUNCHERS + (_WINDOWS_LAUNCHERS if sys.platform == "win32" else ())
+    with suppress(psutil.Error, OSError):
+        process = psutil.Process().parent()
+        while process is not None:
+            if process.name().lower().removesuffix(".exe") not in launchers:
+                return int(process.pid)
+            process = process.parent()
+    return os.getppid()
+
+
+def list_ancestor_pids() -> list[int]:
+    """Return the PIDs of this process's ancestors, nearest first."""
+    import psutil
+
+    try:
+        return [parent.pid for parent in psutil.Process().parents()]
+    except (psutil.Error, OSError):
+        return [os.getppid()]
+
+
+def read_command_line(pid: int) -> list[str]:
+    """Return a process's arguments, including its program, or an empty list if they are hidden."""
+    import psutil
+
+    try:
+        return list(psutil.Process(pid).cmdline())
+    except (psutil.Error, OSError):
+        return []

@@ -11,7 +11,7 @@ from tests.agents.account import AgentAccount
 from tests.agents.model import FakeModel
 from tests.agents.terminal import Terminal, open_terminal
 
-PROMPT_SIGN = "❯"  # noqa: RUF001 - Claude Code displays this character.
+PROMPT_SIGN = "❯"
 
 
 @contextmanager

@@ -1,0 +1,122 @@
+"""The interface between the session runtime and an agent program.
+
+An adapter is used in two kinds of process. The session's MCP server keeps one instance, whose
+watcher thread calls `identify`, `inspect` and `list_wakers`; these may block for a second or two.
+Each hook call creates another instance, and calls only the methods that mention hooks.
+
+The defaults describe a program that cannot be woken and whose hooks follow Claude Code's format.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from soma_protocol.records import record
+
+HookPayload = Mapping[str, Any]
+_MODES_WITH_PERMISSION_CHECKS = ("default", "acceptEdits", "plan", "auto", "dontAsk")
+
+
+class WakeError(Exception):
+    """A wake-up mechanism is unavailable. The message gives the reason, for `peer doctor`."""
+
+
+@record
+class Waker:
+    """A mechanism that starts a turn in an idle session.
+
+    Attributes:
+        name: A short name for `peer doctor`, such as "plugin monitor".
+        wake: Hands a notice to the program. It raises `WakeError` or `OSError` if it cannot.
+        timeout_ms: The time within which a hook must show that the turn began.
+    """
+
+    name: str
+    wake: Callable[[str], None]
+    timeout_ms: int = 20_000
+
+
+@record(kw_only=True)
+class ProgramState:
+    """The state of a session according to its program. None leaves the stored value unchanged.
+
+    Attributes:
+        session_id: The program's own id of the session, as hooks report it in `session_id`.
+        is_unattended: Whether the session bypasses permission prompts.
+        is_busy: Whether a turn or a dialog is in progress.
+    """
+
+    session_id: str | None = None
+    is_unattended: bool | None = None
+    is_busy: bool | None = None
+
+
+class Adapter:
+    """The behaviour that differs between agent programs.
+
+    Attributes:
+        name: The program's name, as in `peer connect NAME` and in PEER_PROGRAM.
+        has_own_process: Whether each session is one process that starts the MCP server and the
+            hooks. If not, only the program's session id identifies a session.
+        prefers_waking: Whether the program displays an extended turn as an error, or cannot extend
+            one. A turn is then extended only if no waker works.
+    """
+
+    name = ""
+    has_own_process = True
+    prefers_waking = False
+
+    def __init__(self, folder: str) -> None:
+        """Create an adapter for the peer in the directory `folder`."""
+        self.folder = folder
+
+    def identify(self) -> ProgramState | None:
+        """Return the initial state of this MCP server's session.
+
+        Returns:
+            None if the server belongs to no open interactive session, or not yet. The call is then
+            repeated, at first several times a second and later every few seconds.
+        """
+        return None
+
+    def inspect(self) -> ProgramState | None:
+        """Return the session's current state, or None if the user has closed it.
+
+        This is called every few seconds, and before each wake-up.
+        """
+        return ProgramState()
+
+    def list_wakers(self) -> Sequence[Waker]:
+        """Return the mechanisms that are available now, best first.
+
+        This is called after each `inspect`.
+
+        Raises:
+            WakeError: There is none.
+        """
+        raise WakeError("the program has no way to start a turn")
+
+    def owns_hook(self, event: str, payload: HookPayload) -> bool:
+        """Return whether a hook call comes from this program."""
+        return False
+
+    def is_scripted_hook(self, payload: HookPayload) -> bool:
+        """Return whether a hook call that matches no registered session belongs to a script.
+
+        Otherwise it is taken for an interactive session whose MCP server is not running, and its
+        turn may be extended.
+        """
+        return True
+
+    def read_hook_mode(self, payload: HookPayload) -> bool | None:
+        """Return whether a hook call shows that permission prompts are bypassed, or None.
+
+        A mode that this version does not know counts as a bypass.
+        """
+        mode = payload.get("permission_mode")
+        return None if mode is None else mode not in _MODES_WITH_PERMISSION_CHECKS
+
+    def build_hook_continuation(self, event: str, notice: str) -> dict[str, Any]:
+        """Return the hook output that extends the ending turn with a notice."""
+        return {"decision": "block", "reason": notice}
