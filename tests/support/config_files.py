@@ -17,3 +17,17 @@ def read_files(folder: Path) -> dict[str, bytes]:
 def write_file(path: Path, text: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(text.encode())
+
+
+def snapshot_tree(folder: Path) -> dict[str, object]:
+    """Return the links, directories and files below a directory, with modes and content."""
+    snapshot: dict[str, object] = {}
+    for path in folder.rglob("*"):
+        name = str(path.relative_to(folder))
+        if path.is_symlink():
+            snapshot[name] = path.readlink()
+        elif path.is_dir():
+            snapshot[name] = path.stat().st_mode
+        else:
+            snapshot[name] = (path.stat().st_mode, path.stat().st_nlink, path.read_bytes())
+    return snapshot

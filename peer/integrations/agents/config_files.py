@@ -1,27 +1,33 @@
-"""Edit the settings and instruction files of agent programs without losing the user's content.
+"""The entries that `peer connect` puts into the settings and instruction files of agent programs.
 
-Each `ConfigEntry` adds, updates and removes one entry in the text of a file. JSON and TOML are
-edited by key, and a file that cannot be parsed is never changed. Empty text stands for a missing
-file. Only `read_config_file` and `write_config_file` touch the user's files.
+Each `ConfigEntry` adds, updates and removes one entry in the text of a file, and keeps the user's
+content. JSON and TOML are edited by key, and a file that cannot be parsed is never changed. Empty
+text stands for a missing file. `config_transaction` writes the results and makes them reversible.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import stat
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from copy import deepcopy
 from difflib import unified_diff
-from itertools import takewhile
 from typing import Any, Protocol
 
-from peer.storage.paths import make_private_folder, make_write_error, write_private
-from soma_protocol.errors import SomaError
+from peer.integrations.agents.config_documents import ConfigFileError as ConfigFileError  # noqa: PLC0414
+from peer.integrations.agents.config_documents import Json as Json  # noqa: PLC0414
+from peer.integrations.agents.config_documents import (
+    count_common_prefix,
+    has_same_content,
+    is_same_value,
+    parse_config,
+    update_config,
+)
+from peer.integrations.agents.config_documents import invalid_file_error as invalid_file_error  # noqa: PLC0414
+from peer.integrations.agents.config_io import read_optional_file, replace_file
+from peer.storage.paths import make_private_folder
 from soma_protocol.records import record
 
-Json = dict[str, Any]
 Placeholders = Mapping[str, str | list[str]]  # The values for `{…}` in the entries of `catalog`.
 _MARK = "PEER_AGENT"  # Every server entry that `peer connect` writes contains this.
 _HEADING = "## Your peers"
@@ -51,12 +57,13 @@ something.
 """
 
 
-class ConfigFileError(SomaError):
-    """An agent program's configuration file cannot be edited, and was left unchanged."""
-
-
 class ConfigEntry(Protocol):
-    """An entry that `peer connect` adds to, or removes from, one configuration file."""
+    """An entry that `peer connect` adds to, or removes from, one configuration file.
+
+    An entry's class may set two attributes to True. `is_self_identifying` means that only `peer
+    connect` writes such an entry, so finding one shows that the file was connected before.
+    `is_withdrawal` means that the entry only deletes content, which must never be restored.
+    """
 
     @property
     def file(self) -> str:
@@ -72,7 +79,7 @@ class ConfigEntry(Protocol):
         """
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the file's text without the entry."""
+        """Return the file's text without the entry, as far as its content identifies it."""
 
 
 @record
@@ -82,6 +89,7 @@ class ServerEntry:
     file: str
     path: tuple[str, ...]
     value: Any
+    is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the configuration text with the peer's MCP server added or updated."""
@@ -159,10 +167,75 @@ class VariablesEntry:
 
 
 @record
+class ValueEntry:
+    """A value at a key path. Only the transaction's record can tell it from the user's."""
+
+    file: str
+    path: tuple[str, ...]
+    value: Any
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the configuration text with the value set."""
+
+        def set_value(parent: Json) -> None:
+            parent[self.path[-1]] = fill_placeholders(self.value, placeholders)
+
+        return edit_object(text, self.file, self.path[:-1], set_value)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the text unchanged, because the user may have set the same value."""
+        return text
+
+
+@record
+class ElementsEntry:
+    """Strings in the list at a key path. The user's elements stay, and come first."""
+
+    file: str
+    path: tuple[str, ...]
+    elements: Sequence[str]
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the configuration text with the missing elements appended."""
+
+        def append_elements(parent: Json) -> None:
+            values = parent.setdefault(self.path[-1], [])
+            if not isinstance(values, list):
+                raise invalid_file_error(self.file, f"{'.'.join(self.path)} is not a list")
+            elements = fill_placeholders(list(self.elements), placeholders)
+            values += [element for element in elements if element not in values]
+
+        return edit_object(text, self.file, self.path[:-1], append_elements)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the configuration text without the elements."""
+        elements = fill_placeholders(list(self.elements), placeholders)
+        return edit_object(
+            text,
+            self.file,
+            self.path[:-1],
+            lambda parent: remove_elements(parent, self.path[-1], elements),
+        )
+
+
+def remove_elements(parent: Json, key: str, elements: Sequence[str]) -> None:
+    """Remove the last occurrence of each element from a list, and the list if that empties it."""
+    values = parent.get(key)
+    if not isinstance(values, list) or values == []:
+        return
+    for element in elements:
+        if element in values:
+            del values[-1 - values[::-1].index(element)]
+    if not values:
+        del parent[key]
+
+
+@record
 class InstructionsBlock:
     """The instructions for an agent, between two markers in a Markdown file of the user's."""
 
     file: str
+    is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the Markdown text with the peer instructions added or updated."""
@@ -178,6 +251,7 @@ class SkillFile:
     """The instructions for an agent as a skill file. A skill that the user wrote is left alone."""
 
     file: str
+    is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the skill file's text with the peer instructions added or updated."""
@@ -193,7 +267,7 @@ class SkillFile:
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the skill, except for any lines that the user added."""
         remainder = _replace_block(_upgrade_legacy_skill(text), "")
-        return "" if remainder == _SKILL_HEADER else remainder
+        return "" if remainder.replace("\r\n", "\n") == _SKILL_HEADER else remainder
 
 
 def _upgrade_legacy_skill(text: str) -> str:
@@ -212,10 +286,12 @@ def _replace_block(text: str, body: str) -> str:
         text: The Markdown document.
         body: The new content of the block. Empty text removes the block.
     """
+    newline = "\r\n" if "\r\n" in text else "\n"
     block = f"{_BEGIN_MARKER}\n{body}{_END_MARKER}\n" if body else ""
     match = _BLOCK.search(text)
     if match is None:
-        return f"{text}\n{block}" if text and block else text + block
+        gap = "\n" if text and block else ""
+        return text + (gap + block).replace("\n", newline)
     our_lines = {
         _HEADING,
         *_read_instructions(_INSTRUCTIONS).splitlines(),
@@ -228,7 +304,7 @@ def _replace_block(text: str, body: str) -> str:
     after = text[match.end() :]
     if replacement or (before and after and not before.endswith("\n")):
         before += match["gap"] or ""
-    return before + replacement + after
+    return before + replacement.replace("\n", newline) + after
 
 
 def fill_placeholders(value: Any, placeholders: Placeholders) -> Any:
@@ -262,17 +338,10 @@ def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Jso
     Raises:
         ConfigFileError: The document cannot be parsed or edited, or the path leads to another type.
     """
-    if not file.endswith(".toml"):
-        return _edit_json(text, file, path, change)
-    from peer.core.toml_editor import TomlError, parse_toml, update_toml
-
-    try:
-        document = parse_toml(text)
-        if not _apply_change(document, file, path, change):
-            return text
-        return update_toml(text, document)
-    except TomlError as error:
-        raise invalid_file_error(file, str(error)) from error
+    document = parse_config(text, file)
+    if not _apply_change(document, file, path, change):
+        return text
+    return update_config(text, file, document)
 
 
 def _apply_change(
@@ -285,27 +354,12 @@ def _apply_change(
             objects.append(objects[-1].setdefault(key, {}))
     if not isinstance(objects[-1], dict):
         raise invalid_file_error(file, f"{'.'.join(path) or 'its content'} has the wrong type")
-    original = repr(objects[-1])
+    original = deepcopy(objects[-1])
     change(objects[-1])
     for parent, key in reversed(list(zip(objects, path, strict=False))):
         if not parent[key]:
             del parent[key]
-    return repr(objects[-1]) != original
-
-
-def _edit_json(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
-    try:
-        document = json.loads(text) if text else {}
-    except ValueError as error:
-        raise invalid_file_error(file, f"the file is not valid JSON ({error})") from error
-    if not _apply_change(document, file, path, change):
-        return text
-    if not document:
-        return ""
-    indent = re.match(r"\{\r?\n([ \t]+)", text)
-    updated = json.dumps(document, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
-    updated += "\n" if not text or text.endswith("\n") else ""
-    return updated.replace("\n", "\r\n") if "\r\n" in text else updated
+    return not is_same_value(objects[-1], original)
 
 
 def _read_instructions(name: str) -> str:
@@ -313,66 +367,31 @@ def _read_instructions(name: str) -> str:
         return file.read()
 
 
-def invalid_file_error(file: str, problem: str) -> ConfigFileError:
-    """Return the error for a file that cannot be edited."""
-    return ConfigFileError(f"{file} was not changed: {problem}; correct the file and try again")
-
-
 def read_config_file(path: str) -> str:
     """Return the text of a file, or an empty string if it does not exist."""
-    try:
-        with open(path, encoding="utf-8", newline="") as file:
-            return file.read()
-    except FileNotFoundError:
-        return ""
-    except (OSError, UnicodeDecodeError) as error:
-        raise ConfigFileError(f"cannot read {path} ({error}); check its permissions") from error
+    return read_optional_file(path) or ""
 
 
 def write_config_file(path: str, text: str) -> None:
-    """Replace a file atomically, keeping its mode and following symbolic links.
-
-    Empty text removes the file. The target of a link is emptied instead, because it belongs to
-    the user's dotfiles.
-    """
+    """Replace a file outside a transaction, or delete it if the text has no content."""
     target = os.path.realpath(path)
-    try:
-        if not text and not os.path.islink(path):
-            os.unlink(path)
-            _remove_empty_parents(path)
-            return
-        if not text and path.endswith(".json"):
-            text = "{}\n"
-        mode = stat.S_IMODE(os.stat(target).st_mode) if os.path.exists(target) else 0o600
-        make_private_folder(os.path.dirname(target))
-        # JSON may hold half of a surrogate pair, which only an escape sequence can represent.
-        write_private(target, text.encode(errors="backslashreplace"))
-        os.chmod(target, mode)
-    except OSError as error:
-        raise make_write_error(target, error) from error
-
-
-def _remove_empty_parents(path: str) -> None:
-    """Remove the empty directories between a file and the user's home directory."""
-    user_home = os.path.join(os.path.expanduser("~"), "")
-    directory = os.path.dirname(path)
-    with suppress(OSError):  # The directory is not empty, or it is a link.
-        while directory.startswith(user_home):
-            os.rmdir(directory)
-            directory = os.path.dirname(directory)
+    is_unused = has_same_content(text, "", path) and not os.path.islink(path)
+    make_private_folder(os.path.dirname(target))
+    replace_file(target, read_optional_file(target), None if is_unused else text, 0o600)
+    while is_unused and not os.listdir(target := os.path.dirname(target)):
+        if not target.startswith(os.path.join(os.path.expanduser("~"), "")):
+            break
+        os.rmdir(target)
 
 
 def diff_lines(old: str, new: str) -> Iterator[str]:
     """Return the removed and added lines, prefixed with `-` and `+`; fast for similar texts."""
     before = old.splitlines()
     after = new.splitlines()
-    common_count = sum(
-        1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(before, after, strict=False))
-    )
+    common_count = count_common_prefix(before, after)
     before = before[common_count:]
     after = after[common_count:]
-    reversed_pairs = zip(reversed(before), reversed(after), strict=False)
-    common_count = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], reversed_pairs))
+    common_count = count_common_prefix(before[::-1], after[::-1])
     before = before[: len(before) - common_count]
     after = after[: len(after) - common_count]
     lines = list(unified_diff(before, after, n=0, lineterm=""))[2:]

@@ -40,6 +40,7 @@ class HookEntry:
     file: str
     event: str
     timeout: int
+    is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with the hook added, or with its command updated in place."""

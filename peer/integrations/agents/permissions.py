@@ -20,12 +20,14 @@ import os
 import re
 from fnmatch import fnmatchcase
 
+from peer.integrations.agents.config_documents import is_same_value, parse_config
 from peer.integrations.agents.config_files import (
     Json,
     Placeholders,
     edit_object,
     invalid_file_error,
     is_our_server,
+    remove_elements,
 )
 from peer.integrations.agents.hook_settings import has_legacy_hook
 from peer.storage.paths import read_identity
@@ -75,11 +77,11 @@ class ClaudeApprovals:
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Return the settings text without the allow rules for the pre-approved tools.
 
-        An identical rule that the user wrote before connecting is removed too.
+        Only the transaction's record can tell them from identical rules that the user wrote.
         """
 
         def remove_rules(permissions: Json) -> None:
-            _remove_elements(permissions, "allow", _list_claude_rules())
+            remove_elements(permissions, "allow", _list_claude_rules())
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
 
@@ -159,6 +161,7 @@ class LegacyClaudeGrants:
     """
 
     file: str
+    is_withdrawal = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text without version 0.2's allow rules, and note their removal."""
@@ -177,7 +180,7 @@ class LegacyClaudeGrants:
             rules = permissions.get("allow")
             if isinstance(rules, list) and (_LEGACY_SERVER_RULE in rules or has_legacy_hook(text)):
                 server_rules = [rule for rule in rules if rule == _LEGACY_SERVER_RULE]
-                _remove_elements(permissions, "allow", [*_LEGACY_SHELL_RULES, *server_rules])
+                remove_elements(permissions, "allow", [*_LEGACY_SHELL_RULES, *server_rules])
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
 
@@ -190,6 +193,7 @@ class LegacyCodexGrants:
     """
 
     file: str
+    is_withdrawal = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text without version 0.2's grants, and add a note if any existed."""
@@ -217,19 +221,18 @@ class LegacyCodexGrants:
                 granted = _find_legacy_roots(roots)
                 if updated != text:
                     granted += [root for root in roots if root == placeholders.get("share")]
-                _remove_elements(sandbox, "writable_roots", granted)
+                remove_elements(sandbox, "writable_roots", granted)
 
         updated = edit_object(text, self.file, ("mcp_servers", "peer"), withdraw_approval)
         updated = edit_object(updated, self.file, ("sandbox_workspace_write",), withdraw_roots)
-        return _remove_legacy_markers(updated)
+        return _remove_legacy_markers(updated, self.file)
 
 
-def _remove_legacy_markers(text: str) -> str:
-    from peer.core.toml_editor import parse_toml
-
+def _remove_legacy_markers(text: str, file: str) -> str:
     unmarked = _LEGACY_TOML_MARKER.sub("", text)
     # The same line inside a multi-line string is not a comment.
-    return unmarked if repr(parse_toml(unmarked)) == repr(parse_toml(text)) else text
+    is_equivalent = is_same_value(parse_config(unmarked, file), parse_config(text, file))
+    return unmarked if is_equivalent else text
 
 
 def _list_claude_rules() -> list[str]:
@@ -253,15 +256,3 @@ def _find_legacy_roots(roots: list[object]) -> list[str]:
         else:
             granted += [root for root in paths if identity.uses_share(root)]
     return granted
-
-
-def _remove_elements(parent: Json, key: str, elements: list[str]) -> None:
-    """Remove the last occurrence of each element from a list, and the list if that empties it."""
-    values = parent.get(key)
-    if not isinstance(values, list) or values == []:
-        return
-    for element in elements:
-        if element in values:
-            del values[-1 - values[::-1].index(element)]
-    if not values:
-        del parent[key]
