@@ -5,6 +5,7 @@ from __future__ import annotations
 from _thread import get_ident
 from typing import TYPE_CHECKING
 
+from peer.core.caller import Caller
 from peer.storage import open_home_in
 from soma_protocol.errors import UsageError
 
@@ -33,6 +34,18 @@ class PeerBase:
         self._home: Home | None = None
         self._context: Context | None = None
         self._checks: dict[str, HealthCheck] = {}
+        self._caller = Caller()
+
+    @property
+    def caller(self) -> Caller:
+        """The user or agent session on whose behalf messages are sent and read. It can be set."""
+        return self._caller
+
+    @caller.setter
+    def caller(self, caller: Caller) -> None:
+        self._caller = caller
+        if self._context is not None:
+            self._context.caller = caller
 
     def close(self) -> None:
         """Close the database. This is idempotent, and committed data is safe without it."""
@@ -66,6 +79,7 @@ class PeerBase:
                 self.folder, self.identity, watchdog=self._exit_on_hang, home=home
             )
             self._context.checks = dict(self._checks)
+            self._context.caller = self._caller
         return self._context
 
     @property

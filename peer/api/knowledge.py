@@ -131,7 +131,7 @@ class KnowledgeApi(PeerBase):
 
     def muted(self) -> list[str]:
         """Return the muted topics, peer addresses and clusters (as `@cluster`)."""
-        from peer.knowledge.muting import list_muted
+        from peer.governance.muting import list_muted
 
         return list_muted(self.home)
 
@@ -150,7 +150,7 @@ class KnowledgeApi(PeerBase):
         """
         from peer.core.validation import validate_topics
         from peer.governance.authorization import get_authorization
-        from peer.knowledge.muting import set_muted
+        from peer.governance.muting import set_muted
         from soma_protocol import names
 
         try:

@@ -11,6 +11,7 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
 from peer.core import keys
+from peer.core.caller import Caller
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.settings import SETTINGS_FILE, Settings, load_settings
 from peer.core.shared_folder import DeadlineShare, call_with_timeout, open_share, start_watchdog
@@ -65,6 +66,7 @@ class Context:
         next_signer: The key that awaits a steward's approval; see `peer.delivery.key_state`.
         next_beat_ms: The interval until the next tick, as announced in heartbeats.
         settings: The peer's settings.
+        caller: The user or session on whose behalf messages are sent.
         cached_blobs: The attachment store, once `blobs` has opened it.
         handlers: The application's item handlers by kind. None selects the built-in ones, which are
             loaded on demand.
@@ -92,6 +94,7 @@ class Context:
     next_signer: Signer | None = None
     next_beat_ms: int = 6 * HOUR_MS
     settings: Settings = field(default_factory=Settings)
+    caller: Caller = field(default_factory=Caller)
     cached_blobs: BlobStore | None = None
     handlers: Mapping[str, Handler] | None = None
     linked: dict[str, Context] = field(default_factory=dict)

@@ -182,6 +182,7 @@ _PRIVILEGED_PREFIXES = (
     "PEER_ANSWER_",
     "PEER_API_",
     "PEER_BRAIN_",
+    "PEER_SESSIONS_",
     "PEER_REPORT_",
     "PEER_TELEGRAM_",
     "PEER_PING_",
@@ -432,6 +433,34 @@ class AnswerSettings:
 
 
 @record(kw_only=True)
+class SessionSettings:
+    """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
+
+    publish: str = define_setting(
+        "yes",
+        "no keeps the list of sessions, repositories and edited paths from other peers",
+        one_of("yes", "no"),
+    )
+    wake: str = define_setting(
+        "yes", "no stops messages from starting or continuing a turn", one_of("yes", "no")
+    )
+    wake_unattended: str = define_setting(
+        "no", "yes also wakes sessions that bypass permission prompts", one_of("yes", "no")
+    )
+    wakes_per_hour: int = define_setting(
+        60, "maximum number of wake-ups per hour, for all sessions", in_range(0, 10_000)
+    )
+    wakes_per_day: int = define_setting(
+        300, "maximum number of wake-ups per day, for all sessions", in_range(0, 100_000)
+    )
+    max_wake_depth: int = define_setting(
+        50,
+        "maximum number of times that agents wake each other without a user's prompt",
+        in_range(0, 10_000),
+    )
+
+
+@record(kw_only=True)
 class BrainSettings:
     """The `[brain]` settings for the agent that periodically plans this peer's own work."""
 
@@ -507,6 +536,7 @@ class Settings:
     mentor: MentorSettings = MentorSettings()
     work: WorkSettings = WorkSettings()
     answer: AnswerSettings = AnswerSettings()
+    sessions: SessionSettings = SessionSettings()
     api: ApiSettings = ApiSettings()
     brain: BrainSettings = BrainSettings()
     report: ReportSettings = ReportSettings()

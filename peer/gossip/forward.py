@@ -25,10 +25,10 @@ from peer.gossip.erasure import forward_erasures
 from peer.gossip.link import Link, get_target_id, has_body, open_linked_identity
 from peer.gossip.routing import route_messages
 from peer.governance.authorization import Authorization, get_authorization
+from peer.governance.muting import is_muted
 from peer.governance.refresh import refresh_documents
 from peer.governance.remote_members import publish_remote_rosters
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.muting import is_muted
 from peer.knowledge.visibility import filter_visible
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.relays import PendingForward

@@ -17,8 +17,8 @@ from hashlib import sha256
 from peer.delivery import cross_cluster
 from peer.gossip.link import Link
 from peer.governance.authorization import get_authorization
+from peer.governance.muting import is_muted
 from peer.governance.remote_members import fetch_remote_roster
-from peer.knowledge.muting import is_muted
 from peer.storage.remote_peers import (
     FORWARD_COUNT_PREFIX,
     FORWARD_CURSOR_PREFIX,

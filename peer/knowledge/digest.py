@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel
+from peer.governance.muting import filter_unmuted
 from peer.knowledge import models
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs
-from peer.knowledge.muting import filter_unmuted
 from peer.storage.knowledge import KnowledgeEdge, KnowledgeNode
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief

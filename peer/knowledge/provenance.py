@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from peer.core.text import Row, format_timestamp
+from peer.governance.muting import is_muted, list_muted
 from peer.knowledge import models
 from peer.knowledge.beliefs import CLAIM_KINDS, MAX_NODES_PER_TOPIC, Beliefs
-from peer.knowledge.muting import is_muted, list_muted
 from peer.storage.knowledge import KnowledgeNode
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge

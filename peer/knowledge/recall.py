@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
+from peer.governance.muting import list_muted
 from peer.knowledge import embedding, models
 from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter, split_query_words
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
-from peer.knowledge.muting import list_muted
 from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.storage import Home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter

@@ -1,71 +1,11 @@
-"""Look up encryption keys and decrypt the items that are addressed to a peer.
-
-A home stores received encrypted items as ciphertext and decrypts them for display or processing. It
-stores the plaintext of its own items. Earlier keys are retained, so that older items stay readable.
-"""
+"""Look up the keys with which messages are encrypted for other peers."""
 
 from __future__ import annotations
 
-from peer.core import keys
 from peer.core.context import Context
 from peer.governance import authorization
-from peer.storage import Home
 from peer.storage.remote_peers import load_remote_peer
-from soma_protocol.encryption import (
-    DecryptedItem,
-    DecryptionKey,
-    can_encrypt,
-    decrypt_item,
-    derive_decryption_key,
-    parse_plaintext,
-)
-from soma_protocol.messages import Item
-
-
-def load_decryption_keys(peer: Context) -> list[DecryptionKey]:
-    """Return a peer's decryption keys, newest first."""
-    if peer.folder is None:
-        return [derive_decryption_key(peer.signer)]
-    return keys.load_decryption_keys(peer.folder)
-
-
-def decrypt_for_peer(peer: Context, item: Item, audience: str) -> DecryptedItem | None:
-    """Decrypt an item that a peer received or wrote.
-
-    Args:
-        peer: The local peer.
-        item: The encrypted item.
-        audience: The full address that the item was sent to.
-
-    Returns:
-        The decrypted item, or None if none of the peer's keys can decrypt it.
-    """
-    return decrypt_with_keys(
-        peer.home, item, peer.identity.network, audience, load_decryption_keys(peer)
-    )
-
-
-def decrypt_with_keys(
-    home: Home, item: Item, network: str, audience: str, decryption_keys: list[DecryptionKey]
-) -> DecryptedItem | None:
-    """Decrypt an item with the given keys, or load the stored plaintext of a locally written item.
-
-    Args:
-        home: The local home.
-        item: The encrypted item.
-        network: The local network id. An author in another cluster uses its own.
-        audience: The full address that the item was sent to.
-        decryption_keys: The keys to try.
-
-    Returns:
-        The decrypted item, or None if no key can decrypt it.
-    """
-    remote_author = load_remote_peer(home.state, item.head.author)
-    network = remote_author.network if remote_author else network
-    plaintext = home.attachments.get_plaintext(item.id)
-    if plaintext is not None:
-        return parse_plaintext(item, plaintext)
-    return decrypt_item(item, network, audience, decryption_keys)
+from soma_protocol.encryption import can_encrypt
 
 
 def find_encryption_key(peer: Context, address: str) -> str | None:

@@ -274,7 +274,7 @@ class Mailbox:
 
     def _decrypt(self, message: StoredMessage, value: Row) -> Row | None:
         """Return the fields of an encrypted item in plain form, or None if no key decrypts it."""
-        from peer.mail.encryption import decrypt_with_keys
+        from peer.core.decryption import decrypt_with_keys
         from soma_protocol import wire
         from soma_protocol.messages import load_stored_item
 

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 from peer.core.context import Context
+from peer.core.decryption import decrypt_for_peer
 from peer.core.text import one_line
 from peer.core.validation import check_utf8, validate_text
 from peer.delivery.read_receipts import read_receipt
 from peer.governance.authorization import get_authorization
 from peer.mail.cancel import Cancelled, cancel_message
-from peer.mail.encryption import decrypt_for_peer
 from peer.mail.mailbox import Mailbox
 from peer.mail.send import Sent, build_alert, send_items
 from peer.storage.messages import StoredMessage

@@ -13,9 +13,9 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 
 from peer.core.context import Context
+from peer.core.decryption import decrypt_for_peer
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
-from peer.mail.encryption import decrypt_for_peer
 from peer.storage.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.encryption import decrypt_parts

@@ -86,6 +86,12 @@ _TABLES = (
     "task_after",
     "task_note",
     "session",
+    "agent_session",
+    "agent_sent",
+    "agent_inbox",
+    "agent_task",
+    "agent_wake",
+    "agent_wake_cause",
 )
 
 

@@ -15,6 +15,10 @@ if sys.platform == "win32":
             return False
         return True
 
+    def is_locked(descriptor: int) -> bool:
+        """Return whether another descriptor holds a file's lock. Close this one afterwards."""
+        return not try_lock(descriptor)
+
 else:
     import fcntl
 
@@ -25,3 +29,12 @@ else:
         except BlockingIOError:
             return False
         return True
+
+    def is_locked(descriptor: int) -> bool:
+        """Return whether another descriptor holds a file's lock. Close this one afterwards."""
+        try:
+            # A shared lock keeps two concurrent checks from mistaking each other for the holder.
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        return False

@@ -20,6 +20,7 @@ from peer.storage.database import Database
 from peer.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
+    from peer.storage.agent_sessions import AgentSessionStore
     from peer.storage.approvals import ApprovalStore
     from peer.storage.attachments import AttachmentStore
     from peer.storage.documents import DocumentStore
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
     from peer.storage.tasks import TaskStore
     from peer.storage.vectors import VectorStore
     from peer.storage.votes import VoteStore
+    from peer.storage.wakes import WakeStore
 
 
 StoreT = TypeVar("StoreT")
@@ -81,6 +83,9 @@ class _LazyStore(Generic[StoreT]):
 class Home:
     """All stores of one identity, sharing a single database connection."""
 
+    agent_sessions: _LazyStore[AgentSessionStore] = _LazyStore(
+        "agent_sessions", "AgentSessionStore"
+    )
     approvals: _LazyStore[ApprovalStore] = _LazyStore("approvals", "ApprovalStore")
     attachments: _LazyStore[AttachmentStore] = _LazyStore("attachments", "AttachmentStore")
     documents: _LazyStore[DocumentStore] = _LazyStore("documents", "DocumentStore")
@@ -106,6 +111,7 @@ class Home:
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
     votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")
+    wakes: _LazyStore[WakeStore] = _LazyStore("wakes", "WakeStore")
 
     def __init__(self, db: Database) -> None:
         self.db = db

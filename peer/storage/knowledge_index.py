@@ -74,7 +74,7 @@ class NodeFilter:
             above: The exclusive lower bound on the row id.
             public: Keeps direct messages from filling the candidate pool. Access is decided by
                 `peer.knowledge.visibility`, not by this.
-            muted: The authors, clusters and topics to exclude; see `peer.knowledge.muting`.
+            muted: The authors, clusters and topics to exclude; see `peer.governance.muting`.
         """
         self._conditions: list[str] = []
         self.values: list[object] = []

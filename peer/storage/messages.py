@@ -10,6 +10,8 @@ from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record
 
 MIN_ID_CHARS = 4
+# The state of a message that was sent within this home. It is stored once, as a received item.
+INTERNAL = "internal"
 
 
 @record
@@ -71,6 +73,11 @@ class StoredMessage:
         """Whether `data` is still a whole item. Cancelling or erasing leaves a stub."""
         return self.state not in ("cancelled", "erased")
 
+    @property
+    def is_internal(self) -> bool:
+        """Whether a session or the user of this home sent it to another of them."""
+        return self.state == INTERNAL
+
 
 _MESSAGE_COLUMNS = (
     "item.n, item.id, item.mine, item.author, item.audience, item.kind, item.thread, item.auto,"
@@ -91,7 +98,7 @@ _FORWARDED_COLUMNS = (
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
 # mailbox, and only the latest per topic. Mentoring messages are shown by `peer mentor`, and shared
 # knowledge by `peer recall`.
-_IN_INBOX = (
+IN_INBOX_SQL = (
     "item.mine = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
     " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step')"
@@ -117,7 +124,7 @@ class MessageStore:
             limit: Return only this many of the newest, or all if -1.
         """
         unread = "" if include_read else "AND item.read_at IS NULL"
-        where = f"{_IN_INBOX} {unread} ORDER BY item.n DESC LIMIT ?"
+        where = f"{IN_INBOX_SQL} {unread} ORDER BY item.n DESC LIMIT ?"
         return self._select_visible(where, limit)[::-1]
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
@@ -144,7 +151,7 @@ class MessageStore:
     def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
         """Return inbox and sent messages together, newest first, optionally before a row id."""
         return self._select_visible(
-            f"(({_IN_INBOX}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
+            f"(({IN_INBOX_SQL}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
             " AND item.n < ? ORDER BY item.n DESC LIMIT ?",
             2**62 if before is None else before,
             max_items,
@@ -194,7 +201,7 @@ class MessageStore:
     def count_inbox(self, *, include_read: bool = False) -> int:
         """Count the unread messages in the inbox, or all of them with `include_read`."""
         unread = "" if include_read else "AND read_at IS NULL"
-        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {_IN_INBOX} {unread}")
+        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {IN_INBOX_SQL} {unread}")
         return 0 if row is None else int(row[0])
 
     def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
 from peer.core.context import Context
+from peer.core.decryption import decrypt_for_peer
 from peer.core.safe_call import call_safely
 from peer.core.tick_report import TickReport
 from peer.governance import approval_requests, policy
@@ -19,7 +20,6 @@ from peer.governance.goals import load_policy
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring import onboarding
 from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
-from peer.mail import encryption
 from peer.storage import mentoring
 from peer.storage.received import UnprocessedItem
 from peer.tick import effects
@@ -298,7 +298,7 @@ def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
 
 
 def _process_encrypted(peer: Context, pending: UnprocessedItem) -> list[str]:
-    decrypted = encryption.decrypt_for_peer(
+    decrypted = decrypt_for_peer(
         peer, load_stored_item(pending.data, understood=True), pending.audience
     )
     if decrypted is None or decrypted.item.body is None:

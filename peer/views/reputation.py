@@ -14,9 +14,9 @@ from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8
 from peer.governance.authorization import Authorization, get_authorization
+from peer.governance.muting import is_muted, list_muted
 from peer.health import liveness
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, RECENT_DAYS, Beliefs
-from peer.knowledge.muting import is_muted, list_muted
 from peer.reputation.scores import Evidence, ReputationScorer
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import UNRATED_SCORE

@@ -34,13 +34,25 @@ from soma_protocol.messages import (
 )
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer, hkdf_sha256
-from soma_protocol.wire import AtMost, Between, Hash, ItemId, Key, Line
+from soma_protocol.wire import (
+    AtMost,
+    Between,
+    Count,
+    Hash,
+    ItemId,
+    Key,
+    Line,
+    RepositoryName,
+    SessionName,
+)
 
 chunk_bytes = 64 * 1024
 tag_bytes = 16
 _KEY_DERIVATION_INFO = b"soma/encryption-key/1"
 _BOX_KEY_INFO = b"soma/encrypted/1"
 _NONCE = bytes(12)  # A fixed nonce is safe because each key encrypts only one box.
+# These fields of an item's head, like its kind, are moved into the ciphertext.
+_HIDDEN_FIELDS = ("re", "thread", "to_session", "from_session", "repository", "wake_depth")
 
 
 class DecryptionKey:
@@ -98,6 +110,10 @@ class _PlaintextHead:
     re: ItemId | None = None
     thread: ItemId | None = None
     attachments: Annotated[tuple[EncryptedAttachment, ...], AtMost(limits.attachments_max)] = ()
+    to_session: SessionName | None = None
+    from_session: SessionName | None = None
+    repository: RepositoryName | None = None
+    wake_depth: Count | None = None
 
 
 @record
@@ -120,7 +136,7 @@ def encrypt_item(
     """Encrypt a message (item) so that only one recipient can read it.
 
     Args:
-        head: The head of the item. Its kind, reply id and thread are moved into the ciphertext.
+        head: The head of the item. Its kind, reply id, thread and session fields are encrypted.
         body: The content to encrypt.
         files: Each attachment's metadata, with the size in bytes of its encrypted file.
         network: The network id.
@@ -136,9 +152,8 @@ def encrypt_item(
     """
     inner_head = _PlaintextHead(
         kind=body.kind,
-        re=head.re,
-        thread=head.thread,
         attachments=tuple(attachment for attachment, _ in files),
+        **{name: getattr(head, name) for name in _HIDDEN_FIELDS},
     )
     fields = wire.dump(inner_head) | {"body": wire.dump(body)}
     if not files:
@@ -151,8 +166,7 @@ def encrypt_item(
     outer_head = replace(
         head,
         kind=Encrypted.kind,
-        re=None,
-        thread=None,
+        **dict.fromkeys(_HIDDEN_FIELDS),
         attachments=tuple(
             Attachment(sha256=attachment.sha256, size=size) for attachment, size in files
         ),
@@ -197,7 +211,8 @@ def parse_plaintext(item: Item, plaintext: bytes) -> DecryptedItem:
     """
     value = canonical.decode(plaintext)
     inner_head = wire.validate(_PlaintextHead, plaintext, "SEAL-4")
-    head = replace(item.head, kind=inner_head.kind, re=inner_head.re, thread=inner_head.thread)
+    hidden = {name: getattr(inner_head, name) for name in _HIDDEN_FIELDS}
+    head = replace(item.head, kind=inner_head.kind, **hidden)
     body = (
         None
         if inner_head.kind == Encrypted.kind

@@ -26,6 +26,7 @@ name_chars_max = 32
 cluster_chars_max = 100
 address_chars_max = name_chars_max + 1 + cluster_chars_max
 type_chars_max = 64
+session_chars_max = 64  # Also the name of a repository.
 
 # Streams.
 stream_pages_unreceipted_max = 100  # Per author and recipient, in the shared folder.

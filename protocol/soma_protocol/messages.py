@@ -32,8 +32,10 @@ from soma_protocol.wire import (
     Matches,
     Millis,
     Permille,
+    RepositoryName,
     Salt,
     Seq,
+    SessionName,
     Signature,
     Text,
     Topics,
@@ -465,6 +467,10 @@ class ItemHead:
         re: The id of the item that this one replies to.
         thread: The id of the first item of the conversation.
         expires: The expiry time on the author's clock, also for display only.
+        to_session: The recipient's agent session that should receive it.
+        from_session: The author's agent session that wrote it.
+        repository: The name of the repository in which it was written.
+        wake_depth: The number of times that agents have woken each other since a user's prompt.
     """
 
     author: AddressText
@@ -478,6 +484,10 @@ class ItemHead:
     thread: ItemId | None = None
     expires: Millis | None = None
     attachments: Annotated[tuple[Attachment, ...], AtMost(limits.attachments_max)] = ()
+    to_session: SessionName | None = None
+    from_session: SessionName | None = None
+    repository: RepositoryName | None = None
+    wake_depth: Count | None = None
 
 
 @record

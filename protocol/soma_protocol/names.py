@@ -18,6 +18,8 @@ from soma_protocol.records import record
 name_pattern = "[a-z0-9]([a-z0-9-]*[a-z0-9])?"
 cluster_pattern = rf"{name_pattern}(\.{name_pattern})*"
 address_pattern = f"{name_pattern}@{cluster_pattern}"
+session_pattern = "[a-z0-9][a-z0-9._-]*"
+repository_pattern = "[A-Za-z0-9][A-Za-z0-9._-]*"
 
 _NAME_CHARACTERS = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-")
 _WINDOWS_DEVICE_NAMES = frozenset(

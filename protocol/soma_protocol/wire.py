@@ -41,6 +41,8 @@ from soma_protocol.names import (
     check_name,
     cluster_pattern,
     name_pattern,
+    repository_pattern,
+    session_pattern,
 )
 from soma_protocol.records import field_names
 
@@ -245,6 +247,8 @@ Audience = Annotated[str, Matches(rf"all|{address_pattern}", limits.address_char
 Scope = Annotated[
     str, Matches(rf"\*|{cluster_pattern}|{address_pattern}", limits.address_chars_max)
 ]
+SessionName = Annotated[str, Matches(session_pattern, limits.session_chars_max)]
+RepositoryName = Annotated[str, Matches(repository_pattern, limits.session_chars_max)]
 
 Hash = Annotated[str, Matches(r"[0-9a-f]{64}", 64)]
 NetworkId = Hash

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from peer.core.context import Context
+from peer.core.decryption import decrypt_for_peer
 from peer.formatting.output import describe_delivery
 from peer.mail.attachments import AttachmentSource
 from peer.mail.cancel import cancel_message
-from peer.mail.encryption import decrypt_for_peer
 from peer.mail.message import Message
 from peer.mail.pending import list_pending_messages
 from peer.mail.replies import send_reply, wait_for_stage

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.core import keys
+from peer.core.decryption import decrypt_for_peer
 from peer.delivery.card import CARD_VERSION
 from peer.mail import encryption
 from peer.mail.attachments import AttachmentSource
@@ -58,9 +59,7 @@ def dump_exposed_bytes(network: Network) -> bytes:
 def decrypt_text(network: Network, name: str, item_id: str) -> str | None:
     peer = network.peers[name]
     message = homes.get_message(peer, item_id)
-    decrypted = encryption.decrypt_for_peer(
-        peer, load_stored_item(message.data, True), message.audience
-    )
+    decrypted = decrypt_for_peer(peer, load_stored_item(message.data, True), message.audience)
     return None if decrypted is None else getattr(decrypted.item.body, "text", None)
 
 
@@ -455,7 +454,7 @@ def test_messages_encrypted_before_during_and_after_key_rotation_stay_readable(
     assert sorted(rows) == sorted(ids)
     reopened = network.open("scout")
     for item_id in ids:
-        decrypted = encryption.decrypt_for_peer(
+        decrypted = decrypt_for_peer(
             reopened,
             load_stored_item(homes.get_message(reopened, item_id).data, True),
             reopened.address,

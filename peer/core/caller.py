@@ -1,0 +1,23 @@
+"""The `Caller` record, which says on whose behalf an open peer sends and reads messages."""
+
+from __future__ import annotations
+
+from soma_protocol.records import record
+
+# The session id of an agent that is not a registered session, such as a scripted run.
+UNREGISTERED = 0
+
+
+@record
+class Caller:
+    """The user, program or agent session that uses an open peer.
+
+    Attributes:
+        session_id: The id of the calling session, `UNREGISTERED` for any other agent, or None for
+            a user or a program. An agent reads only its own messages, and replies return to it.
+        directory: The caller's working directory. Messages name the repository that contains it,
+            unless a session sends them, which names its own.
+    """
+
+    session_id: int | None = None
+    directory: str | None = None

@@ -1,0 +1,155 @@
+"""List the unread messages and the finished tasks that wait for one session.
+
+Every function takes a session id, which may be `UNREGISTERED`. Such an agent sees only the messages
+that no session has, so it never consumes those of a live session.
+
+A message is read in two steps, so that it is not lost if the agent's program drops a tool's result:
+`mark_shown` when its text is returned, and `mark_shown_as_read` once the agent has evidently seen
+that text.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Iterable
+from functools import cache
+
+from peer.core.caller import UNREGISTERED
+from peer.core.context import Context
+from peer.governance.muting import is_muted
+from peer.governance.trusted_peers import is_member_in_good_standing, is_trusted_peer
+from peer.sessions.registry import list_live_sessions
+from peer.sessions.routing import route_messages
+from peer.storage import Home
+from peer.storage.agent_sessions import FinishedTask, RoutedMessage
+from peer.storage.messages import INTERNAL, StoredMessage
+from soma_protocol.page import ALL
+
+
+def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
+    """Return a session's unread messages as of the last routing, oldest first."""
+    return [
+        message
+        for message in home.agent_sessions.list_unread()
+        if (message.session_id or UNREGISTERED) == session_id
+    ]
+
+
+def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
+    """Route new messages, and return those that a session may read now, oldest first.
+
+    In a turn that no user started, messages from untrusted peers are left out unless the session
+    asked for them. They wait for the user's next prompt (SESS-7).
+    """
+    route_messages(peer)
+    messages = list_assigned_messages(peer.home, session_id)
+    session = peer.home.agent_sessions.get(session_id)
+    if session is None or session.wake_depth == 0:
+        return messages
+    trusted_ids = find_trusted_ids(peer, messages)
+    return [
+        message
+        for message in messages
+        if message.id in trusted_ids or is_requested_reply(peer, message, session_id)
+    ]
+
+
+def find_trusted_ids(peer: Context, messages: Iterable[RoutedMessage]) -> set[str]:
+    """Return the ids of the messages that were sent within this home or by a trusted peer."""
+
+    @cache
+    def is_trusted(author: str, key: str | None) -> bool:
+        return is_trusted_peer(peer, author, key)
+
+    return {
+        message.id
+        for message in messages
+        if message.state == INTERNAL or is_trusted(message.author, message.key)
+    }
+
+
+def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -> bool:
+    """Return whether an addressee of a question by a session, or its predecessor, replies to it.
+
+    The addressees of a published question are the members of the local cluster.
+
+    Args:
+        peer: The local peer.
+        message: A message that is assigned to the session.
+        session_id: The session.
+    """
+    if not message.is_answer or message.audience == ALL or message.asker_id is None:
+        return False
+    if message.asker_id != session_id:
+        asker = peer.home.agent_sessions.get(message.asker_id)
+        # A replier that names another session does not reach it as a reply.
+        if session_id == UNREGISTERED or not asker or message.to_session not in (None, asker.name):
+            return False
+    if "@" in peer.short_name(message.author):
+        is_addressee = message.parent_audience == message.author and message.key is not None
+        return is_addressee and not is_muted(peer.home, message.author)
+    return message.parent_audience in (ALL, message.author) and is_member_in_good_standing(
+        peer, message.author, message.key
+    )
+
+
+def exclude_other_sessions(
+    home: Home, session_id: int | None, messages: Iterable[StoredMessage]
+) -> list[StoredMessage]:
+    """Return the messages that a caller may mark as read.
+
+    Args:
+        home: The local home.
+        session_id: See `Caller.session_id`. A user may mark any message, and an agent any that is
+            not assigned to another live session.
+        messages: The messages to filter.
+    """
+    if session_id is None:
+        return list(messages)
+    other_ids = {session.id for session in list_live_sessions(home)} - {session_id}
+    return [
+        message
+        for message in messages
+        if (assignment := home.agent_sessions.get_assignment(message.id)) is None
+        or assignment.session_id not in other_ids
+    ]
+
+
+def mark_shown(peer: Context, session_id: int, item_ids: Collection[str]) -> None:
+    """Record that a session was given the whole text of messages, which then cannot wake it."""
+    if item_ids:
+        with peer.home.db.atomic():
+            peer.home.agent_sessions.mark_shown(item_ids, session_id)
+
+
+def mark_shown_as_read(peer: Context, session_id: int) -> None:
+    """Mark the messages that were shown to a session as read."""
+    row_ids = [
+        message.row_id
+        for message in peer.home.agent_sessions.list_unread()
+        if message.shown_to == session_id
+    ]
+    if row_ids:
+        with peer.home.db.atomic(durable=True):
+            peer.home.messages.mark_read(row_ids, peer.clock.wall_ms())
+
+
+def record_submitted_task(peer: Context, task_id: str) -> None:
+    """Have the calling session, if there is one, woken when a task ends."""
+    session = peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
+    if session is not None:
+        with peer.home.db.atomic(durable=True):
+            peer.home.agent_sessions.add_task(task_id, session.id, session.wake_depth)
+
+
+def list_finished_tasks(home: Home, session_id: int) -> list[FinishedTask]:
+    """Return the tasks of a session, or of its predecessors, whose end it has not been shown."""
+    tasks = home.agent_sessions.list_finished_tasks()
+    return [task for task in tasks if task.session_id == session_id]
+
+
+def mark_tasks_seen(peer: Context, session_id: int, task_ids: Container[str]) -> None:
+    """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
+    tasks = [task for task in list_finished_tasks(peer.home, session_id) if task.id in task_ids]
+    if tasks:
+        with peer.home.db.atomic():
+            peer.home.agent_sessions.mark_tasks_seen(tasks)

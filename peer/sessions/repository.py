@@ -1,0 +1,118 @@
+"""Find the git repository that contains a directory, and its name and branch.
+
+`find_repository` only reads files, because `peer send` cannot afford to start git.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import zlib
+
+from soma_protocol import limits
+from soma_protocol.records import record
+
+_MAX_FILE_BYTES = 256 * 1024
+_GIT_TIMEOUT_S = 2.0
+_ORIGIN_URL = r'(?m)^\s*\[remote\s+"origin"\][^\n]*\n(?:(?!\s*\[)[^\n]*\n)*?\s*url\s*=([^\n]*)'
+
+
+@record
+class Repository:
+    """A working tree of a git repository.
+
+    Attributes:
+        name: The base name of the origin's URL, or else of the main working tree. It is valid as
+            `ItemHead.repository`.
+        root: The top directory of this working tree.
+        branch: The checked-out branch, or "" if the head is detached.
+    """
+
+    name: str
+    root: str
+    branch: str
+
+
+def find_repository(directory: str) -> Repository | None:
+    """Return the working tree that contains a directory, or None if there is none."""
+    root = os.path.realpath(directory)
+    while (git_directory := _find_git_directory(root)) is None:
+        parent = os.path.dirname(root)
+        if parent == root:
+            return None
+        root = parent
+    # A linked working tree has its own HEAD, but shares the configuration of the main one.
+    common = os.path.normpath(os.path.join(git_directory, _read_text(git_directory, "commondir")))
+    origin = re.search(_ORIGIN_URL, _read_text(common, "config"))
+    name = _get_base_name(origin[1]) if origin else ""
+    name = name or _get_base_name(root if common == git_directory else common)
+    head = _read_text(git_directory, "HEAD")
+    branch = head.partition("ref: refs/heads/")[2]
+    # Repositories that keep their references in a reftable have this placeholder.
+    if branch == ".invalid" or not branch.isprintable():
+        branch = ""
+    return Repository(to_wire_name(name), root, branch)
+
+
+def to_wire_name(text: str) -> str:
+    """Convert the name of a directory or repository to one that a message may carry."""
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", text).strip("._-")
+    if not name or not text.isascii():
+        # The checksum keeps names in other scripts distinct.
+        checksum = zlib.crc32(text.encode(errors="replace"))
+        name = f"{name[:32] or 'project'}-{checksum:08x}"
+    return name[: limits.session_chars_max]
+
+
+def find_root_commit(root: str) -> str:
+    """Ask git for the first commit of a working tree; return "" if it is not quickly known."""
+    import subprocess
+
+    from peer.platform.programs import find_program
+
+    git = find_program("git")
+    if git is None:
+        return ""
+    # A shallow clone's oldest commit is not the first one; git marks it as grafted.
+    arguments = ["rev-list", "--max-parents=0", "--first-parent", "--format=%H %D", "HEAD", "--"]
+    environment = {name: value for name, value in os.environ.items() if name[:4] != "GIT_"}
+    try:
+        result = subprocess.run(
+            [git, "-C", root, *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env=environment,
+            timeout=_GIT_TIMEOUT_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    commit = re.search(rb"(?m)^([0-9a-f]{40,64}) (?!.*\bgrafted\b)", result.stdout)
+    return commit[1].decode() if commit else ""
+
+
+def _find_git_directory(root: str) -> str | None:
+    """Return the git directory of the working tree whose top is `root`, or None."""
+    path = os.path.join(root, ".git")
+    if link := _read_text(root, ".git").partition("gitdir: ")[2]:
+        path = os.path.normpath(os.path.join(root, link))
+    return path if os.path.isfile(os.path.join(path, "HEAD")) else None
+
+
+def _get_base_name(location: str) -> str:
+    """Return the last component of a URL or path, without `.git`, credentials or a query."""
+    path = re.sub(r"[?#].*", "", location) if "://" in location else location
+    path = path.strip().strip('"').rstrip("/\\").removesuffix(".git").rstrip("/\\")
+    return re.split(r"[/\\:@]", path)[-1]
+
+
+def _read_text(directory: str, name: str) -> str:
+    """Return the stripped start of a regular file, or "" if it cannot be read."""
+    path = os.path.join(directory, name)
+    if not os.path.isfile(path):
+        return ""
+    try:
+        with open(path, "rb") as file:
+            return os.fsdecode(file.read(_MAX_FILE_BYTES)).replace("\0", "").strip()
+    except (OSError, UnicodeError):
+        return ""

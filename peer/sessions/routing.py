@@ -1,0 +1,114 @@
+"""Assign each unread inbox message to one live session (SESS-4, SESS-5).
+
+A reply returns to the session that wrote the message it replies to, or to that session's successor,
+and otherwise waits. A reply to a message that no session wrote belongs to no session. Any other
+message goes to the first of these:
+
+1. the session that it names, or that session's successor;
+2. the newest session in the sender's repository;
+3. the most recently active session.
+
+Assignments are made in a transaction and last until the session ends. Its unread messages are then
+routed again, and the results of its tasks go to its successor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.core.context import Context
+from peer.sessions.registry import end_dead_sessions, find_successor, list_live_sessions
+from peer.storage import Home
+from peer.storage.agent_sessions import AgentSession, RoutedMessage
+from peer.storage.messages import StoredMessage
+from soma_protocol.messages import Encrypted, ItemHead, load_stored_item
+
+_INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
+_STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
+
+
+def route_messages(peer: Context) -> None:
+    """End the sessions that have died, and assign the unread messages that have no live session.
+
+    This writes only if something changes, so it can be called after every change to the home. It
+    must not be called inside a transaction.
+    """
+    _index_new_messages(peer)
+    home = peer.home
+    if not any(_plan_assignments(home, end_dead_sessions(peer))):
+        return
+    with home.transaction(durable=False):
+        messages, tasks = _plan_assignments(home, list_live_sessions(home))
+        home.agent_sessions.assign_messages(messages, peer.clock.wall_ms())
+        home.agent_sessions.assign_tasks(tasks)
+
+
+def load_readable_head(peer: Context, message: StoredMessage) -> ItemHead | None:
+    """Return a message's head after decryption, or None if its content cannot be read."""
+    if not (message.understood and message.has_content):
+        return None
+    item = load_stored_item(message.data, understood=True)
+    if not isinstance(item.body, Encrypted):
+        return item.head
+    from peer.core.decryption import decrypt_for_peer
+
+    decrypted = decrypt_for_peer(peer, item, message.audience)
+    return decrypted.item.head if decrypted and decrypted.item.body else None
+
+
+def _index_new_messages(peer: Context) -> None:
+    """Store the routing fields of new messages, so that each is decrypted only once."""
+    store = peer.home.agent_sessions
+    while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
+        heads = {message.id: load_readable_head(peer, message) for message in messages}
+        with peer.home.transaction(durable=False):
+            for item_id, head in heads.items():
+                store.index_message(item_id, head)
+
+
+def _plan_assignments(
+    home: Home, live_sessions: Sequence[AgentSession]
+) -> tuple[dict[str, int | None], dict[str, int]]:
+    """Return the new session of each message, and of each finished task, that needs one."""
+    live_ids = {session.id for session in live_sessions}
+    messages: dict[str, int | None] = {}
+    for message in home.agent_sessions.list_unread():
+        if message.session_id not in live_ids:
+            session = _select_session(home, message, live_sessions) if live_sessions else None
+            session_id = session.id if session else None
+            if session_id != message.session_id:
+                messages[message.id] = session_id
+    tasks = {}
+    for task in home.agent_sessions.list_finished_tasks():
+        if task.session_id not in live_ids:
+            submitter = home.agent_sessions.get(task.session_id)
+            if submitter and (successor := find_successor(submitter, live_sessions)):
+                tasks[task.id] = successor.id
+    return messages, tasks
+
+
+def _select_session(
+    home: Home, message: RoutedMessage, live_sessions: Sequence[AgentSession]
+) -> AgentSession | None:
+    """Return the session that should receive a message, or None if it must wait."""
+    if message.kind in _STEWARD_KINDS:
+        return None
+    candidates = [session for session in live_sessions if not _is_sender(session, message)]
+    if message.parent_audience is not None:
+        asker = home.agent_sessions.get(message.asker_id) if message.asker_id else None
+        if message.to_session is None or (asker and asker.name == message.to_session):
+            return find_successor(asker, candidates) if asker else None
+    named = home.agent_sessions.find_by_name(message.to_session) if message.to_session else None
+    if named and (successor := find_successor(named, candidates)):
+        return successor
+    for session in reversed(candidates):
+        if message.repository and session.repository.lower() == message.repository.lower():
+            return session
+    return max(candidates, key=lambda session: (session.active_at, session.id), default=None)
+
+
+def _is_sender(session: AgentSession, message: RoutedMessage) -> bool:
+    """Return whether a session, or an earlier one with its name, sent an internal message."""
+    if message.sender_id is None:
+        return False
+    return session.id == message.sender_id or session.name == message.from_session

@@ -1,0 +1,101 @@
+"""Tell the user why messages and finished tasks did not wake a session (SESS-10).
+
+Reasons that the user can act on appear in `peer status` for as long as a withheld message is unread
+or a withheld task is unseen, and once in the agent program.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from peer.core.context import Context
+    from peer.storage import Home
+    from peer.storage.wakes import WakeDecision
+
+Reason = Literal[
+    "untrusted",
+    "disabled",
+    "halted",
+    "unattended",
+    "unknown-mode",
+    "hourly-limit",
+    "daily-limit",
+    "depth",
+]
+LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
+NOTICE_KEY_PREFIX = "wake:"
+
+DESCRIPTIONS: dict[str, str] = {
+    "untrusted": "the sender is not a trusted peer",
+    "disabled": "wake-ups are turned off",
+    "halted": "this peer is halted or not admitted",
+    "unattended": "the session bypasses permission prompts",
+    "unknown-mode": "it is unknown whether the session bypasses permission prompts",
+    "hourly-limit": "the hourly limit of wake-ups was reached",
+    "daily-limit": "the daily limit of wake-ups was reached",
+    "depth": "agents have woken each other too many times without a user's prompt",
+}
+_ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
+_REMEDIES: dict[str, str] = {
+    "unattended": _ALLOW_UNATTENDED,
+    "unknown-mode": _ALLOW_UNATTENDED,
+    "hourly-limit": "raise the limit with `peer config set sessions.wakes_per_hour N`",
+    "daily-limit": "raise the limit with `peer config set sessions.wakes_per_day N`",
+    "depth": "raise the limit with `peer config set sessions.max_wake_depth N`",
+}
+
+
+def update_wake_notices(peer: Context) -> None:
+    """Open a notice for each reason that currently withholds a wake-up, and resolve the others."""
+    notices = peer.home.notices
+    reasons = {decision.withheld or "" for decision in _list_current_decisions(peer.home)}
+    open_reasons = {
+        notice.key.removeprefix(NOTICE_KEY_PREFIX)
+        for notice in notices.list_open()
+        if notice.key.startswith(NOTICE_KEY_PREFIX)
+    }
+    if reasons == open_reasons:
+        return
+    now_ms = peer.clock.wall_ms()
+    with peer.home.db.atomic():
+        for reason in open_reasons - reasons:
+            notices.resolve(NOTICE_KEY_PREFIX + reason, now_ms)
+        for reason in sorted(reasons - open_reasons):
+            text = f"a session was not woken, because {DESCRIPTIONS[reason]}"
+            remedy = f"prompt the session to continue; you can {_REMEDIES[reason]}"
+            notices.open(NOTICE_KEY_PREFIX + reason, "warn", text, remedy, now_ms)
+
+
+def take_user_notice(peer: Context, session_id: int) -> str | None:
+    """Return a text for a session's user about newly withheld wake-ups, at most once, or None."""
+    reasons = {
+        decision.withheld or ""
+        for decision in _list_current_decisions(peer.home)
+        if decision.session_id == session_id and not decision.reported
+    }
+    if not reasons:
+        return None
+    with peer.home.db.atomic():
+        peer.home.wakes.mark_reported(session_id)
+    return "\n".join(
+        f"peer: this session was not woken, because {DESCRIPTIONS[reason]}; you can "
+        f"{_REMEDIES[reason]}"
+        for reason in sorted(reasons)
+    )
+
+
+def _list_current_decisions(home: Home) -> list[WakeDecision]:
+    """Return the withheld causes that the user can act on and that still wait for their session."""
+    decisions = [entry for entry in home.wakes.list_withheld() if entry.withheld in _REMEDIES]
+    if not decisions:
+        return []
+    store = home.agent_sessions
+    waiting = {(message.id, message.session_id or 0) for message in store.list_unread()}
+    waiting |= {(task.cause, task.session_id) for task in store.list_finished_tasks()}
+    session_ids = {0, *(session.id for session in store.list_open())}
+    return [
+        entry
+        for entry in decisions
+        if (entry.cause, entry.session_id) in waiting and entry.session_id in session_ids
+    ]

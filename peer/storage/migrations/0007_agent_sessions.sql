@@ -1,0 +1,85 @@
+-- Interactive runs of agent programs; see `peer.storage.agent_sessions`. A session is live while
+-- `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never reused.
+CREATE TABLE agent_session (
+    n             INTEGER PRIMARY KEY AUTOINCREMENT,
+    name          TEXT NOT NULL,
+    program       TEXT NOT NULL,
+    instance      TEXT NOT NULL,
+    lock          TEXT NOT NULL,
+    root          TEXT NOT NULL,
+    started_at    INTEGER NOT NULL,
+    active_at     INTEGER NOT NULL,
+    ended_at      INTEGER,
+    handle        TEXT NOT NULL DEFAULT '',
+    repository    TEXT NOT NULL DEFAULT '',
+    root_commit   TEXT NOT NULL DEFAULT '',
+    branch        TEXT NOT NULL DEFAULT '',
+    state         TEXT NOT NULL DEFAULT 'idle',
+    unattended    INTEGER,
+    waker         TEXT NOT NULL DEFAULT '',
+    waker_problem TEXT NOT NULL DEFAULT '',
+    wake_depth    INTEGER NOT NULL DEFAULT 0
+);
+CREATE UNIQUE INDEX agent_session_name ON agent_session (name) WHERE ended_at IS NULL;
+
+-- The messages that agents sent. `session` is 0 for an agent that is not a registered session.
+CREATE TABLE agent_sent (
+    item        TEXT PRIMARY KEY,
+    session     INTEGER NOT NULL,
+    is_question INTEGER NOT NULL,
+    wake_depth  INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
+-- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
+-- text but has not yet confirmed reading it.
+CREATE TABLE agent_inbox (
+    item         TEXT PRIMARY KEY,
+    kind         TEXT NOT NULL DEFAULT '',
+    re           TEXT,
+    to_session   TEXT,
+    from_session TEXT,
+    repository   TEXT,
+    wake_depth   INTEGER NOT NULL DEFAULT 0,
+    session      INTEGER,
+    routed_at    INTEGER,
+    shown_to     INTEGER
+) WITHOUT ROWID;
+
+-- The tasks that sessions submitted. `seen_attempt`: the attempt whose end the session was shown.
+CREATE TABLE agent_task (
+    task         TEXT PRIMARY KEY,
+    session      INTEGER NOT NULL,
+    wake_depth   INTEGER NOT NULL,
+    seen_attempt INTEGER
+) WITHOUT ROWID;
+CREATE INDEX agent_task_session ON agent_task (session);
+
+-- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
+-- `age_ms`: the home's age, on which the rate limits are measured.
+CREATE TABLE agent_wake (
+    n          INTEGER PRIMARY KEY AUTOINCREMENT,
+    session    INTEGER NOT NULL,
+    mechanism  TEXT NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    sent_at    INTEGER NOT NULL,
+    age_ms     INTEGER NOT NULL,
+    state      TEXT NOT NULL DEFAULT 'pending',
+    settled_at INTEGER
+);
+CREATE INDEX agent_wake_age ON agent_wake (age_ms);
+CREATE INDEX agent_wake_pending ON agent_wake (session) WHERE state = 'pending';
+
+-- The latest decision about each cause of a wake-up: either the `wake` that it is part of, or the
+-- reason why it was `withheld`. `cause` is an item id, or `TASK:ATTEMPT` for the end of a task.
+-- `reported`: the reason has been shown in the agent program.
+CREATE TABLE agent_wake_cause (
+    cause      TEXT NOT NULL,
+    session    INTEGER NOT NULL,
+    wake       INTEGER,
+    withheld   TEXT,
+    decided_at INTEGER NOT NULL,
+    reported   INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (cause, session)
+) WITHOUT ROWID;
+CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session) WHERE withheld IS NOT NULL;
