@@ -1,0 +1,131 @@
+"""Two machines that are set up as the README says, and a model script that answers questions."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from tests.agents.account import AgentAccount
+from tests.agents.claude import open_claude
+from tests.agents.codex import open_codex
+from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.terminal import Terminal
+
+_OPENERS = {"claude": open_claude, "codex": open_codex}
+_QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)", re.MULTILINE)
+
+
+@contextmanager
+def set_up_team(programs: Path) -> Iterator[tuple[AgentAccount, AgentAccount]]:
+    """Yield the accounts of the steward kay and of the peer `desktop`, with all programs connected.
+
+    Only the five documented commands run. The scheduler is fake, so no tick runs on schedule.
+    """
+    with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
+        laptop = AgentAccount.create_empty(Path(base, "laptop"), programs)
+        desktop = AgentAccount.create_empty(Path(base, "desktop"), programs)
+        share = str(Path(base, "share"))
+        laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase")
+        code = laptop("invite", "desktop", "--json").json["code"]
+        desktop("join", share, "--code", code)
+        laptop("connect")
+        desktop("connect")
+        yield laptop, desktop
+
+
+@dataclass
+class Responder:
+    """A model script that reads the inbox in every turn and replies to each question.
+
+    Attributes:
+        name: The signature of its replies.
+        calls_by_prompt: For a user's prompt, the tool and arguments to call instead.
+        turn_start_times: The `time.monotonic()` of the first request of each turn.
+        prompts: The user text of each turn.
+        tool_results: The results of all tool calls.
+        finished_turns: The number of turns that it has ended.
+    """
+
+    name: str
+    calls_by_prompt: dict[str, tuple[str, dict[str, Any]]] = field(default_factory=dict)
+    turn_start_times: list[float] = field(default_factory=list)
+    prompts: list[str] = field(default_factory=list)
+    tool_results: list[str] = field(default_factory=list)
+    finished_turns: int = 0
+
+    def __call__(self, request: ModelRequest) -> ModelResponse:
+        read_inbox = next((tool for tool in request.tools if tool.endswith("__read_inbox")), None)
+        if read_inbox is None:  # The program only wants a title for the conversation.
+            return "Title"
+        results = request.tool_results
+        if results:
+            self.tool_results.append(results[-1])
+        else:
+            self.turn_start_times.append(time.monotonic())
+            self.prompts.append(request.user)
+        calls = [call for prompt, call in self.calls_by_prompt.items() if prompt in request.user]
+        if not calls:
+            calls = [("read_inbox", {})] + [
+                ("reply", {"id": message_id, "text": f"{self.name} answers: {text.rstrip('?')}"})
+                for message_id, text in _QUESTION_PATTERN.findall(results[0] if results else "")
+            ]
+        if len(results) < len(calls):
+            tool, arguments = calls[len(results)]
+            return ToolCall(read_inbox.removesuffix("read_inbox") + tool, arguments)
+        self.finished_turns += 1
+        return f"Finished turn {self.finished_turns}."
+
+    def has_read(self, text: str) -> bool:
+        """Return whether any tool result contained a text."""
+        return any(text in result for result in self.tool_results)
+
+
+@dataclass(frozen=True)
+class OpenAgent:
+    """An interactive session with its own scripted model."""
+
+    terminal: Terminal
+    script: Responder
+    model: FakeModel
+
+    def wait_for_turns(self, count: int) -> None:
+        """Wait until the screen shows that this many turns have finished."""
+        self.terminal.wait_for_text(f"Finished turn {count}.")
+
+
+@contextmanager
+def open_agent(
+    program: str, account: AgentAccount, project: Path, *arguments: str, **options: Any
+) -> Iterator[OpenAgent]:
+    """Open a program in a project, with a `Responder` that signs with the project's name."""
+    script = Responder(project.name)
+    with (
+        serve_model(script) as model,
+        _OPENERS[program](account, project, model, *arguments, **options) as terminal,
+    ):
+        yield OpenAgent(terminal, script, model)
+
+
+def list_sessions(account: AgentAccount, *arguments: str) -> list[dict[str, Any]]:
+    """Return the live sessions that an account knows of."""
+    sessions: list[dict[str, Any]] = account("sessions", "--json", *arguments).json
+    return sessions
+
+
+def wait_for_sessions(terminal: Terminal, account: AgentAccount, *addresses: str) -> None:
+    """Wait until an account lists exactly these sessions."""
+    terminal.wait_until(
+        lambda: {session["address"] for session in list_sessions(account)} == set(addresses),
+        f"the sessions {addresses}",
+    )
+
+
+def list_inbox_texts(account: AgentAccount) -> list[str]:
+    """Return the texts of the unread messages of the account's user."""
+    return [message["text"] for message in account("inbox", "--json").json]
