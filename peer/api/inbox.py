@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
@@ -32,7 +33,7 @@ class InboxApi(PeerBase):
 
         New messages are received first, for at most two seconds, unless a tick is already receiving
         them. If the shared folder is unavailable, `self.warning` is set and the stored messages are
-        returned.
+        returned. If `caller` is an agent, the messages of other sessions are left out.
 
         Args:
             unread: Return only unread messages.
@@ -46,9 +47,31 @@ class InboxApi(PeerBase):
         if not offline:
             self._receive_new()
         max_messages = -1 if limit is None else max(limit, 0)
-        return self._to_messages(
-            self.home.messages.list_inbox(include_read=not unread, limit=max_messages)
+        stored = self.home.messages.list_inbox(
+            include_read=not unread, limit=max_messages, row_ids=self._route_inbox(unread=unread)
         )
+        return self._to_messages(stored)
+
+    def count_inbox(self, *, unread: bool = True) -> int:
+        """Count the stored messages that `inbox` returns when it has no limit."""
+        return self.home.messages.count_inbox(
+            include_read=not unread, row_ids=self._route_inbox(unread=unread)
+        )
+
+    def _route_inbox(self, *, unread: bool) -> list[int] | None:
+        """Route new messages, and return the row ids of the caller's, or None if it sees all."""
+        session_id = self.caller.session_id
+        if session_id is None and not self.home.agent_sessions.list_open():
+            return None
+        from peer.sessions.inbox import list_unread_messages
+        from peer.sessions.routing import route_messages
+
+        if session_id is None:
+            with suppress(HomeError):  # The messages can be listed without their sessions.
+                route_messages(self.context)
+            return None
+        row_ids = [message.row_id for message in list_unread_messages(self.context, session_id)]
+        return row_ids if unread else row_ids + self.home.agent_sessions.list_read(session_id)
 
     def _receive_new(self) -> None:
         """Receive new messages from the shared folder, for at most `RECEIVE_TIMEOUT_MS`."""
@@ -97,10 +120,14 @@ class InboxApi(PeerBase):
         return message
 
     def mark_read(self, messages: Iterable[Message]) -> None:
-        """Mark the given messages as read."""
+        """Mark the given messages as read. An agent cannot mark those of other sessions."""
         from peer.core.clock import SystemClock
 
         stored = [self.home.messages.get(message.id) for message in messages]
+        if self.caller.session_id is not None:
+            from peer.sessions.inbox import exclude_other_sessions
+
+            stored = exclude_other_sessions(self.context, stored)
         if not all(message.is_local for message in stored):
             self._mailbox().mark_read(stored, SystemClock().wall_ms())
 

@@ -43,7 +43,8 @@ class OutboxApi(PeerBase):
         is stored.
 
         Args:
-            to: The recipients' names, or `all`.
+            to: The recipients' names, or `all`. `NAME/SESSION` addresses one agent session of a
+                peer, which may be this one.
             text: The text, a body such as `Note` or `Question`, or a list of them. Sending a list
                 is much faster than one call per message.
             kind: The item kind to use for plain texts.
@@ -62,7 +63,7 @@ class OutboxApi(PeerBase):
             The outcome, whose `ids` can be passed to `wait`, `trace` and `cancel`.
 
         Raises:
-            NotFoundError: A recipient is unknown.
+            NotFoundError: A recipient, or a session of this peer, is unknown.
             HumanNeededError: The peer is paused or halted, or the roster has no encryption key for
                 a recipient.
             UsageError: An argument is invalid, or a file cannot be attached.

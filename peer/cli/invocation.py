@@ -8,18 +8,23 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar
 
+from peer.core.caller import Caller
 from peer.locator import Locator
 from peer.platform.terminal import is_terminal
 
 if TYPE_CHECKING:
+    from peer.api.base import PeerBase
     from peer.api.inbox import InboxApi
     from peer.api.outbox import OutboxApi
     from peer.api.peer import Peer
     from peer.core.context import Context
     from peer.storage import Home
     from peer.storage.paths import Identity
+
+PeerT = TypeVar("PeerT", bound="PeerBase")
 
 
 class Invocation(Locator):
@@ -49,19 +54,25 @@ class Invocation(Locator):
         """Open the selected peer. The process exits if the shared folder hangs."""
         from peer.api.peer import Peer
 
-        return Peer(*self.identity(), exit_on_hang=True)
+        return self._bind_caller(Peer(*self.identity(), exit_on_hang=True))
 
     def open_outbox(self) -> OutboxApi:
         """Open only the sending API of the selected peer, which loads faster than `Peer`."""
         from peer.api.outbox import OutboxApi
 
-        return OutboxApi(*self.identity(), exit_on_hang=True)
+        return self._bind_caller(OutboxApi(*self.identity(), exit_on_hang=True))
 
     def open_inbox(self) -> InboxApi:
         """Open only the reading API of the selected peer, which loads faster than `Peer`."""
         from peer.api.inbox import InboxApi
 
-        return InboxApi(*self.identity(), exit_on_hang=True)
+        return self._bind_caller(InboxApi(*self.identity(), exit_on_hang=True))
+
+    def _bind_caller(self, peer: PeerT) -> PeerT:
+        """Tell an opened peer on whose behalf this command runs, and return the peer."""
+        with suppress(OSError):  # The working directory may have been deleted.
+            peer.caller = Caller(directory=os.getcwd())
+        return peer
 
     def open_context(self) -> Context:
         """Return the selected peer's internal context, for commands that `Peer` does not cover."""

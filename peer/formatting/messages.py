@@ -43,9 +43,9 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     short_id = message.id[:ID_CHARS]
     tags = "".join(f", {tag}" for tag in _list_message_tags(message))
     via = message.more.get("via", ())
-    author = _format_sender(message.sender, via) + (" (steward)" if message.steward else "")
+    author = _format_sender(message.sender_address, via) + (" (steward)" if message.steward else "")
     kind = "needs you" if message.kind == "escalation" else message.kind
-    header = f"{bold(short_id)}  {author} → {sanitize_line(message.to)}  {kind}  "
+    header = f"{bold(short_id)}  {author} → {_format_recipient(message)}  {kind}  "
     header += dim(f"{format_minute(message.at)}  ({_format_trust(message)}{tags})")
     text = message.text
     if message.erased:
@@ -74,6 +74,12 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
 def _format_sender(sender: str, via: Sequence[str]) -> str:
     """Format the author's name and any bridges that forwarded the item."""
     return sanitize_line(f"{sender} via {', '.join(via)}" if via else sender)
+
+
+def _format_recipient(message: Message) -> str:
+    """Format the recipient with the session that has the message, or else the one that it names."""
+    session = message.more.get("session") or message.more.get("to_session")
+    return sanitize_line(f"{message.to}/{session}" if session else message.to)
 
 
 def _format_trust(message: Message) -> str:
@@ -124,6 +130,8 @@ def _list_message_tags(message: Message) -> list[str]:
     tags = ["urgent"] if is_urgent(message) else []
     if message.auto:
         tags.append("automatic")
+    if message.redirected_from:
+        tags.append(f"meant for {sanitize_line(message.redirected_from)}, which was not open")
     if details.get("asker"):  # Only the sender vouches for this name.
         tags.append(
             f"for {sanitize_line(details['asker'])}, according to {sanitize_line(message.sender)}"

@@ -180,7 +180,7 @@ def print_sent(options: OutputOptions, sent: Sent, **extra_fields: Any) -> None:
 
 def describe_delivery(sent: Sent) -> str:
     """Describe in one line whether a message awaits approval, is queued or was delivered."""
-    recipients = sanitize_line(", ".join(sent.to))
+    recipients = sanitize_line(", ".join(sent.addresses or sent.to))
     if sent.state == "held":
         return _describe_held(sent)
     if sent.warnings:

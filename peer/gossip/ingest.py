@@ -50,7 +50,7 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     new_items = [item for item in items if item.id not in stored and item.id not in seen_ids]
     for item in new_items:
         if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
-            peer.home.received.add_answer(item, peer.address, peer.clock.wall_ms())
+            peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
     return new_items
 
 

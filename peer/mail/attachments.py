@@ -81,13 +81,19 @@ def store_attachments(
     ]
 
 
-def register_attachments(peer: Context, items: Sequence[Item]) -> None:
-    """Record the attachments of outgoing items, in the transaction that stores the items.
+def register_attachments(peer: Context, items: Sequence[Item], *, is_outgoing: bool = True) -> None:
+    """Record the attachments of locally written items, in the transaction that stores the items.
+
+    Args:
+        peer: The author.
+        items: The items.
+        is_outgoing: False if the items stay in this home, which keeps their files like received
+            ones.
 
     Raises:
         HomeError: An attachment is no longer in the blob store.
     """
-    peer.home.attachments.add(items, is_local=True)
+    peer.home.attachments.add(items, is_local=is_outgoing)
     for item in items:
         for file in item.head.attachments:
             # A concurrent tick may have deleted the blob as an orphan.

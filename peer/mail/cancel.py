@@ -48,6 +48,8 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
         short_id = message.id[:8]
         if message.kind == TaskOffer.kind:
             raise UsageError(f"{short_id} is a task offer; stop the task with `peer task stop ID`")
+        if message.is_internal:
+            raise SomaError(f"cannot cancel {short_id}: it is already in this peer's inbox")
         if not message.is_local:
             raise UsageError(f"{short_id} is not your message; only its author can cancel it")
         if not home.retention.cancel_item(message.id, now_ms):

@@ -35,6 +35,7 @@ _STEWARD = "steward"
 _INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
+_SESSION_FIELDS = ("to_session", "from_session", "repository", "wake_depth")
 _OPTIONAL_BODY_FIELDS = (
     "topics",
     "severity",
@@ -177,7 +178,10 @@ class Mailbox:
         """Return other peers' direct replies to a message, as (stored, display) pairs."""
         thread = self.home.messages.list_thread(stored.thread)
         received = [
-            reply for reply in thread if reply.audience != ALL and reply.author != stored.author
+            reply
+            for reply in thread
+            if reply.audience != ALL
+            and (reply.author != stored.author or self._is_internal_reply(stored, reply))
         ]
         pairs = zip(received, self.to_messages(received), strict=True)
         return [
@@ -185,6 +189,13 @@ class Mailbox:
             for reply, message in pairs
             if message.re == stored.id and message.kind in REPLY_KINDS
         ]
+
+    def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
+        """Return whether a reply comes from this home, but not from the sender of `stored`."""
+        if not reply.is_internal:
+            return False
+        sessions = self.home.agent_sessions
+        return sessions.get_sender_id(reply.id) != sessions.get_sender_id(stored.id)
 
     def list_feed(self, author: str | None, max_items: int) -> list[Message]:
         """Return published items, newest first, from one author or from all if `author` is None."""
@@ -237,7 +248,7 @@ class Mailbox:
         kind = content["kind"]
         body = content.get("body") or {}
         key_trust = self._look_up_key(stored.author, stored.key)
-        trust = "own" if stored.is_local else key_trust
+        trust = "own" if stored.is_local or stored.is_internal else key_trust
         return Message(
             id=stored.id,
             sender=self._shorten(stored.author),
@@ -258,6 +269,7 @@ class Mailbox:
             erased=stored.state == "erased",
             attachments=tuple(map(_describe_attachment, content.get("attachments") or ())),
             more=self._build_extra_fields(stored, kind, body)
+            | self._describe_sessions(stored, content)
             if understood
             else {"body": value.get("body")},
         )
@@ -271,6 +283,12 @@ class Mailbox:
             bridges = self.home.knowledge.get_bridges([stored.id]).get(stored.id, [])
             fields["via"] = list(map(self._shorten, bridges))
         return fields | (self._describe_goals(stored.author, body) if kind == ANNOUNCEMENT else {})
+
+    def _describe_sessions(self, stored: StoredMessage, head: Row) -> Row:
+        """Return a message's session fields, and the local `session` that it is assigned to."""
+        fields = {name: head[name] for name in _SESSION_FIELDS if head.get(name)}
+        assignment = None if stored.is_local else self.home.agent_sessions.get_assignment(stored.id)
+        return fields | ({"session": assignment.session_name} if assignment else {})
 
     def _decrypt(self, message: StoredMessage, value: Row) -> Row | None:
         """Return the fields of an encrypted item in plain form, or None if no key decrypts it."""

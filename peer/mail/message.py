@@ -27,6 +27,8 @@ class Message(JsonModel):
         understood: Whether this version could decode and decrypt the body.
         attachments: One row per file, with `name`, `size` in bytes and `sha256`.
         more: Optional fields such as `topics` or `severity`. JSON output merges them with the rest.
+            `to_session`, `from_session` and `repository` are the sender's claims, and `session` is
+            the local session that the message is assigned to.
     """
 
     id: str
@@ -58,6 +60,18 @@ class Message(JsonModel):
     def with_fields(self, **fields: Any) -> Message:
         """Return a copy of the message with additional optional fields."""
         return replace(self, more=self.more | fields)
+
+    @property
+    def sender_address(self) -> str:
+        """The sender's name, followed by `/SESSION` if a session wrote the message."""
+        session = self.more.get("from_session")
+        return f"{self.sender}/{session}" if session else self.sender
+
+    @property
+    def redirected_from(self) -> str | None:
+        """The session that the message names, if it is assigned to another one."""
+        named_session: str | None = self.more.get("to_session")
+        return None if self.more.get("session") in (None, named_session) else named_session
 
     @property
     def state(self) -> str:

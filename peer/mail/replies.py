@@ -14,6 +14,7 @@ from peer.governance.authorization import get_authorization
 from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.mailbox import Mailbox
 from peer.mail.send import Sent, build_alert, send_items
+from peer.sessions.inbox import exclude_other_sessions
 from peer.storage.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
@@ -99,7 +100,7 @@ def send_reply(
         depth=depth,
         in_transaction=in_transaction,
     )
-    if not auto:
+    if not auto and exclude_other_sessions(peer, [message]):
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], peer.clock.wall_ms())
     return sent
@@ -187,7 +188,8 @@ def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], Store
         The recipients and the item.
     """
     message = peer.home.messages.get(prefix)
-    if message.kind == Answer.kind and message.audience == peer.address and not message.is_local:
+    is_received = not (message.is_local or message.is_internal)
+    if message.kind == Answer.kind and message.audience == peer.address and is_received:
         return [message.author], message
     if is_from_other_cluster(peer, message) and message.audience == ALL:
         return [ALL], message
@@ -349,6 +351,8 @@ def wait_for_stage(
             )
         sleep(min(POLL_INTERVAL_S, remaining_s))
         recipients = {peer.short_name(message.audience): None for message in pending}
+        if all(message.is_internal for message in pending):
+            continue  # The answers appear in this home.
         if stage == "answer" or any("@" in recipient for recipient in recipients):
             receive()  # A receipt from another cluster also arrives as a message.
             continue
@@ -371,6 +375,8 @@ def _has_reached_stage(peer: Context, message: StoredMessage, stage: Stage) -> b
         )
     if stage == "answer":
         return bool(Mailbox(peer.home, peer.identity).list_replies(message))
+    if message.is_internal:  # It is in the recipient's home as soon as it is sent.
+        return True
     if message.covered_at is None:
         return False
     return stage == "received" or message.page_processed_at is not None

@@ -7,6 +7,9 @@ Nothing is stored unless every recipient is in the effective roster. An item and
 at once, its page number are committed in one transaction. Items that cannot be delivered are
 queued, and every tick retries them. Several processes of one identity may send concurrently.
 
+A message to a session of the local peer is put straight into the home's inbox. It obeys halts, but
+not the charter's rules and budgets, which govern the items that leave a home.
+
 `peer send` must start quickly, so rarely used modules are imported inside functions.
 """
 
@@ -38,9 +41,12 @@ from peer.delivery.send import (
 )
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization, get_known_paths
+from peer.mail.recipients import Recipient, format_recipient, is_own_address, resolve_recipients
+from peer.sessions.sender import SenderFields, describe_sender, record_sent
+from peer.storage.messages import StoredMessage
 from peer.storage.paths import find_local_steward_documents
 from peer.storage.sent import SentPage
-from soma_protocol import canonical, limits, names, wire
+from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
     HumanNeededError,
     NotFoundError,
@@ -54,6 +60,7 @@ from soma_protocol.governance.effective import GoalWarning
 from soma_protocol.messages import (
     Alert,
     Announcement,
+    Answer,
     Attachment,
     Body,
     Certificate,
@@ -69,13 +76,14 @@ from soma_protocol.messages import (
     build_item,
 )
 from soma_protocol.page import ALL
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_registry import steward_documents
 
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource, StoredAttachment
 
 Kind = Literal["note", "question", "alert"]
+_MESSAGE_BODIES = (Note, Question, Answer, Alert)  # Only these can be exchanged by sessions.
 
 
 def build_message_body(
@@ -223,6 +231,8 @@ class ItemOptions:
         priority: From 0 (most urgent) to 4.
         ttl_ms: The time to live, or None for the default.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
+        to_session: The recipient's session that should receive them.
+        sender: The sending session, its repository and its wake depth.
     """
 
     re: str | None = None
@@ -231,6 +241,8 @@ class ItemOptions:
     ttl_ms: int | None = None
     files: Sequence[StoredAttachment] = ()
     depth: int = 0
+    to_session: str | None = None
+    sender: SenderFields = SenderFields()
 
 
 @record
@@ -350,6 +362,10 @@ def _build_head(
         re=options.re,
         thread=options.thread,
         attachments=attachments,
+        to_session=options.to_session,
+        from_session=options.sender.from_session,
+        repository=options.sender.repository,
+        wake_depth=options.sender.wake_depth,
     )
 
 
@@ -369,7 +385,8 @@ class Sent:
         flag: A warning about the goals of an announcement; see `Peer.announce`.
         waiting: The ids of the items that await approval.
         first: The peers that a question was addressed to first; see `Peer.ask`.
-        warnings: Hints that an address in another cluster may be mistyped.
+        warnings: Hints that a session, or an address in another cluster, may be mistyped.
+        addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
     """
 
     ids: tuple[str, ...]
@@ -379,6 +396,7 @@ class Sent:
     waiting: tuple[str, ...] = ()
     first: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
 
 
 def send_items(
@@ -401,7 +419,7 @@ def send_items(
 
     Args:
         peer: The sender.
-        to: Short names, full addresses or `all`.
+        to: Short names or full addresses, each with an optional `/SESSION`, or `all`.
         bodies: The item bodies.
         re: The id of the item that they reply to.
         thread: The id of their thread.
@@ -413,7 +431,7 @@ def send_items(
         in_transaction: A callback to run in the transaction that stores the items.
 
     Raises:
-        NotFoundError: A recipient is unknown.
+        NotFoundError: A recipient, or a session of the local peer, is unknown.
         HumanNeededError: The peer is paused or halted, an encryption key is missing, or policy
             forbids the item.
         SomaError: A budget in the charter is exhausted.
@@ -422,52 +440,30 @@ def send_items(
     # The hint is printed if a hung shared folder forces the process to exit.
     peer.set_stall_hint("nothing was sent")
     try:
-        reachable = _refresh_if_reachable(peer)
+        reachable = _prepare_to_send(peer, to)
         with peer.home.db.pin_data_version():
             key_state.require_not_paused(peer)
             authorization = check_may_send(peer)
             if authorization.member is None:  # The stewards have admitted this peer's next key.
                 reachable = reachable and key_state.try_rotate_key(peer)
                 authorization = check_may_send(peer)
-            recipients = list(
-                dict.fromkeys(resolve_recipient(peer, authorization, name) for name in to)
-            )
+            is_message = all(isinstance(body, _MESSAGE_BODIES) for body in bodies)
+            parent = _find_parent(peer, re) if is_message else None
+            recipients = resolve_recipients(peer, authorization, to, parent)
             if encrypt:
-                check_encryption(peer, recipients, folder_reachable=reachable)
-            attachments = _store_files(peer, files, encrypt)
-            ttl_ms = peer.resolve_ttl_ms(expires_ms)
+                addresses = [recipient.address for recipient in recipients]
+                check_encryption(peer, addresses, folder_reachable=reachable)
             options = ItemOptions(
                 re=re,
                 thread=thread,
                 priority=priority,
-                ttl_ms=ttl_ms,
-                files=attachments,
+                ttl_ms=peer.resolve_ttl_ms(expires_ms),
+                files=_store_files(peer, files, encrypt),
                 depth=depth,
+                sender=describe_sender(peer) if is_message and depth == 0 else SenderFields(),
             )
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
-            _check_cross_cluster_size(peer, composed)
-            _check_forbidden(peer, composed)
-            full_windows = _list_full_windows(peer, recipients)
-        warnings = _check_remote_addresses(peer, recipients, refresh=reachable)
-        scans: dict[str, _FolderScan | None] = dict.fromkeys(recipients)
-        if reachable:
-            for address in recipients:
-                scans[address] = _scan_before_signing(peer, address, address in full_windows)
-        pages, complete, held_ids = _store_items(
-            peer, composed, scans, peer.expiry_age_ms(ttl_ms), in_transaction
-        )
-        peer.set_stall_hint("the message is stored, and the next tick will send it")
-        delivered = [
-            _write_pages(peer, audience, scans[audience], pages[audience]) for audience in pages
-        ]
-        if held_ids and reachable:
-            _flush_approval_requests(peer)
-        state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"
-        if not held_ids and complete and len(pages) == len(recipients) and all(delivered):
-            state = "delivered"
-        ids = tuple(entry.item.id for audience in recipients for entry in composed[audience])
-        to = tuple(peer.short_name(audience) for audience in recipients)
-        return Sent(ids, to, state, waiting=held_ids, warnings=warnings)
+        return _send_composed(peer, composed, options, in_transaction, reachable=reachable)
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
@@ -512,47 +508,6 @@ def check_may_send(peer: Context) -> Authorization:
             "`peer attention`"
         )
     return authorization
-
-
-def resolve_recipient(peer: Context, authorization: Authorization, name: str) -> str:
-    """Resolve a recipient's name to its full address.
-
-    Args:
-        peer: The sender.
-        authorization: Its effective documents.
-        name: A short name, a full address, or `all`, which is returned unchanged.
-
-    Raises:
-        UsageError: The name is malformed or is the sender's own.
-        NotFoundError: There is no such member, or no link to its cluster.
-    """
-    if name == ALL:
-        return ALL
-    address = peer.full_address(name)
-    if authorization.admits(address):
-        if address == peer.address:
-            raise UsageError(
-                "a peer cannot send a message to itself; specify another peer or `all`"
-            )
-        return address
-    try:
-        parsed = names.Address.parse(address)
-    except RuleError as error:
-        raise UsageError(f"{name!r} is not a valid peer name: {error.reason}") from error
-    local_cluster = peer.identity.cluster
-    if parsed.cluster != local_cluster:
-        from peer.delivery.cross_cluster import rank_bridges
-
-        if rank_bridges(peer, str(parsed)):
-            return str(parsed)
-        raise NotFoundError(
-            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer link "
-            "add FOLDER`, where FOLDER is the shared folder of that cluster or of one linked to "
-            "it"
-        )
-    raise NotFoundError(
-        f"no peer named {name} in {local_cluster}; list the members with `peer peers`"
-    )
 
 
 def _refresh_if_reachable(peer: Context) -> bool:
@@ -612,22 +567,104 @@ def _are_documents_current(peer: Context) -> bool:
     return True
 
 
+def _prepare_to_send(peer: Context, to: Sequence[str]) -> bool:
+    """Load new steward documents, and return whether the shared folder is needed and available."""
+    if not all(is_own_address(peer, name) for name in to):
+        return _refresh_if_reachable(peer)
+    from peer.governance.refresh import read_local_documents
+
+    read_local_documents(peer)  # A halt that was signed on this machine applies at once.
+    return False
+
+
+def _find_parent(peer: Context, item_id: str | None) -> StoredMessage | None:
+    """Return the message that is replied to, or None if there is none or it is not stored."""
+    with suppress(NotFoundError):
+        return None if item_id is None else peer.home.messages.get(item_id)
+    return None
+
+
 def _compose_all(
     peer: Context,
-    recipients: list[str],
+    recipients: list[Recipient],
     bodies: Sequence[Body],
     options: ItemOptions,
     *,
     encrypt: bool,
-) -> dict[str, list[ComposedItem]]:
+) -> dict[Recipient, list[ComposedItem]]:
     """Build one item for each recipient and body."""
 
-    def compose(body: Body, recipient: str) -> ComposedItem:
+    def compose(body: Body, recipient: Recipient) -> ComposedItem:
+        if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
+            raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
+        addressed = replace(options, to_session=recipient.session) if recipient.session else options
         if encrypt:
-            return compose_encrypted_item(peer, body, options, recipient)
-        return compose_item(peer, body, options)
+            return compose_encrypted_item(peer, body, addressed, recipient.address)
+        return compose_item(peer, body, addressed)
 
     return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}
+
+
+def _send_composed(
+    peer: Context,
+    composed_by_recipient: dict[Recipient, list[ComposedItem]],
+    options: ItemOptions,
+    in_transaction: Callable[[], None] | None,
+    *,
+    reachable: bool,
+) -> Sent:
+    """Store composed items, and write those for other peers if the folder is `reachable`."""
+    composed: dict[str, list[ComposedItem]] = {}
+    for recipient, entries in composed_by_recipient.items():
+        composed.setdefault(recipient.address, []).extend(entries)
+    all_entries = [entry for entries in composed_by_recipient.values() for entry in entries]
+    internal_entries = composed.pop(peer.address, [])
+    audiences = list(composed)
+
+    def store_local_rows() -> None:
+        if in_transaction is not None:
+            in_transaction()
+        _store_internal_items(peer, internal_entries)
+        for entry in all_entries:
+            record_sent(peer, entry.item.id, entry.kinds[-1], options.sender)
+
+    with peer.home.db.pin_data_version():
+        _check_cross_cluster_size(peer, composed)
+        _check_forbidden(peer, composed)
+        full_windows = _list_full_windows(peer, audiences)
+    warnings = _check_remote_addresses(peer, audiences, refresh=reachable)
+    scans: dict[str, _FolderScan | None] = dict.fromkeys(audiences)
+    if reachable:
+        for address in audiences:
+            scans[address] = _scan_before_signing(peer, address, address in full_windows)
+    pages, complete, held_ids = _store_items(
+        peer, composed, scans, peer.expiry_age_ms(options.ttl_ms), store_local_rows
+    )
+    peer.set_stall_hint("the message is stored, and the next tick will send it")
+    delivered = [
+        _write_pages(peer, audience, scans[audience], pages[audience]) for audience in pages
+    ]
+    if held_ids and reachable:
+        _flush_approval_requests(peer)
+    state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"
+    if not held_ids and complete and len(pages) == len(audiences) and all(delivered):
+        state = "delivered"
+    return Sent(
+        tuple(entry.item.id for entry in all_entries),
+        tuple(peer.short_name(recipient.address) for recipient in composed_by_recipient),
+        state,
+        waiting=held_ids,
+        warnings=warnings,
+        addresses=tuple(format_recipient(peer, recipient) for recipient in composed_by_recipient),
+    )
+
+
+def _store_internal_items(peer: Context, composed: list[ComposedItem]) -> None:
+    """Put items into the local peer's own inbox (SESS-11). Must be called inside a transaction."""
+    for entry in composed:
+        now_ms = peer.clock.wall_ms()
+        peer.home.received.add_direct(entry.item, peer.address, now_ms, is_internal=True)
+    _register_files(peer, composed, is_outgoing=False)
 
 
 def _list_full_windows(peer: Context, recipients: list[str]) -> list[str]:
@@ -822,12 +859,14 @@ def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
                 votes.store_vote(peer, item)
 
 
-def _register_files(peer: Context, composed: list[ComposedItem]) -> None:
+def _register_files(
+    peer: Context, composed: list[ComposedItem], *, is_outgoing: bool = True
+) -> None:
     """Record attachments and plaintexts, in the transaction that stores the items."""
     if attached := [entry.item for entry in composed if entry.item.head.attachments]:
         from peer.mail.attachments import register_attachments
 
-        register_attachments(peer, attached)
+        register_attachments(peer, attached, is_outgoing=is_outgoing)
     for entry in composed:
         if entry.plaintext is not None:
             peer.home.attachments.save_plaintext(entry.item.id, entry.plaintext, entry.thread)

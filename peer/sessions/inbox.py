@@ -92,24 +92,20 @@ def is_requested_reply(peer: Context, message: RoutedMessage, session_id: int) -
     )
 
 
-def exclude_other_sessions(
-    home: Home, session_id: int | None, messages: Iterable[StoredMessage]
-) -> list[StoredMessage]:
-    """Return the messages that a caller may mark as read.
+def exclude_other_sessions(peer: Context, messages: Iterable[StoredMessage]) -> list[StoredMessage]:
+    """Return the messages that the caller may mark as read.
 
-    Args:
-        home: The local home.
-        session_id: See `Caller.session_id`. A user may mark any message, and an agent any that is
-            not assigned to another live session.
-        messages: The messages to filter.
+    A user may mark any message, and an agent any that is not assigned to another live session.
     """
+    session_id = peer.caller.session_id
     if session_id is None:
         return list(messages)
-    other_ids = {session.id for session in list_live_sessions(home)} - {session_id}
+    route_messages(peer)
+    other_ids = {session.id for session in list_live_sessions(peer.home)} - {session_id}
     return [
         message
         for message in messages
-        if (assignment := home.agent_sessions.get_assignment(message.id)) is None
+        if (assignment := peer.home.agent_sessions.get_assignment(message.id)) is None
         or assignment.session_id not in other_ids
     ]
 

@@ -110,22 +110,31 @@ _PUBLISHED = (
 )
 
 
+def _build_inbox_condition(include_read: bool, row_ids: list[int] | None) -> str:
+    condition = IN_INBOX_SQL if include_read else f"{IN_INBOX_SQL} AND item.read_at IS NULL"
+    if row_ids is None:
+        return condition
+    return f"{condition} AND item.n IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
+
+
 class MessageStore:
     """Read access to sent and received items. The only write is marking them as read."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def list_inbox(self, *, include_read: bool, limit: int = -1) -> list[StoredMessage]:
+    def list_inbox(
+        self, *, include_read: bool, limit: int = -1, row_ids: list[int] | None = None
+    ) -> list[StoredMessage]:
         """Return the direct messages and broadcasts in the inbox, oldest first.
 
         Args:
             include_read: Whether to include messages that have been read.
             limit: Return only this many of the newest, or all if -1.
+            row_ids: If given, consider only these items.
         """
-        unread = "" if include_read else "AND item.read_at IS NULL"
-        where = f"{IN_INBOX_SQL} {unread} ORDER BY item.n DESC LIMIT ?"
-        return self._select_visible(where, limit)[::-1]
+        where = _build_inbox_condition(include_read, row_ids)
+        return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", limit)[::-1]
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""
@@ -198,10 +207,10 @@ class MessageStore:
             " OR (own_page.n IS NOT NULL AND own_page.covered_at IS NULL)) ORDER BY item.n"
         )
 
-    def count_inbox(self, *, include_read: bool = False) -> int:
-        """Count the unread messages in the inbox, or all of them with `include_read`."""
-        unread = "" if include_read else "AND read_at IS NULL"
-        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {IN_INBOX_SQL} {unread}")
+    def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
+        """Count the messages that `list_inbox` returns when it has no limit."""
+        where = _build_inbox_condition(include_read, row_ids)
+        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {where}")
         return 0 if row is None else int(row[0])
 
     def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:

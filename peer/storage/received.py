@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from peer.storage.database import NEXT_ITEM_ID_SQL, Database
+from peer.storage.messages import INTERNAL
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
@@ -324,19 +325,22 @@ class ReceivedStore:
             rows,
         )
 
-    def add_answer(self, item: Item, audience: str, now_ms: int) -> None:
-        """Store an answer from another cluster as an already processed direct message.
+    def add_direct(
+        self, item: Item, audience: str, now_ms: int, *, is_internal: bool = False
+    ) -> None:
+        """Store a direct message that arrived in no page and needs no handler.
 
         Args:
-            item: The answer to a local question.
+            item: An answer from another cluster, or a message that was sent within this home.
             audience: The local peer's address.
             now_ms: The wall-clock time.
+            is_internal: Whether it was sent within this home.
         """
         head = item.head
         self._db.write(
             "INSERT OR IGNORE INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
             " understood, data, state, stored_at, processed_at, priority)"
-            f" VALUES ({NEXT_ITEM_ID_SQL}, ?, 0, ?, ?, ?, ?, ?, ?, 1, ?, 'processed', ?, ?, ?)",
+            f" VALUES ({NEXT_ITEM_ID_SQL}, ?, 0, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?)",
             item.id,
             head.author,
             audience,
@@ -345,6 +349,7 @@ class ReceivedStore:
             head.auto,
             head.depth,
             item.data,
+            INTERNAL if is_internal else "processed",
             now_ms,
             now_ms,
             head.priority,

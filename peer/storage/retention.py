@@ -278,7 +278,7 @@ class RetentionStore:
         """Delete finished items older than a cutoff, and return how many were unread messages."""
         condition = (
             "n <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
-            " 'set-aside', 'erased')"
+            " 'set-aside', 'erased', 'internal')"
         )
         row = self._db.read_one(
             f"SELECT count(*) FROM item WHERE {condition} AND mine = 0 AND read_at IS NULL"

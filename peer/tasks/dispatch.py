@@ -28,7 +28,7 @@ from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
 from peer.mail.attachments import register_attachments
-from peer.mail.send import resolve_recipient
+from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task

@@ -83,6 +83,7 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
     """Delete old rows and blobs from the home; return the number of unread messages deleted."""
     # Deferred, because only one tick a day needs these modules.
     from peer.delivery.download import delete_orphaned_blobs
+    from peer.sessions.registry import prune_sessions
     from peer.storage.mail_index import prune_index
 
     with peer.home.transaction():
@@ -95,6 +96,7 @@ def _prune_home(peer: Context, retention: RetentionStore, day: int) -> int:
         now_ms = peer.clock.wall_ms()
         tick = peer.home.state.get_int("tick") - INCOMPLETE_FILE_TICKS
         retention.prune_stale_rows(now_ms - NOTICE_DAYS * DAY_MS, tick)
+        prune_sessions(peer)
         peer.home.attachments.prune()
         blob_sizes = peer.blobs.list_sizes()
         delete_orphaned_blobs(peer, blob_sizes, min_age_days=ORPHAN_BLOB_DAYS)

@@ -49,7 +49,7 @@ def command(
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
     omitted = 0
     if len(messages) == limit:
-        omitted = peer.home.messages.count_inbox(include_read=include_all) - limit
+        omitted = peer.count_inbox(unread=not include_all) - limit
     output.print_result(
         invocation, messages, lambda: _format_inbox(messages, peer.name, include_all, omitted)
     )

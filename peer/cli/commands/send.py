@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         'peer send librarian "hello"',
         'peer send --as core librarian,scout "hello" --priority 3',
         'peer send scout "the nightly build is broken" --expires 12h --priority 0',
+        'peer send librarian/shop "is the migration merged?" --kind question',
         "peer send all --file news.txt",
         'peer send librarian "what conducts?" --kind question --wait answer',
         'peer send librarian "the figures" --attach figures.csv --encrypt',
@@ -96,7 +97,8 @@ def command(
 ) -> None:
     """Send TEXT to the comma-separated peers TO, or to `all`.
 
-    Address a peer in a linked cluster as `core@plant.eu`.
+    Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
+    `core/shop`. `peer sessions` lists the sessions, including those of this peer.
 
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
     tick; it is never lost. The ID of each message is printed. You are notified if it is not

@@ -32,7 +32,9 @@ CREATE TABLE agent_sent (
 
 -- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
 -- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
--- text but has not yet confirmed reading it.
+-- text but has not yet confirmed reading it. For a notification, `reserved_for` is the session that
+-- it concerns, and `wakes` is 0 if it must wait for a turn. Notifications and other messages that
+-- are sent within the home are received items with the state `internal`.
 CREATE TABLE agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -43,7 +45,9 @@ CREATE TABLE agent_inbox (
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session      INTEGER,
     routed_at    INTEGER,
-    shown_to     INTEGER
+    shown_to     INTEGER,
+    reserved_for INTEGER,
+    wakes        INTEGER NOT NULL DEFAULT 1
 ) WITHOUT ROWID;
 
 -- The tasks that sessions submitted. `seen_attempt`: the attempt whose end the session was shown.

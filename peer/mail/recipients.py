@@ -1,0 +1,160 @@
+"""Resolve the recipients of a message, which are written as `PEER` or `PEER/SESSION`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from peer.core.context import Context
+from peer.governance.authorization import Authorization
+from peer.storage.messages import StoredMessage
+from soma_protocol import limits, names
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+
+
+@record
+class Recipient:
+    """The destination of one message.
+
+    Attributes:
+        address: A peer's full address, or `all`. The sender's own stands for its home.
+        session: The name of the session that should receive the message, or None.
+    """
+
+    address: str
+    session: str | None = None
+
+
+def is_own_address(peer: Context, text: str) -> bool:
+    """Return whether `PEER` or `PEER/SESSION` refers to the local peer."""
+    return peer.full_address(text.partition("/")[0]) == peer.address
+
+
+def format_recipient(peer: Context, recipient: Recipient) -> str:
+    """Format a recipient as `PEER` or `PEER/SESSION`, without the local cluster."""
+    name = peer.short_name(recipient.address)
+    return f"{name}/{recipient.session}" if recipient.session else name
+
+
+def resolve_recipients(
+    peer: Context, authorization: Authorization, texts: Sequence[str], parent: StoredMessage | None
+) -> list[Recipient]:
+    """Resolve names to distinct recipients, in the given order.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        texts: Short names or full addresses, each with an optional `/SESSION`, or `all`.
+        parent: The message that is replied to. A reply to its author names the session that wrote
+            it, unless another session is given.
+
+    Raises:
+        UsageError: A name is malformed, or the sender addresses itself.
+        NotFoundError: There is no such member, no link to its cluster, or no such local session.
+    """
+    return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
+
+
+def _resolve_text(
+    peer: Context, authorization: Authorization, text: str, parent: StoredMessage | None
+) -> Recipient:
+    name, slash, session = text.partition("/")
+    if slash:
+        if name == ALL:
+            raise UsageError("a broadcast cannot name a session; use PEER/SESSION or `all`")
+        session = _validate_session_name(session)
+        if not is_own_address(peer, name):
+            return Recipient(resolve_recipient(peer, authorization, name), session)
+        _check_local_session(peer, session)
+        return Recipient(peer.address, session)
+    if parent is None or parent.is_local or parent.author != peer.full_address(name):
+        return Recipient(resolve_recipient(peer, authorization, name))
+    from peer.sessions.routing import load_readable_head
+
+    if parent.is_internal:
+        _check_internal_reply(peer, parent)
+    else:
+        resolve_recipient(peer, authorization, name)
+    head = load_readable_head(peer, parent)
+    return Recipient(parent.author, head.from_session if head else None)
+
+
+def _validate_session_name(text: str) -> str:
+    """Return a session's name in lower case, or raise `UsageError` if it is malformed."""
+    name = text.lower()
+    if len(name) > limits.session_chars_max or not re.fullmatch(names.session_pattern, name):
+        raise UsageError(
+            f"{text[:80]!r} is not a valid session name; list the sessions with `peer sessions`"
+        )
+    return name
+
+
+def _check_local_session(peer: Context, name: str) -> None:
+    """Check that a live session of the local peer has this name and is not the sender."""
+    from peer.sessions.registry import list_live_sessions
+
+    session_ids = {session.name: session.id for session in list_live_sessions(peer.home)}
+    if name not in session_ids:
+        raise NotFoundError(
+            f"{peer.name} has no open session named {name}; list the sessions with `peer sessions`"
+        )
+    if session_ids[name] == peer.caller.session_id:
+        raise UsageError(
+            f"{peer.name}/{name} is this session; choose another one from `peer sessions`"
+        )
+
+
+def _check_internal_reply(peer: Context, parent: StoredMessage) -> None:
+    """Check that a message that was sent within this home has another sender to reply to."""
+    short_id = parent.id[:8]
+    if parent.auto:
+        raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
+    if peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id:
+        raise UsageError(
+            f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "
+            f"--reply-to {short_id}`"
+        )
+
+
+def resolve_recipient(peer: Context, authorization: Authorization, name: str) -> str:
+    """Resolve a recipient's name to its full address.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        name: A short name, a full address, or `all`, which is returned unchanged.
+
+    Raises:
+        UsageError: The name is malformed or is the sender's own.
+        NotFoundError: There is no such member, or no link to its cluster.
+    """
+    if name == ALL:
+        return ALL
+    address = peer.full_address(name)
+    if authorization.admits(address):
+        if address == peer.address:
+            raise UsageError(
+                "a peer cannot send a message to itself; specify another peer, `all` or one of its "
+                f"sessions as {peer.name}/SESSION"
+            )
+        return address
+    try:
+        parsed = names.Address.parse(address)
+    except RuleError as error:
+        raise UsageError(f"{name!r} is not a valid peer name: {error.reason}") from error
+    local_cluster = peer.identity.cluster
+    if parsed.cluster != local_cluster:
+        from peer.delivery.cross_cluster import rank_bridges
+
+        if rank_bridges(peer, str(parsed)):
+            return str(parsed)
+        raise NotFoundError(
+            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer link "
+            "add FOLDER`, where FOLDER is the shared folder of that cluster or of one linked to "
+            "it"
+        )
+    raise NotFoundError(
+        f"no peer named {name} in {local_cluster}; list the members with `peer peers`"
+    )

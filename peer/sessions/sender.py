@@ -1,0 +1,43 @@
+"""Describe the sender of a message in its head, and record the messages that agents send."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.core.context import Context
+from peer.sessions.repository import find_repository
+
+
+class SenderFields(NamedTuple):
+    """The fields of `ItemHead` that describe the sender. None leaves a field out."""
+
+    from_session: str | None = None
+    repository: str | None = None
+    wake_depth: int | None = None
+
+
+def describe_sender(peer: Context) -> SenderFields:
+    """Return the session, repository and wake depth of the caller's messages (SESS-3, SESS-9)."""
+    caller = peer.caller
+    is_public = peer.settings.sessions.publish == "yes"
+    session = peer.home.agent_sessions.get(caller.session_id) if caller.session_id else None
+    if session is not None:
+        name = session.repository if is_public else ""
+        return SenderFields(session.name, name or None, session.wake_depth or None)
+    repository = find_repository(caller.directory) if is_public and caller.directory else None
+    return SenderFields(repository=repository.name if repository else None)
+
+
+def record_sent(peer: Context, item_id: str, kind: str, sender: SenderFields) -> None:
+    """Have replies to an item return to the calling agent, if any. Call inside a transaction.
+
+    Args:
+        peer: The sender.
+        item_id: The item's id.
+        kind: Its kind before encryption.
+        sender: The fields that it carries.
+    """
+    session_id = peer.caller.session_id
+    if session_id is not None:
+        depth = sender.wake_depth or 0
+        peer.home.agent_sessions.add_sent(item_id, session_id, depth, kind == "question")
