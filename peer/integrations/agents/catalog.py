@@ -1,10 +1,13 @@
 """The agent programs that `peer connect` supports, as a table of data.
 
+A program gets the MCP server, the hooks and the skill either in a plugin or, if it cannot install
+one, in its configuration files. Settings that a plugin cannot carry always go into those files.
+
 Texts and values may contain placeholders. `{name}` is the peer's full address, because one home can
 use the same name in several clusters. `{home}` is the peer's home directory, and `{command}` and
 `{arguments}` start the MCP server.
 
-To support another program, add an entry. Its parts are applied in order, and are defined in
+To support another program, add an `AgentProgram`. The kinds of entries are defined in
 `config_files`, `hook_settings` and `permissions`.
 """
 
@@ -18,18 +21,30 @@ from peer.integrations.agents.config_files import (
     VariablesEntry,
 )
 from peer.integrations.agents.hook_settings import HookEntry
+from peer.integrations.agents.locations import ConfigDirectory
 from peer.integrations.agents.permissions import (
     ClaudeApprovals,
+    ClaudePluginRestrictions,
     CodexApprovals,
     LegacyClaudeGrants,
     LegacyCodexGrants,
     OpencodePrompts,
+)
+from peer.integrations.agents.plugin_systems import (
+    CLAUDE_PLUGINS,
+    CODEX_PLUGINS,
+    GEMINI_EXTENSIONS,
+    PluginSystem,
 )
 from soma_protocol.records import record
 
 _HOOK_TIMEOUT_SECONDS = 20
 _IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}"}
 _SERVER = {"command": "{command}", "args": "{arguments}", "env": _IDENTITY_VARIABLES}
+_CLAUDE_SETTINGS = "~/.claude/settings.json"
+_CODEX_CONFIG = "~/.codex/config.toml"
+_GEMINI_SETTINGS = "~/.gemini/settings.json"
+_OPENCODE_CONFIG = "~/.config/opencode/opencode.json"
 
 
 @record(kw_only=True)
@@ -37,27 +52,48 @@ class AgentProgram:
     """An agent CLI that `peer connect` supports, and the settings that connect it to a peer.
 
     Attributes:
-        name: The name on the command line, such as `claude`.
+        name: The name on the command line, which is also the name of the executable.
         title: The product name.
-        program: The executable. Finding it shows that the program is installed.
-        folder: The configuration directory. Its existence also shows that.
-        folder_variable: An environment variable that overrides `folder`.
-        parts: The entries to add to the program's configuration files.
+        directory: The configuration directory.
+        dialect: The JSON dialect of its configuration files; see `config_documents`.
+        server: The MCP server.
+        hooks: The hooks.
+        skill: The instructions for the model.
+        plugins: The program's plugin system, if it has one.
+        settings: The further entries that are needed with and without the plugin.
+        plugin_settings: The entries that are needed only with the plugin.
+        standalone_settings: The entries that are needed only without the plugin.
+        obsolete: The entries of earlier versions, which are removed.
+        shell_variable: A variable that the program sets in its shell. It is given only if the
+            program cannot be configured to set PEER_AGENT there.
         notes: Caveats to show to the user after connecting.
     """
 
     name: str
     title: str
-    program: str
-    folder: str
-    folder_variable: str = ""
-    parts: tuple[ConfigEntry, ...] = ()
+    directory: ConfigDirectory
+    dialect: str = "json"
+    server: ServerEntry
+    hooks: tuple[HookEntry, ...] = ()
+    skill: SkillFile
+    plugins: PluginSystem | None = None
+    settings: tuple[ConfigEntry, ...] = ()
+    plugin_settings: tuple[ConfigEntry, ...] = ()
+    standalone_settings: tuple[ConfigEntry, ...] = ()
+    obsolete: tuple[ConfigEntry, ...] = ()
+    shell_variable: str = ""
     notes: tuple[str, ...] = ()
+
+    def list_entries(self, *, with_plugin: bool) -> tuple[ConfigEntry, ...]:
+        """Return the entries for the program's configuration files, in the order of application."""
+        if with_plugin:
+            return (*self.settings, *self.plugin_settings)
+        return (*self.settings, self.server, *self.standalone_settings, *self.hooks, self.skill)
 
 
 def _build_hooks(
     file: str, *events: str, timeout: int = _HOOK_TIMEOUT_SECONDS
-) -> tuple[ConfigEntry, ...]:
+) -> tuple[HookEntry, ...]:
     return tuple(HookEntry(file, event, timeout) for event in events)
 
 
@@ -65,70 +101,74 @@ AGENTS = (
     AgentProgram(
         name="claude",
         title="Claude Code",
-        program="claude",
-        folder="~/.claude",
-        folder_variable="CLAUDE_CONFIG_DIR",
-        parts=(
-            # Without `alwaysLoad`, tool search hides the tools from the model (seen with 2.1.353).
-            ServerEntry(
-                "~/.claude.json",
-                ("mcpServers", "peer"),
-                {"type": "stdio"} | _SERVER | {"alwaysLoad": True},
-            ),
-            VariablesEntry("~/.claude/settings.json", ("env",), _IDENTITY_VARIABLES),
-            LegacyClaudeGrants("~/.claude/settings.json"),
-            ClaudeApprovals("~/.claude/settings.json"),
-            *_build_hooks("~/.claude/settings.json", "SessionStart", "PreToolUse", "Stop"),
-            SkillFile("~/.claude/skills/peer/SKILL.md"),
+        directory=ConfigDirectory("~/.claude", (("CLAUDE_CONFIG_DIR", ""),)),
+        # Without `alwaysLoad`, tool search hides the tools from the model (seen with 2.1.353).
+        server=ServerEntry(
+            "~/.claude.json",
+            ("mcpServers", "peer"),
+            {"type": "stdio"} | _SERVER | {"alwaysLoad": True},
         ),
+        hooks=_build_hooks(_CLAUDE_SETTINGS, "SessionStart", "PreToolUse", "Stop"),
+        skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
+        plugins=CLAUDE_PLUGINS,
+        settings=(
+            LegacyClaudeGrants(_CLAUDE_SETTINGS),
+            VariablesEntry(_CLAUDE_SETTINGS, ("env",), _IDENTITY_VARIABLES),
+        ),
+        plugin_settings=(
+            ClaudeApprovals(_CLAUDE_SETTINGS, in_plugin=True),
+            ClaudePluginRestrictions(_CLAUDE_SETTINGS),
+        ),
+        standalone_settings=(ClaudeApprovals(_CLAUDE_SETTINGS),),
     ),
     AgentProgram(
         name="codex",
         title="Codex",
-        program="codex",
-        folder="~/.codex",
-        folder_variable="CODEX_HOME",
-        parts=(
-            LegacyCodexGrants("~/.codex/config.toml"),
-            ServerEntry("~/.codex/config.toml", ("mcp_servers", "peer"), _SERVER),
-            CodexApprovals("~/.codex/config.toml"),
-            VariablesEntry(
-                "~/.codex/config.toml", ("shell_environment_policy", "set"), _IDENTITY_VARIABLES
-            ),
-            *_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
-            InstructionsBlock("~/.codex/AGENTS.md"),
+        directory=ConfigDirectory("~/.codex", (("CODEX_HOME", ""),)),
+        # Codex passes only the listed variables to an MCP server.
+        server=ServerEntry(
+            _CODEX_CONFIG, ("mcp_servers", "peer"), _SERVER | {"env_vars": ["CODEX_HOME"]}
         ),
-        notes=("Codex silently skips new or changed hooks; type /hooks in Codex to trust them",),
+        hooks=_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
+        skill=SkillFile("~/.codex/skills/peer/SKILL.md"),
+        plugins=CODEX_PLUGINS,
+        settings=(
+            LegacyCodexGrants(_CODEX_CONFIG),
+            VariablesEntry(_CODEX_CONFIG, ("shell_environment_policy", "set"), _IDENTITY_VARIABLES),
+        ),
+        standalone_settings=(CodexApprovals(_CODEX_CONFIG),),
+        obsolete=(InstructionsBlock("~/.codex/AGENTS.md"),),
     ),
     AgentProgram(
         name="gemini",
         title="Gemini CLI",
-        program="gemini",
-        folder="~/.gemini",
-        parts=(
-            ServerEntry("~/.gemini/settings.json", ("mcpServers", "peer"), _SERVER),
-            *_build_hooks(
-                "~/.gemini/settings.json",
-                "SessionStart",
-                "BeforeTool",
-                "AfterAgent",
-                timeout=_HOOK_TIMEOUT_SECONDS * 1000,  # Gemini CLI counts in milliseconds.
-            ),
-            InstructionsBlock("~/.gemini/GEMINI.md"),
+        directory=ConfigDirectory("~/.gemini", (("GEMINI_CLI_HOME", ".gemini"),)),
+        dialect="comments",
+        server=ServerEntry(_GEMINI_SETTINGS, ("mcpServers", "peer"), _SERVER),
+        hooks=_build_hooks(
+            _GEMINI_SETTINGS,
+            "SessionStart",
+            "BeforeTool",
+            "AfterAgent",
+            timeout=_HOOK_TIMEOUT_SECONDS * 1000,  # Gemini CLI counts in milliseconds.
         ),
-        notes=(("add --as {name} to commands in Gemini CLI, whose shell lacks the peer's name"),),
+        skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
+        plugins=GEMINI_EXTENSIONS,
+        obsolete=(InstructionsBlock("~/.gemini/GEMINI.md"),),
+        shell_variable="GEMINI_CLI",
+        notes=(
+            "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
+            "Gemini CLI offers the tools only in folders that you have trusted",
+        ),
     ),
     AgentProgram(  # Based on its manual; not tested.
         name="agy",
         title="Antigravity CLI",
-        program="agy",
-        folder="~/.gemini/antigravity-cli",
-        parts=(
-            ServerEntry("~/.gemini/config/mcp_config.json", ("mcpServers", "peer"), _SERVER),
-            SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
-        ),
+        directory=ConfigDirectory("~/.gemini/antigravity-cli"),
+        server=ServerEntry("~/.gemini/config/mcp_config.json", ("mcpServers", "peer"), _SERVER),
+        skill=SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
         notes=(
-            ("no hooks are installed, so messages do not wake this agent and halts do not stop it"),
+            "no hooks are installed, so messages do not wake this agent and halts do not stop it",
             (
                 "Antigravity CLI does not pass the peer's name to its shell; add --as {name} to "
                 "commands there"
@@ -138,23 +178,27 @@ AGENTS = (
     AgentProgram(
         name="opencode",
         title="opencode",
-        program="opencode",
-        folder="~/.config/opencode",
-        parts=(
-            ServerEntry(
-                "~/.config/opencode/opencode.json",
-                ("mcp", "peer"),
-                {
-                    "type": "local",
-                    "command": ["{command}", "{arguments}"],
-                    "environment": _IDENTITY_VARIABLES,
-                },
-            ),
-            OpencodePrompts("~/.config/opencode/opencode.json"),
-            InstructionsBlock("~/.config/opencode/AGENTS.md"),
+        directory=ConfigDirectory(
+            "~/.config/opencode", (("OPENCODE_CONFIG_DIR", ""), ("XDG_CONFIG_HOME", "opencode"))
         ),
-        notes=("opencode has no suitable hooks, so new messages do not wake it",),
+        dialect="jsonc",
+        server=ServerEntry(
+            _OPENCODE_CONFIG,
+            ("mcp", "peer"),
+            {
+                "type": "local",
+                "command": ["{command}", "{arguments}"],
+                "environment": _IDENTITY_VARIABLES,
+            },
+        ),
+        skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
+        standalone_settings=(OpencodePrompts(_OPENCODE_CONFIG),),
+        # While this file exists, opencode ignores the user's ~/.claude/CLAUDE.md.
+        obsolete=(InstructionsBlock("~/.config/opencode/AGENTS.md"),),
     ),
-    # This entry connects no program. It only schedules ticks for a peer.
-    AgentProgram(name="cron", title="The scheduler", program="", folder=""),
 )
+
+
+def get_agent(name: str) -> AgentProgram:
+    """Return the supported agent program with this name."""
+    return next(agent for agent in AGENTS if agent.name == name)

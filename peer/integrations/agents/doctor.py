@@ -1,38 +1,134 @@
-"""Check the settings of connected agent programs for `peer doctor`."""
+"""Check the connections of agent programs for `peer doctor`.
+
+There are no automatic fixes: `peer connect` may need a steward's passphrase, and Codex skips
+changed hooks until the user trusts them again.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterable, Sequence
 
-from peer.health.doctor.findings import Findings, finding_bad, finding_warn
+from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.agents import install
-from peer.integrations.agents.catalog import AGENTS
-from peer.integrations.agents.config_files import ConfigFileError
+from peer.integrations.agents.catalog import AGENTS, AgentProgram
+from peer.integrations.agents.config_files import (
+    ConfigEntry,
+    ConfigFileError,
+    Placeholders,
+    read_config_file,
+)
+from peer.integrations.agents.config_transaction import has_interrupted_transaction
+from peer.integrations.agents.connections import find_connection, find_plugin_folder
+from peer.integrations.agents.hook_settings import has_legacy_hook
+from peer.integrations.agents.manual_steps import list_manual_steps
+from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
+from peer.integrations.agents.plugin_folder import build_plugin
+from peer.integrations.agents.plugin_status import query_plugin
+from peer.integrations.agents.plugin_systems import PluginSystem
+from peer.storage.paths import Identity, is_same_path
 
 
-def check_connections(peer_names: Collection[str]) -> Findings:
-    """Report each connected agent program that still has the unsafe settings of version 0.2.
-
-    There is no automatic fix, because Codex skips changed hooks until the user trusts them again.
+def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
+    """Check each agent program that is connected as one of these peers.
 
     Args:
-        peer_names: The names and addresses of the peers that are being checked.
+        home: The home directory.
+        identities: The peers that are being checked.
     """
+    if has_interrupted_transaction(home):
+        yield finding_bad("connect", "`peer connect` was interrupted", "run `peer connect` again")
     for agent in AGENTS:
-        check = f"connect {agent.name}"
         try:
-            if install.find_connected_address(agent) not in peer_names:
-                continue
-            paths = install.find_legacy_files(agent)
+            yield from _check_agent(agent, home, identities)
         except ConfigFileError as error:
-            yield finding_warn(
-                check, f"the settings of {agent.title} cannot be checked", str(error)
-            )
-            continue
-        if paths:
-            yield finding_bad(
-                check,
-                f"{agent.title} has overly broad permissions or hooks that ignore failures, in"
-                f" {', '.join(paths)}",
-                f"run `peer connect {agent.name}` again",
-            )
+            text = f"the connection of {agent.title} cannot be checked"
+            yield finding_warn(f"connect {agent.name}", text, str(error))
+
+
+def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity]) -> Findings:
+    connection = find_connection(agent)
+    plugin_folder = find_plugin_folder(agent)
+    if connection is None:
+        if plugin_folder is not None:
+            yield _report_broken(agent, f"the plugin of {agent.title} is missing")
+        return
+    matches = [peer for peer in identities if connection.address in (peer.name, peer.address)]
+    if not matches or not is_same_path(connection.home or home, home):
+        return
+    placeholders = install.build_placeholders(agent.name, home, matches[0])
+    if legacy_paths := _find_legacy_files(agent):
+        yield _report_broken(
+            agent,
+            f"{agent.title} has overly broad permissions or hooks that ignore failures, in"
+            f" {', '.join(legacy_paths)}",
+        )
+        return
+    if agent.plugins is not None and plugin_folder is not None:
+        yield _check_plugin(agent, agent.plugins, placeholders)
+    else:
+        yield _check_standalone(agent, placeholders)
+    yield from list_manual_steps(agent)
+
+
+def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeholders) -> Finding:
+    plugin = build_plugin(agent, system, placeholders)
+    texts = {path: read_config_file(path) for path in plugin.files}
+    status = query_plugin(agent, system) if any(texts.values()) else None
+    if status is None:
+        return _report_broken(agent, f"the plugin of {agent.title} is missing")
+    if not status.is_active:
+        return _report_broken(agent, f"the plugin of {agent.title} is disabled or fails to load")
+    is_current = texts == plugin.files and status.version == plugin.version
+    if not is_current or not _has_entries(agent, agent.list_entries(with_plugin=True), placeholders):
+        return _report_outdated(agent)
+    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']} by plugin")
+
+
+def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Finding:
+    # Hooks and the server are present if removing them would change their files.
+    for entries in filter(None, ([agent.server], agent.hooks)):
+        text = read_config_file(agent.directory.resolve(entries[0].file))
+        if all(entry.remove_from(text, placeholders) == text for entry in entries):
+            return _report_broken(agent, f"the tools or hooks of {agent.title} are missing")
+    if not _has_entries(agent, agent.list_entries(with_plugin=False), placeholders):
+        return _report_outdated(agent)
+    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
+
+
+def _has_entries(
+    agent: AgentProgram, entries: Iterable[ConfigEntry], placeholders: Placeholders
+) -> bool:
+    """Return whether a program's files contain the current version of each entry."""
+    for path, file_entries in install.group_by_path(agent, entries).items():
+        text = read_config_file(path)
+        values = {**placeholders, "file": path}
+        if any(entry.add_to(text, values, []) != text for entry in file_entries):
+            return False
+    return True
+
+
+def _find_legacy_files(agent: AgentProgram) -> list[str]:
+    """Return the files of a program that still hold unsafe grants or hooks of version 0.2."""
+    paths = []
+    for path, entries in install.group_by_path(agent, (*agent.settings, *agent.hooks)).items():
+        text = read_config_file(path)
+        has_grants = any(
+            entry.remove_from(text, {}) != text
+            for entry in entries
+            if isinstance(entry, LegacyClaudeGrants | LegacyCodexGrants)
+        )
+        if has_grants or has_legacy_hook(text):
+            paths.append(path)
+    return paths
+
+
+def _report_broken(agent: AgentProgram, text: str) -> Finding:
+    return finding_bad(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
+
+
+def _report_outdated(agent: AgentProgram) -> Finding:
+    return finding_warn(
+        f"connect {agent.name}",
+        f"the connection of {agent.title} is out of date",
+        f"run `peer connect {agent.name}` again",
+    )

@@ -1,7 +1,7 @@
 """Choose, create and admit the peer that an agent CLI is connected as.
 
-In a home with a steward's key, `peer connect` creates and admits the peer. In any other home the
-peer must already have joined.
+In a home with a steward's key, `peer connect` creates and admits one peer per program. In any other
+home all programs share the peer that has joined, so one invitation covers a machine.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from collections.abc import Callable
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.governance.authorization import get_authorization, load_effective_documents
-from peer.integrations.agents import install
+from peer.governance.authorization import get_authorization
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
+from peer.integrations.agents.connections import find_connection, list_connected_addresses
 from peer.locator import Locator
 from peer.membership.join import find_name_conflict, join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.signing import SigningSession
-from peer.storage import open_home_in, paths
+from peer.storage import paths
 from peer.storage.paths import Identity
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -37,17 +37,29 @@ def get_display_name(locator: Locator, identity: Identity) -> str:
     return identity.address if len(find_peers(locator, identity.name)) > 1 else identity.name
 
 
-def plan_identity(locator: Locator, agent: AgentProgram, name: str) -> Identity:
-    """Return the identity that this home's steward would create for an agent.
+def get_peer_folder(locator: Locator, identity: Identity) -> str:
+    """Return the directory of a peer in this home."""
+    return paths.get_identity_dir(locator.home, "peers", identity.address, identity.network)
+
+
+def select_identity(locator: Locator, agent_name: str, name: str) -> tuple[Identity, bool]:
+    """Return the named local peer, or the one that this home's steward would create.
 
     Args:
         locator: Selects the home and the network.
-        agent: The agent CLI that is being connected.
-        name: The new peer's name or address.
+        agent_name: The agent CLI that is being connected.
+        name: The peer's name or address.
+
+    Returns:
+        The identity, and whether it already exists.
 
     Raises:
-        UsageError: The name is taken, or the address is in another cluster.
+        NotFoundError: The peer does not exist and this home cannot create it.
+        UsageError: The name is ambiguous or taken, or the address is in another cluster.
     """
+    if find_peers(locator, name) or not paths.list_identities(locator.home, "stewards"):
+        named = Locator(home=locator.home, network=locator.network, name=name, environment={})
+        return named.identity()[1], True
     steward = _find_steward(locator)[1]
     identity = replace(steward, name=name.partition("@")[0])
     if name not in (identity.name, identity.address):
@@ -60,69 +72,52 @@ def plan_identity(locator: Locator, agent: AgentProgram, name: str) -> Identity:
     )
     if conflict is not None:
         raise UsageError(
-            f"{identity.name} {conflict}, on another machine or in another home; connect "
-            f"{agent.title} under a different name: `peer connect {agent.name} --as OTHER`"
+            f"{identity.name} {conflict}, on another machine or in another home; choose a "
+            f"different name: `peer connect {agent_name} --as OTHER`"
         )
-    return identity
+    return identity, False
 
 
 def choose_peer_name(locator: Locator, agent: AgentProgram) -> str:
     """Choose the name of the peer that an agent CLI should be connected as.
 
-    An explicit `--as` wins, then an existing connection, then the agent's own name, then the only
-    local peer that no other agent uses.
+    An explicit `--as` wins, then an existing connection, then the program's own name if that peer
+    exists or can be created, then the machine's peer.
 
     Raises:
         UsageError: Several peers are possible.
-        HumanNeededError: No peer is available and this home cannot create one.
+        HumanNeededError: This home has no peer and cannot create one.
     """
     if locator.is_name_explicit and locator.name:
         return locator.name
-    if not agent.parts:
-        return locator.identity()[1].name
-    peers = [identity for _, identity in paths.list_identities(locator.home, "peers", errors=[])]
-    connected = install.find_connected_address(agent)
-    if connected is not None and find_peers(locator, connected):
-        return connected
-    stewards = {identity.name for _, identity in paths.list_identities(locator.home, "stewards")}
-    taken = {
-        install.find_connected_address(other) or other.name for other in AGENTS if other != agent
-    }
-    free = sorted(
-        {peer.name for peer in peers if taken.isdisjoint({peer.name, peer.address})} - stewards
-    )
-    if agent.name in free or stewards:
+    connection = find_connection(agent)
+    if connection is not None and find_peers(locator, connection.address):
+        return connection.address
+    if find_peers(locator, agent.name) or paths.list_identities(locator.home, "stewards"):
         return agent.name
-    if len(free) == 1:
-        return free[0]
-    if free:
-        raise UsageError(
-            f"several peers could be {agent.title}; choose one with --as: {', '.join(free)}"
-        )
-    problem = "this home has no network; create a network with `peer init DIR`"
-    if peers:
-        existing = peers[0].name
-        problem = (
-            f"this home has no unused peer for {agent.title}; share the peer {existing} with `peer "
-            f"connect {agent.name} --as {existing}`"
-        )
-    raise HumanNeededError(
-        f"{problem}, or ask {_describe_stewards(locator)} to run `peer invite {agent.name}`, then "
-        "run `peer join DIR --code CODE` here with the printed code"
-    )
+    return _choose_machine_peer(locator, agent)
 
 
-def _describe_stewards(locator: Locator) -> str:
-    """Return the names of the stewards of this home's networks, joined by "or"."""
-    names: set[str] = set()
-    for folder, identity in paths.list_identities(locator.home, "peers", errors=[]):
-        home = open_home_in(folder)
-        names |= {
-            steward.name
-            for steward in load_effective_documents(home, identity.network).trust.root.stewards
-        }
-        home.close()
-    return " or ".join(sorted(names)) or "a steward of the network"
+def _choose_machine_peer(locator: Locator, agent: AgentProgram) -> str:
+    """Return the address of the peer that the agent programs of a joined machine share."""
+    peers = [identity for _, identity in paths.list_identities(locator.home, "peers", errors=[])]
+    if not peers:
+        raise HumanNeededError(
+            "this home has no network; create one with `peer init DIR`, or ask a steward to run "
+            "`peer invite NAME` and then run the printed `peer join` command here"
+        )
+    if locator.network is not None:
+        peers = [peer for peer in peers if peer.uses_share(locator.network)] or peers
+    program_names = {program.name for program in AGENTS}
+    connected = list_connected_addresses(excluded=agent)
+    # Each preference applies only if some peer meets it.
+    peers = [peer for peer in peers if not peer.for_link] or peers
+    peers = [peer for peer in peers if peer.name not in program_names] or peers
+    peers = [peer for peer in peers if connected & {peer.name, peer.address}] or peers
+    if len(peers) > 1:
+        names = ", ".join(sorted(get_display_name(locator, peer) for peer in peers))
+        raise UsageError(f"several peers could be {agent.title}; choose one with --as: {names}")
+    return peers[0].address
 
 
 def _find_steward(locator: Locator) -> tuple[str, Identity]:
@@ -132,7 +127,6 @@ def _find_steward(locator: Locator) -> tuple[str, Identity]:
 
 def ensure_member(
     locator: Locator,
-    peer_locator: Locator,
     identity: Identity,
     get_signing: Callable[[], SigningSession],
     *,
@@ -142,17 +136,14 @@ def ensure_member(
 
     Args:
         locator: Selects the home and the steward.
-        peer_locator: Selects the peer.
         identity: The peer to create or admit.
         get_signing: Opens the steward's signing session. Called only if needed.
         exists: Whether the peer is already in this home.
     """
-    if (
-        exists
-        and get_authorization(Peer(*peer_locator.identity(), exit_on_hang=True).context).member
-        is not None
-    ):
-        return
+    if exists:
+        peer = Peer(get_peer_folder(locator, identity), identity, exit_on_hang=True)
+        if get_authorization(peer.context).member is not None:
+            return
     stewards = paths.list_identities(locator.home, "stewards")
     if stewards and _find_steward(locator)[1].cluster == identity.cluster:
         join_network(

@@ -1,78 +1,99 @@
-"""Find installed agent programs, and plan the file changes that connect or disconnect them.
+"""Install and uninstall the connection of one agent program, all or nothing.
 
-Connections are not recorded anywhere except in the programs' own configuration files. All changes
-are planned before the first is applied, so an unreadable file leaves everything unchanged.
+The plugin is preferred. The same server, hooks and skill go into the program's configuration files
+if it has no plugin commands here or does not accept the plugin. Before one form is installed, the
+other is removed, so that no hook or server is ever present twice. Every step belongs to one
+`config_transaction`, which also records how to restore the user's files.
 """
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.catalog import AGENTS, AgentProgram
+from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.config_files import (
+    ConfigEntry,
+    Json,
     Placeholders,
-    diff_lines,
+    edit_object,
+    is_our_server,
     read_config_file,
-    write_config_file,
 )
-from peer.integrations.agents.hook_settings import has_legacy_hook
-from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
+from peer.integrations.agents.config_transaction import (
+    Command,
+    CommandError,
+    FileChange,
+    Transaction,
+    open_transaction,
+)
+from peer.integrations.agents.connections import (
+    find_connection,
+    find_plugin_folder,
+    read_plugin_source,
+    read_setting,
+)
+from peer.integrations.agents.plugin_folder import Plugin, build_plugin
+from peer.integrations.agents.plugin_status import (
+    PluginError,
+    query_plugin,
+    require_plugin_commands,
+)
+from peer.integrations.agents.plugin_systems import PLUGIN_ID, PluginStatus, PluginSystem
 from peer.platform.programs import find_program
-from peer.storage.paths import Identity, expand_user_path
+from peer.storage.paths import Identity
 from soma_protocol.records import record
-
-_NAME = re.compile(r"PEER_AGENT\"?\s*[=:]\s*\"([a-z0-9@.-]+)\"")
 
 
 @record
-class FileChange:
-    """A planned edit of a configuration file. Empty text stands for a file that does not exist."""
+class Installation:
+    """The changes that connected or disconnected a program, or that would do so in a dry run.
 
-    path: str
-    old: str
-    new: str
-
-    def diff(self) -> Iterator[str]:
-        """Return the removed and added lines, prefixed with `-` and `+`."""
-        return diff_lines(self.old, self.new)
-
-    def apply(self) -> None:
-        """Write the new text to the file, or delete the file if that text is empty."""
-        write_config_file(self.path, self.new)
-
-
-def list_installed_agents() -> list[AgentProgram]:
-    """Return the supported agent programs whose configuration directory or executable exists."""
-    return [
-        agent
-        for agent in AGENTS
-        if agent.parts
-        and (os.path.isdir(_resolve_path(agent, agent.folder)) or find_program(agent.program))
-    ]
-
-
-def find_connected_address(agent: AgentProgram) -> str | None:
-    """Return the address of the peer that an agent program is connected as, or None.
-
-    Files written by older versions contain only the peer's name.
+    Attributes:
+        plugin: The folder of the installed plugin, or None if no plugin is installed afterwards.
+        changes: The edited files.
+        commands: The arguments of the program's own commands that ran.
+        notes: Advice for the user.
     """
-    for file in dict.fromkeys(part.file for part in agent.parts):
-        if match := _NAME.search(read_config_file(_resolve_path(agent, file))):
-            return match[1]
-    return None
+
+    plugin: str | None
+    changes: Sequence[FileChange]
+    commands: Sequence[Sequence[str]]
+    notes: Sequence[str]
 
 
-def build_placeholders(home: str, identity: Identity) -> Placeholders:
+@record
+class _PluginKey:
+    """The keys with a common prefix that a program itself writes into a file for the plugin."""
+
+    file: str
+    parent: tuple[str, ...]
+    name: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        return text
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        def remove_keys(parent: Json) -> None:
+            for key in list(parent):
+                if key.partition(":")[0] == self.name:
+                    del parent[key]
+
+        return edit_object(text, self.file, self.parent, remove_keys)
+
+
+def build_placeholders(agent_name: str, home: str, identity: Identity) -> Placeholders:
     """Return the values for the placeholders in an agent program's configuration entries.
 
     Args:
+        agent_name: The program's name.
         home: The home directory.
         identity: The peer to connect, which need not exist yet.
     """
     return {
+        "agent": agent_name,
         "name": identity.address,
         "home": os.path.abspath(home),
         "share": identity.share,
@@ -81,55 +102,214 @@ def build_placeholders(home: str, identity: Identity) -> Placeholders:
     }
 
 
-def find_legacy_files(agent: AgentProgram) -> list[str]:
-    """Return the files of a program that still hold unsafe grants or hooks of version 0.2.
+def group_by_path(
+    agent: AgentProgram, entries: Iterable[ConfigEntry]
+) -> dict[str, list[ConfigEntry]]:
+    """Return a program's entries by the absolute path of their file, keeping their order."""
+    groups: dict[str, list[ConfigEntry]] = {}
+    for entry in entries:
+        groups.setdefault(agent.directory.resolve(entry.file), []).append(entry)
+    return groups
+
+
+def find_plugin_obstacle(agent: AgentProgram) -> str | None:
+    """Return the reason why a program cannot be connected through the plugin, or None.
 
     Raises:
-        ConfigFileError: One of the files cannot be read or parsed.
+        ConfigFileError: One of the program's files cannot be read or parsed.
     """
-    paths = []
-    for part in agent.parts:
-        path = _resolve_path(agent, part.file)
-        text = read_config_file(path)
-        is_legacy_part = isinstance(part, LegacyClaudeGrants | LegacyCodexGrants)
-        if has_legacy_hook(text) or (is_legacy_part and part.remove_from(text, {}) != text):
-            paths.append(path)
-    return list(dict.fromkeys(paths))
+    if agent.plugins is None:
+        return None
+    if read_plugin_source(agent) is not None and find_plugin_folder(agent) is None:
+        return "another plugin or marketplace already has its name"
+    if _has_customized_server(agent):
+        return f"it would drop your own settings in {'.'.join(agent.server.path)}"
+    try:
+        require_plugin_commands(agent, agent.plugins)
+    except PluginError as error:
+        return str(error)
+    return None
 
 
-def plan_changes(
-    agent: AgentProgram, placeholders: Placeholders, *, remove: bool = False
-) -> tuple[list[FileChange], list[str]]:
-    """Compute the file edits that connect or disconnect an agent program, without applying them.
+def install_connection(
+    agent: AgentProgram, placeholders: Placeholders, obstacle: str | None, *, dry_run: bool
+) -> Installation:
+    """Connect a program to a peer, or bring its connection up to date.
 
     Args:
         agent: The program.
         placeholders: The result of `build_placeholders`.
-        remove: Whether to disconnect the program.
-
-    Returns:
-        The files that must change, and notes for the user.
+        obstacle: The result of `find_plugin_obstacle`.
+        dry_run: Whether only to report the changes.
 
     Raises:
-        ConfigFileError: A file cannot be read, parsed or edited.
+        ConfigFileError: A file cannot be read, parsed or written. Nothing was changed.
     """
-    notes: list[str] = []
-    texts: dict[str, str] = {}
-    for part in agent.parts:
-        path = _resolve_path(agent, part.file)
-        text = texts[path] if path in texts else read_config_file(path)
-        values = {**placeholders, "agent": agent.name, "file": path}
-        texts[path] = part.remove_from(text, values) if remove else part.add_to(text, values, notes)
-    changes = [FileChange(path, read_config_file(path), text) for path, text in texts.items()]
-    user_notes = (
-        [] if remove else [*notes, *(note.format_map(placeholders) for note in agent.notes)]
+    with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
+        installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
+        plugin_folder = None
+        if agent.plugins is not None and obstacle is None:
+            try:
+                with transaction.savepoint():
+                    plugin_folder = installer.install_plugin(agent.plugins)
+            except (CommandError, PluginError) as error:
+                obstacle = str(error)
+                installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
+        if plugin_folder is None:
+            installer.install_standalone()
+        if obstacle is not None:
+            installer.notes.append(f"its settings files are used instead of the plugin: {obstacle}")
+    return Installation(plugin_folder, transaction.changes, installer.commands, installer.notes)
+
+
+def remove_connection(
+    agent: AgentProgram, placeholders: Placeholders, *, dry_run: bool
+) -> Installation:
+    """Uninstall a program's plugin and restore its configuration files.
+
+    Args:
+        agent: The program.
+        placeholders: The result of `build_placeholders`.
+        dry_run: Whether only to report the changes.
+
+    Raises:
+        ConfigFileError: A file cannot be read, parsed or written. Nothing was changed.
+    """
+    with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
+        installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
+        installer.uninstall()
+    return Installation(None, transaction.changes, installer.commands, installer.notes)
+
+
+def _has_customized_server(agent: AgentProgram) -> bool:
+    """Return whether the user has added settings to the MCP server in the configuration files."""
+    server = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
+    if not is_our_server(server):
+        return False
+    approval = {"approval_mode": "approve"}
+    return (
+        not set(server) <= {*agent.server.value, "tools", "default_tools_approval_mode"}
+        or not set(server.get("env", ())) <= set(agent.server.value["env"])
+        or server.get("default_tools_approval_mode", "approve") != "approve"
+        or any(tool != approval for tool in server.get("tools", {}).values())
     )
-    return [change for change in changes if change.old != change.new], user_notes
 
 
-def _resolve_path(agent: AgentProgram, file: str) -> str:
-    """Return the absolute path of a program's file, whose directory a variable may override."""
-    override = os.environ.get(agent.folder_variable) if agent.folder_variable else None
-    if not override:
-        return expand_user_path(file)
-    return os.path.join(override, os.path.relpath(file, agent.folder).removeprefix(f"..{os.sep}"))
+class _Installer:
+    """The steps that install or uninstall one program's connection, within one transaction.
+
+    Attributes:
+        commands: The arguments of the program's commands that have run.
+        notes: Advice for the user.
+    """
+
+    def __init__(
+        self,
+        agent: AgentProgram,
+        placeholders: Placeholders,
+        transaction: Transaction,
+        *,
+        dry_run: bool,
+    ) -> None:
+        self.commands: list[Sequence[str]] = []
+        self.notes: list[str] = []
+        self._agent = agent
+        self._placeholders = placeholders
+        self._transaction = transaction
+        self._dry_run = dry_run
+        self._installed_folder = find_plugin_folder(agent)
+
+    def install_plugin(self, system: PluginSystem) -> str:
+        """Install or refresh the plugin, and return its folder.
+
+        Raises:
+            CommandError: One of the program's commands failed.
+            PluginError: The program does not list the plugin as current and active afterwards.
+        """
+        plugin = build_plugin(self._agent, system, self._placeholders)
+        status = None
+        if self._installed_folder == plugin.folder:
+            with suppress(PluginError):  # The listing can fail if the folder was deleted.
+                status = query_plugin(self._agent, system)
+        if status is None and (self._installed_folder or find_connection(self._agent)):
+            self.uninstall()
+        for path, text in plugin.files.items():
+            self._transaction.write_file(path, text)
+        self._add_entries(with_plugin=True)
+        if status is None:
+            for arguments, undo_arguments in system.steps:
+                self._run_command(system, plugin.folder, arguments, undo_arguments)
+            self._verify_plugin(system, plugin)
+        elif status != PluginStatus(plugin.version, is_active=True):
+            for arguments in system.refresh_steps:
+                self._run_command(system, plugin.folder, arguments, ())
+            self._verify_plugin(system, plugin)
+        return plugin.folder
+
+    def install_standalone(self) -> None:
+        """Write the server, the hooks and the skill into the program's configuration files."""
+        if self._installed_folder is not None:
+            self.uninstall()
+        self._add_entries(with_plugin=False)
+
+    def uninstall(self) -> None:
+        """Remove the connection in either form, as well as the entries of earlier versions."""
+        agent = self._agent
+        leftovers = list(agent.obsolete)
+        if agent.plugins is not None and self._installed_folder is not None:
+            self._run_uninstall_commands(agent.plugins, self._installed_folder)
+            # The program may be gone, and Codex keeps its record of the trusted hooks.
+            for file, key_paths in agent.plugins.keys.items():
+                leftovers += [_PluginKey(file, keys[:-1], keys[-1]) for keys in key_paths]
+            leftovers.append(_PluginKey(agent.plugins.source[0], ("hooks", "state"), PLUGIN_ID))
+        entries = [*agent.list_entries(with_plugin=False), *agent.plugin_settings]
+        self._remove_entries(leftovers)
+        self._transaction.restore_files(group_by_path(agent, entries), self._placeholders)
+
+    def _run_uninstall_commands(self, system: PluginSystem, folder: str) -> None:
+        if find_program(self._agent.name) is None:
+            return
+        for undo_arguments, arguments in reversed(system.steps):
+            # A command fails if the user has already removed that part.
+            with suppress(CommandError), self._transaction.savepoint():
+                self._run_command(system, folder, arguments, undo_arguments)
+
+    def _add_entries(self, *, with_plugin: bool) -> None:
+        agent = self._agent
+        self._remove_entries(agent.obsolete)
+        groups = group_by_path(agent, agent.list_entries(with_plugin=with_plugin))
+        for path, entries in groups.items():
+            self._transaction.add_entries(
+                path, entries, self._placeholders, self.notes, dialect=agent.dialect
+            )
+
+    def _remove_entries(self, entries: Iterable[ConfigEntry]) -> None:
+        for path, file_entries in group_by_path(self._agent, entries).items():
+            if read_config_file(path):
+                self._transaction.remove_entries(path, file_entries, self._placeholders)
+
+    def _run_command(
+        self,
+        system: PluginSystem,
+        folder: str,
+        arguments: Sequence[str],
+        undo_arguments: Sequence[str],
+    ) -> None:
+        """Run one of the program's commands, with `{plugin}` replaced by the plugin's folder."""
+        agent = self._agent
+        program = find_program(agent.name) or agent.name
+        arguments = [argument.format(plugin=folder) for argument in arguments]
+        undo_arguments = [argument.format(plugin=folder) for argument in undo_arguments]
+        command = Command(
+            argv=(program, *arguments),
+            undo=(program, *undo_arguments) if undo_arguments else (),
+            keys={agent.directory.resolve(file): keys for file, keys in system.keys.items()},
+            directories=tuple(map(agent.directory.resolve, system.directories)),
+        )
+        self._transaction.run_command(command)
+        self.commands.append((agent.name, *arguments))
+
+    def _verify_plugin(self, system: PluginSystem, plugin: Plugin) -> None:
+        expected = PluginStatus(plugin.version, is_active=True)
+        if not self._dry_run and query_plugin(self._agent, system) != expected:
+            raise PluginError(f"{self._agent.title} does not list it as enabled after installation")

@@ -1,0 +1,175 @@
+"""Connect an agent program to a peer, or disconnect it: the workflow of `peer connect`.
+
+`connect_agent` chooses the peer, rehearses the installation, creates and admits the peer if needed,
+and only then installs. A configuration file that cannot be edited therefore adds no member.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator, Sequence
+
+from peer.core import settings
+from peer.integrations.agents import install
+from peer.integrations.agents.catalog import AgentProgram
+from peer.integrations.agents.connections import (
+    Connection,
+    find_connection,
+    list_connected_addresses,
+)
+from peer.integrations.agents.identity import (
+    ensure_member,
+    find_peers,
+    get_display_name,
+    get_peer_folder,
+    select_identity,
+)
+from peer.integrations.agents.manual_steps import list_manual_steps
+from peer.locator import Locator
+from peer.platform.programs import find_program
+from peer.scheduling.install import remove_schedule
+from peer.stewards.signing import SigningSession
+from peer.storage import paths
+from peer.storage.paths import Identity
+from peer.worker.engines import ENGINES
+from soma_protocol.records import record
+
+
+@record(kw_only=True)
+class ConnectResult:
+    """The outcome of connecting or disconnecting one agent program.
+
+    Attributes:
+        identity: The peer.
+        name: The peer's name, or its address if the name is ambiguous in this home.
+        installation: The changes to the program's configuration.
+        is_created: Whether the peer is new.
+        replaced: The address of the peer that the program was connected as before, if it differs.
+        steps: The manual steps without which the connection does not fully work.
+        notes: Further advice for the user.
+    """
+
+    identity: Identity
+    name: str
+    installation: install.Installation
+    is_created: bool = False
+    replaced: str | None = None
+    steps: Sequence[str] = ()
+    notes: Sequence[str] = ()
+
+
+def connect_agent(
+    locator: Locator,
+    agent: AgentProgram,
+    name: str,
+    get_signing: Callable[[], SigningSession],
+    *,
+    dry_run: bool,
+) -> ConnectResult:
+    """Connect an agent program as a peer, which is created if this home has a steward's key.
+
+    Args:
+        locator: Selects the home and the network.
+        agent: The program.
+        name: The peer's name or address.
+        get_signing: Opens the steward's signing session. Called only if needed.
+        dry_run: Whether only to report the changes.
+
+    Raises:
+        ConfigFileError: The program's configuration cannot be edited, and is unchanged.
+        NotFoundError: The peer does not exist and this home cannot create it.
+        UsageError: The name is taken elsewhere or is ambiguous.
+    """
+    identity, exists = select_identity(locator, agent.name, name)
+    previous = find_connection(agent)
+    placeholders = install.build_placeholders(agent.name, locator.home, identity)
+    obstacle = install.find_plugin_obstacle(agent)
+    installation = install.install_connection(agent, placeholders, obstacle, dry_run=True)
+    if not dry_run:
+        ensure_member(locator, identity, get_signing, exists=exists)
+        installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
+
+    display_name = get_display_name(locator, identity)
+    notes = [*installation.notes, *(note.format_map(placeholders) for note in agent.notes)]
+    replaced = None
+    if previous is not None and not _is_same_peer(previous, locator.home, identity):
+        replaced = previous.address
+        notes.insert(0, f"this replaces {replaced}, which is still a member")
+    if not dry_run and agent.name in ENGINES and not _has_auto_answer(locator, identity):
+        enable_command = f"`peer config set answer.with {agent.name} --as {display_name}`"
+        notes.append(f"to answer questions while no session is open: {enable_command}")
+    return ConnectResult(
+        identity=identity,
+        name=display_name,
+        installation=installation,
+        is_created=not exists,
+        replaced=replaced,
+        steps=list(_describe_manual_steps(agent, dry_run=dry_run)),
+        notes=notes,
+    )
+
+
+def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) -> ConnectResult:
+    """Restore a program's configuration, and stop the syncs of a peer that served only it.
+
+    Args:
+        locator: Selects the home.
+        agent: The program.
+        dry_run: Whether only to report the changes.
+
+    Raises:
+        ConfigFileError: The program's configuration cannot be edited, and is unchanged.
+    """
+    connection = find_connection(agent)
+    name = connection.address if connection else locator.name or agent.name
+    peers = find_peers(locator, name)
+    identity = peers[0][1] if peers else Identity(name=name, cluster="", network="", share="", key="")
+    # The record of the original files is in the home that made the connection.
+    home = connection.home if connection and os.path.isdir(connection.home) else locator.home
+    placeholders = install.build_placeholders(agent.name, home, identity)
+    installation = install.remove_connection(agent, placeholders, dry_run=dry_run)
+
+    notes = []
+    if connection is not None and not peers:
+        notes.append(
+            f"{name} is not in {locator.home}; pass its home with --home to remove its schedule too"
+        )
+    elif connection is not None:
+        name = get_display_name(locator, identity)
+        if _has_other_uses(locator, agent, identity):
+            notes.append(f"{name} is still a member, and its schedule is unchanged")
+        else:
+            notes.append(f"{name} is still a member; to remove it, run `peer leave --as {name}`")
+            for folder, peer_identity in peers:
+                remove_schedule(locator.home, folder, peer_identity, dry_run=dry_run)
+    return ConnectResult(identity=identity, name=name, installation=installation, notes=notes)
+
+
+def _is_same_peer(connection: Connection, home: str, identity: Identity) -> bool:
+    is_same_name = connection.address in (identity.name, identity.address)
+    return is_same_name and paths.is_same_path(connection.home or home, home)
+
+
+def _has_other_uses(locator: Locator, agent: AgentProgram, identity: Identity) -> bool:
+    """Return whether a peer also serves another program, a steward or the machine as a whole."""
+    stewards = {steward.name for _, steward in paths.list_identities(locator.home, "stewards")}
+    return (
+        not stewards
+        or identity.name in stewards
+        or not list_connected_addresses(excluded=agent).isdisjoint({identity.name, identity.address})
+    )
+
+
+def _has_auto_answer(locator: Locator, identity: Identity) -> bool:
+    """Return whether an engine is configured to answer a peer's questions."""
+    folder = get_peer_folder(locator, identity)
+    return bool(settings.load_settings(folder, os.environ).answer.with_)
+
+
+def _describe_manual_steps(agent: AgentProgram, *, dry_run: bool) -> Iterator[str]:
+    if find_program("peer") is None:
+        folder = os.path.dirname(sys.executable)
+        yield f"the agent's shell cannot find `peer`; add {folder} to the PATH of your login shell"
+    for step in list_manual_steps(agent, may_start_program=not dry_run):
+        yield f"{step.text}; {step.remedy}"

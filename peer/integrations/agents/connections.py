@@ -1,0 +1,117 @@
+"""Find the installed agent programs, and read which peer each is connected as.
+
+The programs' own configuration is the only source, so a connection is also found if it was made by
+an earlier version or from another home.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from peer.integrations.agents.catalog import AGENTS, AgentProgram
+from peer.integrations.agents.config_documents import parse_config
+from peer.integrations.agents.config_files import ConfigFileError, VariablesEntry, read_config_file
+from peer.platform.programs import find_program
+from soma_protocol.records import record
+
+_PLUGIN_FOLDER = re.compile(r"[/\\]plugins[/\\][a-z]+-[0-9a-f]{8}\Z")
+
+
+@record
+class Connection:
+    """The peer that an agent program is connected as.
+
+    Attributes:
+        address: The peer's address. Early versions wrote only its name.
+        home: The home directory that contains the peer.
+    """
+
+    address: str
+    home: str
+
+
+def list_installed_agents() -> list[AgentProgram]:
+    """Return the supported agent programs whose configuration directory or executable exists."""
+    return [
+        agent
+        for agent in AGENTS
+        if os.path.isdir(agent.directory.resolve()) or find_program(agent.name)
+    ]
+
+
+def find_connection(agent: AgentProgram) -> Connection | None:
+    """Return an agent program's connection, or None if it has none.
+
+    Raises:
+        ConfigFileError: One of the program's files cannot be read or parsed.
+    """
+    for variables in _iterate_variables(agent):
+        if isinstance(variables, dict) and isinstance(variables.get("PEER_AGENT"), str):
+            return Connection(variables["PEER_AGENT"], str(variables.get("PEER_HOME", "")))
+    return None
+
+
+def list_connected_addresses(*, excluded: AgentProgram) -> set[str]:
+    """Return the addresses of all other agent programs whose settings can be read."""
+    addresses = set()
+    for agent in AGENTS:
+        with suppress(ConfigFileError):
+            if agent.name != excluded.name and (connection := find_connection(agent)):
+                addresses.add(connection.address)
+    return addresses
+
+
+def export_shell_identity() -> None:
+    """Set PEER_AGENT and PEER_HOME if this process runs in the shell of a connected program.
+
+    This serves the programs that cannot be configured to set these variables themselves.
+
+    Raises:
+        ConfigFileError: One of that program's files cannot be read or parsed.
+    """
+    for agent in AGENTS:
+        if agent.shell_variable in os.environ and (connection := find_connection(agent)):
+            os.environ.update(PEER_AGENT=connection.address, PEER_HOME=connection.home)
+
+
+def read_plugin_source(agent: AgentProgram) -> Any:
+    """Return the source that a program has recorded under the plugin's name, or None."""
+    if agent.plugins is None:
+        return None
+    file, key_path = agent.plugins.source
+    return read_setting(agent.directory.resolve(file), key_path)
+
+
+def find_plugin_folder(agent: AgentProgram) -> str | None:
+    """Return the folder from which `peer connect` installed a program's plugin, or None."""
+    source = read_plugin_source(agent)
+    return source if isinstance(source, str) and _PLUGIN_FOLDER.search(source) else None
+
+
+def read_setting(path: str, key_path: Sequence[str]) -> Any:
+    """Return a value from a JSON or TOML file, or None if it is not set.
+
+    Raises:
+        ConfigFileError: The file cannot be read or parsed.
+    """
+    value: Any = parse_config(read_config_file(path), path)
+    for key in key_path:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _iterate_variables(agent: AgentProgram) -> Iterator[object]:
+    """Yield each set of environment variables in which a connection can be recorded."""
+    for entry in agent.settings:
+        if isinstance(entry, VariablesEntry):
+            yield read_setting(agent.directory.resolve(entry.file), entry.path)
+    if agent.plugins is not None and (folder := find_plugin_folder(agent)):
+        manifest = os.path.join(folder, agent.plugins.server_file)
+        yield read_setting(manifest, ("mcpServers", "peer", "env"))
+    for key in ("env", "environment"):
+        path = agent.directory.resolve(agent.server.file)
+        yield read_setting(path, (*agent.server.path, key))

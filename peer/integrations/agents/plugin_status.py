@@ -1,0 +1,122 @@
+"""Ask an agent program about the plugin and its hooks. Nothing here changes the user's settings."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+
+from peer.core.version import VERSION
+from peer.integrations.agents.catalog import AgentProgram
+from peer.integrations.agents.config_files import ConfigFileError, Json
+from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
+from peer.platform.processes import KILL, get_detached_options, signal_process_tree
+from peer.platform.programs import find_program
+
+QUERY_TIMEOUT_SECONDS = 60
+
+
+class PluginError(ConfigFileError):
+    """An agent program cannot be asked about its plugins, or did not accept the plugin."""
+
+
+def query_plugin(
+    agent: AgentProgram, system: PluginSystem, variables: Mapping[str, str] | None = None
+) -> PluginStatus | None:
+    """Return the status of the plugin in a program, or None if it is not installed.
+
+    Args:
+        agent: The program.
+        system: The program's plugin system.
+        variables: Additional environment variables for the program.
+
+    Raises:
+        PluginError: The program is not on PATH, or does not list its plugins.
+    """
+    with _start_program(agent, system.list_arguments, variables or {}) as process:
+        listing, _ = process.communicate()
+    try:
+        return system.parse_listing(json.loads(listing))
+    except (ValueError, LookupError, TypeError) as error:
+        command = " ".join((agent.name, *system.list_arguments))
+        raise PluginError(f"`{command}` does not list plugins") from error
+
+
+def require_plugin_commands(agent: AgentProgram, system: PluginSystem) -> None:
+    """Check that a program has plugin commands.
+
+    The programs write state files whenever they start, so this uses an empty configuration
+    directory, which a dry run can do too.
+
+    Raises:
+        PluginError: The program is not on PATH, or is too old.
+    """
+    variable, _ = agent.directory.variables[0]
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
+        query_plugin(agent, system, {variable: directory})
+
+
+def query_codex_hooks(agent: AgentProgram) -> list[Json]:
+    """Return the hooks that Codex has loaded, each with `command`, `enabled` and `trustStatus`.
+
+    Raises:
+        PluginError: Codex is not on PATH, or does not list its hooks.
+    """
+    requests = (
+        {
+            "id": 1,
+            "method": "initialize",
+            "params": {"clientInfo": {"name": "peer", "version": VERSION}},
+        },
+        {"method": "initialized"},
+        {"id": 2, "method": "hooks/list", "params": {"cwds": [os.path.abspath(os.sep)]}},
+    )
+    with (
+        suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
+        _start_program(agent, ("app-server",), {}) as process,
+    ):
+        assert process.stdin is not None
+        assert process.stdout is not None
+        process.stdin.write("".join(f"{json.dumps(request)}\n" for request in requests).encode())
+        process.stdin.flush()  # The server stops as soon as its input is closed.
+        for line in process.stdout:
+            response = json.loads(line)
+            if response.get("id") == 2:
+                process.communicate()
+                return [dict(hook) for hook in response["result"]["data"][0]["hooks"]]
+    raise PluginError("Codex does not list its hooks")
+
+
+@contextmanager
+def _start_program(
+    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str]
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Start an agent program with pipes, and kill it on exit or after the time limit."""
+    program = find_program(agent.name)
+    if program is None:
+        raise PluginError(f"`{agent.name}` is not on PATH")
+    try:
+        process = subprocess.Popen(
+            [program, *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd=os.path.abspath(os.sep),  # A project's settings must not affect the answer.
+            env={**os.environ, **variables},
+            **get_detached_options(),
+        )
+    except OSError as error:
+        raise PluginError(f"{program} cannot be started ({error.strerror})") from error
+    watchdog = threading.Timer(QUERY_TIMEOUT_SECONDS, signal_process_tree, (process, KILL))
+    with process:
+        watchdog.start()
+        try:
+            yield process
+        finally:
+            watchdog.cancel()
+            if process.poll() is None:
+                signal_process_tree(process, KILL)
