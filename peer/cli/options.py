@@ -166,6 +166,7 @@ def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable
 
     def run(*args: P.args, **kwargs: P.kwargs) -> R:
         try:
+            _detect_agent_shell()
             _check_agent_access(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
             return command(_build_invocation(), *args, **kwargs)
         except SomaError as error:
@@ -197,6 +198,14 @@ def _store_option(ctx: click.Context, option: click.Parameter, value: object) ->
     if value:
         # Groups and their subcommands share `meta`. The innermost is parsed last, so it wins.
         ctx.meta.setdefault(GIVEN_OPTIONS_KEY, {})[option.name] = value
+
+
+def _detect_agent_shell() -> None:
+    """Set PEER_AGENT in the shell of Gemini CLI, which cannot be configured to set it."""
+    if "GEMINI_CLI" in os.environ and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
+        from peer.integrations.agents.connections import export_identity
+
+        export_identity("gemini")
 
 
 def _check_agent_access(agent: str | None, task: str) -> None:

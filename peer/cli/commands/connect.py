@@ -18,7 +18,13 @@ from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
 from peer.integrations.agents.connections import list_installed_agents
-from peer.integrations.agents.identity import choose_peer_name, ensure_member, get_display_name, get_peer_folder, select_identity
+from peer.integrations.agents.identity import (
+    choose_peer_name,
+    ensure_member,
+    get_display_name,
+    get_peer_folder,
+    select_identity,
+)
 from peer.integrations.agents.install import build_placeholders
 from peer.platform.shell import join_command
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule

@@ -62,10 +62,9 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         if invocation.is_name_explicit:
             raise
         identities = []  # A machine without any peer can still be checked.
-    names = {name for _, identity in identities for name in (identity.name, identity.address)}
     return [
         *run_diagnostics(invocation.home, identities, SystemClock(), errors),
-        *check_connections(names),
+        *check_connections(invocation.home, [identity for _, identity in identities]),
     ]
 
 

@@ -15,7 +15,6 @@ from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
-from peer.integrations.agents.catalog import AGENTS
 from peer.membership.join import JoinResult, join_by_code, join_network
 from peer.platform.shell import quote_argument
 from peer.scheduling.install import (
@@ -163,14 +162,12 @@ def _format_join(
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit is None:
         yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
-        # Without a name, `peer connect` picks the agent.
-        agent = f" {name}" if name in {program.name for program in AGENTS} else ""
         if link_options is not None:
             share = quote_argument(joined.identity.share)
             yield f"next, to link the clusters: peer link add {share} {link_options}"
         else:
             yield f"next: peer inbox --as {name}"
-            yield f"to connect an agent: peer connect{agent}"
+            yield "to connect this machine's agents: peer connect"
     else:
         if cron:
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"

@@ -4,8 +4,8 @@ A program gets the MCP server, the hooks and the skill either in a plugin or, if
 one, in its configuration files. Settings that a plugin cannot carry always go into those files.
 
 Texts and values may contain placeholders. `{name}` is the peer's full address, because one home can
-use the same name in several clusters. `{home}` is the peer's home directory, and `{command}` and
-`{arguments}` start the MCP server.
+use the same name in several clusters. `{home}` is the peer's home directory, `{agent}` is the
+program's name, and `{command}` and `{arguments}` start the MCP server.
 
 To support another program, add an `AgentProgram`. The kinds of entries are defined in
 `config_files`, `hook_settings` and `permissions`.
@@ -13,8 +13,10 @@ To support another program, add an `AgentProgram`. The kinds of entries are defi
 
 from __future__ import annotations
 
+from peer.core.json_editor import Dialect
 from peer.integrations.agents.config_files import (
     ConfigEntry,
+    GeneratedFile,
     InstructionsBlock,
     ServerEntry,
     SkillFile,
@@ -39,8 +41,10 @@ from peer.integrations.agents.plugin_systems import (
 from soma_protocol.records import record
 
 _HOOK_TIMEOUT_SECONDS = 20
-_IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}"}
-_SERVER = {"command": "{command}", "args": "{arguments}", "env": _IDENTITY_VARIABLES}
+_TOOL_MATCHERS = {"PreToolUse": "*", "BeforeTool": "*", "AfterTool": "write_file|replace"}
+IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}
+_SERVER = {"command": "{command}", "args": "{arguments}", "env": IDENTITY_VARIABLES}
+_COMMON_EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "Stop", "SessionEnd")
 _CLAUDE_SETTINGS = "~/.claude/settings.json"
 _CODEX_CONFIG = "~/.codex/config.toml"
 _GEMINI_SETTINGS = "~/.gemini/settings.json"
@@ -55,46 +59,48 @@ class AgentProgram:
         name: The name on the command line, which is also the name of the executable.
         title: The product name.
         directory: The configuration directory.
-        dialect: The JSON dialect of its configuration files; see `config_documents`.
+        dialect: The JSON dialect of its configuration files.
         server: The MCP server.
         hooks: The hooks.
         skill: The instructions for the model.
         plugins: The program's plugin system, if it has one.
+        script: A plugin that consists of one file, which the program loads without a command. It
+            must contain the identity variables as JSON members. It is also written if the program
+            is not on PATH, but then the server and the skill do not depend on it.
         settings: The further entries that are needed with and without the plugin.
         plugin_settings: The entries that are needed only with the plugin.
         standalone_settings: The entries that are needed only without the plugin.
         obsolete: The entries of earlier versions, which are removed.
-        shell_variable: A variable that the program sets in its shell. It is given only if the
-            program cannot be configured to set PEER_AGENT there.
         notes: Caveats to show to the user after connecting.
     """
 
     name: str
     title: str
     directory: ConfigDirectory
-    dialect: str = "json"
+    dialect: Dialect = "json"
     server: ServerEntry
     hooks: tuple[HookEntry, ...] = ()
     skill: SkillFile
     plugins: PluginSystem | None = None
+    script: GeneratedFile | None = None
     settings: tuple[ConfigEntry, ...] = ()
     plugin_settings: tuple[ConfigEntry, ...] = ()
     standalone_settings: tuple[ConfigEntry, ...] = ()
     obsolete: tuple[ConfigEntry, ...] = ()
-    shell_variable: str = ""
     notes: tuple[str, ...] = ()
 
     def list_entries(self, *, with_plugin: bool) -> tuple[ConfigEntry, ...]:
         """Return the entries for the program's configuration files, in the order of application."""
+        common = (*self.settings, self.script) if self.script else self.settings
         if with_plugin:
-            return (*self.settings, *self.plugin_settings)
-        return (*self.settings, self.server, *self.standalone_settings, *self.hooks, self.skill)
+            return (*common, *self.plugin_settings)
+        return (*common, self.server, *self.standalone_settings, *self.hooks, self.skill)
 
 
 def _build_hooks(
     file: str, *events: str, timeout: int = _HOOK_TIMEOUT_SECONDS
 ) -> tuple[HookEntry, ...]:
-    return tuple(HookEntry(file, event, timeout) for event in events)
+    return tuple(HookEntry(file, event, timeout, _TOOL_MATCHERS.get(event, "")) for event in events)
 
 
 AGENTS = (
@@ -108,12 +114,12 @@ AGENTS = (
             ("mcpServers", "peer"),
             {"type": "stdio"} | _SERVER | {"alwaysLoad": True},
         ),
-        hooks=_build_hooks(_CLAUDE_SETTINGS, "SessionStart", "PreToolUse", "Stop"),
+        hooks=_build_hooks(_CLAUDE_SETTINGS, *_COMMON_EVENTS, "StopFailure"),
         skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
         plugins=CLAUDE_PLUGINS,
         settings=(
             LegacyClaudeGrants(_CLAUDE_SETTINGS),
-            VariablesEntry(_CLAUDE_SETTINGS, ("env",), _IDENTITY_VARIABLES),
+            VariablesEntry(_CLAUDE_SETTINGS, ("env",), IDENTITY_VARIABLES),
         ),
         plugin_settings=(
             ClaudeApprovals(_CLAUDE_SETTINGS, in_plugin=True),
@@ -129,12 +135,12 @@ AGENTS = (
         server=ServerEntry(
             _CODEX_CONFIG, ("mcp_servers", "peer"), _SERVER | {"env_vars": ["CODEX_HOME"]}
         ),
-        hooks=_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
+        hooks=_build_hooks("~/.codex/hooks.json", *_COMMON_EVENTS, "Interrupt"),
         skill=SkillFile("~/.codex/skills/peer/SKILL.md"),
         plugins=CODEX_PLUGINS,
         settings=(
             LegacyCodexGrants(_CODEX_CONFIG),
-            VariablesEntry(_CODEX_CONFIG, ("shell_environment_policy", "set"), _IDENTITY_VARIABLES),
+            VariablesEntry(_CODEX_CONFIG, ("shell_environment_policy", "set"), IDENTITY_VARIABLES),
         ),
         standalone_settings=(CodexApprovals(_CODEX_CONFIG),),
         obsolete=(InstructionsBlock("~/.codex/AGENTS.md"),),
@@ -148,14 +154,16 @@ AGENTS = (
         hooks=_build_hooks(
             _GEMINI_SETTINGS,
             "SessionStart",
+            "BeforeAgent",
             "BeforeTool",
+            "AfterTool",
             "AfterAgent",
+            "SessionEnd",
             timeout=_HOOK_TIMEOUT_SECONDS * 1000,  # Gemini CLI counts in milliseconds.
         ),
         skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
         plugins=GEMINI_EXTENSIONS,
         obsolete=(InstructionsBlock("~/.gemini/GEMINI.md"),),
-        shell_variable="GEMINI_CLI",
         notes=(
             "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
             "Gemini CLI offers the tools only in folders that you have trusted",
@@ -188,7 +196,7 @@ AGENTS = (
             {
                 "type": "local",
                 "command": ["{command}", "{arguments}"],
-                "environment": _IDENTITY_VARIABLES,
+                "environment": IDENTITY_VARIABLES,
             },
         ),
         skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),

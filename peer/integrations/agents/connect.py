@@ -124,7 +124,9 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
     connection = find_connection(agent)
     name = connection.address if connection else locator.name or agent.name
     peers = find_peers(locator, name)
-    identity = peers[0][1] if peers else Identity(name=name, cluster="", network="", share="", key="")
+    identity = (
+        peers[0][1] if peers else Identity(name=name, cluster="", network="", share="", key="")
+    )
     # The record of the original files is in the home that made the connection.
     home = connection.home if connection and os.path.isdir(connection.home) else locator.home
     placeholders = install.build_placeholders(agent.name, home, identity)
@@ -157,7 +159,9 @@ def _has_other_uses(locator: Locator, agent: AgentProgram, identity: Identity) -
     return (
         not stewards
         or identity.name in stewards
-        or not list_connected_addresses(excluded=agent).isdisjoint({identity.name, identity.address})
+        or not list_connected_addresses(excluded=agent).isdisjoint(
+            {identity.name, identity.address}
+        )
     )
 
 

@@ -6,19 +6,21 @@ an earlier version or from another home.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.integrations.agents.catalog import AGENTS, AgentProgram
-from peer.integrations.agents.config_documents import parse_config
-from peer.integrations.agents.config_files import ConfigFileError, VariablesEntry, read_config_file
+from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
+from peer.integrations.agents.config_documents import ConfigFileError, Json, parse_config
+from peer.integrations.agents.config_files import VariablesEntry, is_our_server, read_config_file
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 
 _PLUGIN_FOLDER = re.compile(r"[/\\]plugins[/\\][a-z]+-[0-9a-f]{8}\Z")
+_IDENTITY_MEMBER = re.compile(r'"(PEER_AGENT|PEER_HOME)": ?("(?:[^"\\]|\\.)*")')
 
 
 @record
@@ -65,17 +67,16 @@ def list_connected_addresses(*, excluded: AgentProgram) -> set[str]:
     return addresses
 
 
-def export_shell_identity() -> None:
-    """Set PEER_AGENT and PEER_HOME if this process runs in the shell of a connected program.
-
-    This serves the programs that cannot be configured to set these variables themselves.
+def export_identity(agent_name: str) -> None:
+    """Put a program's identity variables into this process's environment, if it is connected.
 
     Raises:
-        ConfigFileError: One of that program's files cannot be read or parsed.
+        ConfigFileError: One of the program's files cannot be read or parsed.
     """
-    for agent in AGENTS:
-        if agent.shell_variable in os.environ and (connection := find_connection(agent)):
-            os.environ.update(PEER_AGENT=connection.address, PEER_HOME=connection.home)
+    if connection := find_connection(get_agent(agent_name)):
+        os.environ.update(
+            PEER_AGENT=connection.address, PEER_HOME=connection.home, PEER_PROGRAM=agent_name
+        )
 
 
 def read_plugin_source(agent: AgentProgram) -> Any:
@@ -90,6 +91,12 @@ def find_plugin_folder(agent: AgentProgram) -> str | None:
     """Return the folder from which `peer connect` installed a program's plugin, or None."""
     source = read_plugin_source(agent)
     return source if isinstance(source, str) and _PLUGIN_FOLDER.search(source) else None
+
+
+def find_standalone_server(agent: AgentProgram) -> Json | None:
+    """Return the MCP server that `peer connect` wrote into a program's own files, or None."""
+    server: Json = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
+    return server if is_our_server(server) else None
 
 
 def read_setting(path: str, key_path: Sequence[str]) -> Any:
@@ -112,6 +119,9 @@ def _iterate_variables(agent: AgentProgram) -> Iterator[object]:
     if agent.plugins is not None and (folder := find_plugin_folder(agent)):
         manifest = os.path.join(folder, agent.plugins.server_file)
         yield read_setting(manifest, ("mcpServers", "peer", "env"))
+    if agent.script is not None:
+        script = read_config_file(agent.directory.resolve(agent.script.file))
+        yield {name: json.loads(value) for name, value in _IDENTITY_MEMBER.findall(script)}
     for key in ("env", "environment"):
         path = agent.directory.resolve(agent.server.file)
         yield read_setting(path, (*agent.server.path, key))

@@ -6,19 +6,19 @@ changed hooks until the user trusts them again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
-from peer.integrations.agents.config_files import (
-    ConfigEntry,
-    ConfigFileError,
-    Placeholders,
-    read_config_file,
-)
+from peer.integrations.agents.config_documents import ConfigFileError
+from peer.integrations.agents.config_files import Placeholders, read_config_file
 from peer.integrations.agents.config_transaction import has_interrupted_transaction
-from peer.integrations.agents.connections import find_connection, find_plugin_folder
+from peer.integrations.agents.connections import (
+    find_connection,
+    find_plugin_folder,
+    find_standalone_server,
+)
 from peer.integrations.agents.hook_settings import has_legacy_hook
 from peer.integrations.agents.manual_steps import list_manual_steps
 from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
@@ -65,6 +65,8 @@ def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity])
         return
     if agent.plugins is not None and plugin_folder is not None:
         yield _check_plugin(agent, agent.plugins, placeholders)
+    elif agent.script is not None and find_standalone_server(agent) is None:
+        yield _check_entries(agent, placeholders, with_plugin=True)
     else:
         yield _check_standalone(agent, placeholders)
     yield from list_manual_steps(agent)
@@ -78,10 +80,9 @@ def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Place
         return _report_broken(agent, f"the plugin of {agent.title} is missing")
     if not status.is_active:
         return _report_broken(agent, f"the plugin of {agent.title} is disabled or fails to load")
-    is_current = texts == plugin.files and status.version == plugin.version
-    if not is_current or not _has_entries(agent, agent.list_entries(with_plugin=True), placeholders):
+    if texts != plugin.files or status.version != plugin.version:
         return _report_outdated(agent)
-    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']} by plugin")
+    return _check_entries(agent, placeholders, with_plugin=True)
 
 
 def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Finding:
@@ -90,21 +91,20 @@ def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Findin
         text = read_config_file(agent.directory.resolve(entries[0].file))
         if all(entry.remove_from(text, placeholders) == text for entry in entries):
             return _report_broken(agent, f"the tools or hooks of {agent.title} are missing")
-    if not _has_entries(agent, agent.list_entries(with_plugin=False), placeholders):
-        return _report_outdated(agent)
-    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
+    return _check_entries(agent, placeholders, with_plugin=False)
 
 
-def _has_entries(
-    agent: AgentProgram, entries: Iterable[ConfigEntry], placeholders: Placeholders
-) -> bool:
-    """Return whether a program's files contain the current version of each entry."""
-    for path, file_entries in install.group_by_path(agent, entries).items():
+def _check_entries(
+    agent: AgentProgram, placeholders: Placeholders, *, with_plugin: bool
+) -> Finding:
+    """Check that a program's files contain the current version of each entry."""
+    groups = install.group_by_path(agent, agent.list_entries(with_plugin=with_plugin))
+    for path, entries in groups.items():
         text = read_config_file(path)
         values = {**placeholders, "file": path}
-        if any(entry.add_to(text, values, []) != text for entry in file_entries):
-            return False
-    return True
+        if any(entry.add_to(text, values, []) != text for entry in entries):
+            return _report_outdated(agent)
+    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
 
 
 def _find_legacy_files(agent: AgentProgram) -> list[str]:

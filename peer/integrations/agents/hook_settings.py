@@ -12,12 +12,8 @@ import re
 from typing import Any
 
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.config_files import (
-    Json,
-    Placeholders,
-    edit_object,
-    invalid_file_error,
-)
+from peer.integrations.agents.config_documents import Json, invalid_file_error
+from peer.integrations.agents.config_files import Placeholders, edit_object
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.platform.shell import join_command, quote_argument
 from soma_protocol.records import record
@@ -35,11 +31,13 @@ class HookEntry:
         file: The settings file.
         event: The program's name for the event.
         timeout: The time limit, in the unit that the program uses.
+        matcher: The pattern of the tools that trigger the hook, if the event concerns a tool.
     """
 
     file: str
     event: str
     timeout: int
+    matcher: str = ""
     is_self_identifying = True
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
@@ -54,7 +52,7 @@ class HookEntry:
             for hook in our_hooks:
                 hook["command"] = command
             if not our_hooks:
-                matcher = {"matcher": "*"} if self.event in BEFORE_TOOL_EVENTS else {}
+                matcher = {"matcher": self.matcher} if self.matcher else {}
                 hook = {"type": "command", "command": command, "timeout": self.timeout}
                 groups.append(matcher | {"hooks": [hook]})
 
@@ -81,16 +79,24 @@ def has_legacy_hook(text: str) -> bool:
     return re.search(_OUR_COMMAND + _LEGACY_SUFFIX, text) is not None
 
 
+def is_our_hook(hook: object) -> bool:
+    """Return whether any version of `peer connect` wrote a hook's entry."""
+    return isinstance(hook, dict) and bool(
+        re.search(_OUR_COMMAND + _ANY_SUFFIX, str(hook.get("command")))
+    )
+
+
+def build_hook_command(event: str, placeholders: Placeholders) -> str:
+    """Return the shell command that passes an event to `peer hook`, without failure handling."""
+    options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
+    return join_command([*PEER_COMMAND, "hook", event, *options])
+
+
 def _find_our_hooks(group: Any) -> list[Json]:
     hooks = group.get("hooks") if isinstance(group, dict) else None
     if not isinstance(hooks, list):
         return []
-    return [
-        hook
-        for hook in hooks
-        if isinstance(hook, dict)
-        and re.search(_OUR_COMMAND + _ANY_SUFFIX, str(hook.get("command")))
-    ]
+    return [hook for hook in hooks if is_our_hook(hook)]
 
 
 def _build_command(event: str, placeholders: Placeholders) -> str:
@@ -100,13 +106,15 @@ def _build_command(event: str, placeholders: Placeholders) -> str:
     else:
         problem = f"the {event} hook failed"
         exit_code = 1
+    removal = placeholders.get("hook_removal") or (
+        f"delete the hooks that contain this message from {placeholders['file']}"
+    )
     # The message is part of the command because it must outlive an uninstalled package.
     message = (
         f"peer: {problem}. In a terminal, run `peer doctor`, then"
         f" `peer connect {placeholders['agent']}`"
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
-        f" delete the hooks that contain this message from {placeholders['file']}"
+        f" {removal}"
     )
-    options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
-    hook = join_command([*PEER_COMMAND, "hook", event, *options])
+    hook = build_hook_command(event, placeholders)
     return f"{hook} || {{ printf '%s\\n' {quote_argument(message)} >&2; exit {exit_code}; }}"

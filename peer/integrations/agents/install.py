@@ -13,18 +13,18 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from peer.core.version import PEER_COMMAND
-from peer.integrations.agents.catalog import AgentProgram
+from peer.integrations.agents.catalog import IDENTITY_VARIABLES, AgentProgram
+from peer.integrations.agents.config_documents import Json
 from peer.integrations.agents.config_files import (
     ConfigEntry,
-    Json,
+    GeneratedFile,
     Placeholders,
     edit_object,
-    is_our_server,
     read_config_file,
 )
+from peer.integrations.agents.config_journal import CommandError
 from peer.integrations.agents.config_transaction import (
     Command,
-    CommandError,
     FileChange,
     Transaction,
     open_transaction,
@@ -32,8 +32,8 @@ from peer.integrations.agents.config_transaction import (
 from peer.integrations.agents.connections import (
     find_connection,
     find_plugin_folder,
+    find_standalone_server,
     read_plugin_source,
-    read_setting,
 )
 from peer.integrations.agents.plugin_folder import Plugin, build_plugin
 from peer.integrations.agents.plugin_status import (
@@ -52,7 +52,7 @@ class Installation:
     """The changes that connected or disconnected a program, or that would do so in a dry run.
 
     Attributes:
-        plugin: The folder of the installed plugin, or None if no plugin is installed afterwards.
+        plugin: The path of the installed plugin, or None if no plugin is installed afterwards.
         changes: The edited files.
         commands: The arguments of the program's own commands that ran.
         notes: Advice for the user.
@@ -118,14 +118,17 @@ def find_plugin_obstacle(agent: AgentProgram) -> str | None:
     Raises:
         ConfigFileError: One of the program's files cannot be read or parsed.
     """
-    if agent.plugins is None:
+    if agent.plugins is None and agent.script is None:
         return None
+    if find_program(agent.name) is None:
+        return f"`{agent.name}` is not on PATH"
     if read_plugin_source(agent) is not None and find_plugin_folder(agent) is None:
         return "another plugin or marketplace already has its name"
     if _has_customized_server(agent):
         return f"it would drop your own settings in {'.'.join(agent.server.path)}"
     try:
-        require_plugin_commands(agent, agent.plugins)
+        if agent.plugins is not None:
+            require_plugin_commands(agent, agent.plugins)
     except PluginError as error:
         return str(error)
     return None
@@ -147,19 +150,21 @@ def install_connection(
     """
     with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
         installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
-        plugin_folder = None
+        plugin_path = None
         if agent.plugins is not None and obstacle is None:
             try:
                 with transaction.savepoint():
-                    plugin_folder = installer.install_plugin(agent.plugins)
+                    plugin_path = installer.install_plugin(agent.plugins)
             except (CommandError, PluginError) as error:
                 obstacle = str(error)
                 installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
-        if plugin_folder is None:
+        elif agent.script is not None and obstacle is None:
+            plugin_path = installer.install_script(agent.script)
+        if plugin_path is None:
             installer.install_standalone()
         if obstacle is not None:
             installer.notes.append(f"its settings files are used instead of the plugin: {obstacle}")
-    return Installation(plugin_folder, transaction.changes, installer.commands, installer.notes)
+    return Installation(plugin_path, transaction.changes, installer.commands, installer.notes)
 
 
 def remove_connection(
@@ -183,13 +188,15 @@ def remove_connection(
 
 def _has_customized_server(agent: AgentProgram) -> bool:
     """Return whether the user has added settings to the MCP server in the configuration files."""
-    server = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
-    if not is_our_server(server):
+    server = find_standalone_server(agent)
+    if server is None:
         return False
+    variables = {*server.get("env", ()), *server.get("environment", ())}
     approval = {"approval_mode": "approve"}
     return (
-        not set(server) <= {*agent.server.value, "tools", "default_tools_approval_mode"}
-        or not set(server.get("env", ())) <= set(agent.server.value["env"])
+        not set(server) <= {*agent.server.value, "enabled", "tools", "default_tools_approval_mode"}
+        or not server.get("enabled", True)
+        or not variables <= set(IDENTITY_VARIABLES)
         or server.get("default_tools_approval_mode", "approve") != "approve"
         or any(tool != approval for tool in server.get("tools", {}).values())
     )
@@ -245,6 +252,13 @@ class _Installer:
                 self._run_command(system, plugin.folder, arguments, ())
             self._verify_plugin(system, plugin)
         return plugin.folder
+
+    def install_script(self, script: GeneratedFile) -> str:
+        """Write a plugin that consists of one file, and return its path."""
+        if find_standalone_server(self._agent) is not None:
+            self.uninstall()
+        self._add_entries(with_plugin=True)
+        return self._agent.directory.resolve(script.file)
 
     def install_standalone(self) -> None:
         """Write the server, the hooks and the skill into the program's configuration files."""
@@ -305,6 +319,11 @@ class _Installer:
             undo=(program, *undo_arguments) if undo_arguments else (),
             keys={agent.directory.resolve(file): keys for file, keys in system.keys.items()},
             directories=tuple(map(agent.directory.resolve, system.directories)),
+            environment={
+                name: os.path.abspath(os.environ[name])
+                for name, _ in agent.directory.variables
+                if os.environ.get(name)
+            },
         )
         self._transaction.run_command(command)
         self.commands.append((agent.name, *arguments))

@@ -20,12 +20,15 @@ import os
 import re
 from fnmatch import fnmatchcase
 
-from peer.integrations.agents.config_documents import is_same_value, parse_config
-from peer.integrations.agents.config_files import (
+from peer.integrations.agents.config_documents import (
     Json,
+    invalid_file_error,
+    is_same_value,
+    parse_config,
+)
+from peer.integrations.agents.config_files import (
     Placeholders,
     edit_object,
-    invalid_file_error,
     is_our_server,
     remove_elements,
 )
@@ -47,7 +50,8 @@ PRE_APPROVED_TOOLS = (
 # Finishing a task also makes work run: it starts the tasks that depend on it.
 TASK_TOOLS = ("add_task", "take_task", "finish_task")
 
-_LEGACY_SERVER_RULE = "mcp__peer"
+_CLAUDE_SERVER = "mcp__peer"
+_CLAUDE_PLUGIN_SERVER = "mcp__plugin_peer_peer"
 _LEGACY_COMMANDS = (
     "alert announce ask attention feed inbox outbox peers read recall reply search send share"
     " status thread trace verify why"
@@ -59,9 +63,15 @@ _PEER_DIRECTORY = re.compile(r"[/\\]peers[/\\][^/\\.]+\.[^/\\.]+\.[0-9a-f]{8}\Z"
 
 @record
 class ClaudeApprovals:
-    """Claude Code allow rules for the pre-approved MCP tools. The user's ask and deny rules win."""
+    """Claude Code allow rules for the pre-approved MCP tools. The user's ask and deny rules win.
+
+    Attributes:
+        file: The settings file.
+        in_plugin: Whether the MCP server comes from the plugin, which gives its tools other names.
+    """
 
     file: str
+    in_plugin: bool = False
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with an allow rule for each pre-approved tool."""
@@ -70,7 +80,7 @@ class ClaudeApprovals:
             rules = permissions.setdefault("allow", [])
             if not isinstance(rules, list):
                 raise invalid_file_error(self.file, "permissions.allow is not a list")
-            rules += [rule for rule in _list_claude_rules() if rule not in rules]
+            rules += [rule for rule in self._list_rules() if rule not in rules]
 
         return edit_object(text, self.file, ("permissions",), add_rules)
 
@@ -81,9 +91,54 @@ class ClaudeApprovals:
         """
 
         def remove_rules(permissions: Json) -> None:
-            remove_elements(permissions, "allow", _list_claude_rules())
+            remove_elements(permissions, "allow", self._list_rules())
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
+
+    def _list_rules(self) -> list[str]:
+        server = _CLAUDE_PLUGIN_SERVER if self.in_plugin else _CLAUDE_SERVER
+        return [f"{server}__{tool}" for tool in PRE_APPROVED_TOOLS]
+
+
+@record
+class ClaudePluginRestrictions:
+    """Copies of the user's ask and deny rules for the MCP tools, under their names in the plugin.
+
+    Without them, moving the server into the plugin would silently lift those restrictions.
+    """
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the settings text with a copy of each such rule."""
+
+        def add_rules(permissions: Json) -> None:
+            for action, copies in _rename_restrictions(permissions).items():
+                permissions[action] += [rule for rule in copies if rule not in permissions[action]]
+
+        return edit_object(text, self.file, ("permissions",), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the settings text without the copies."""
+
+        def remove_rules(permissions: Json) -> None:
+            for action, copies in _rename_restrictions(permissions).items():
+                remove_elements(permissions, action, copies)
+
+        return edit_object(text, self.file, ("permissions",), remove_rules)
+
+
+def _rename_restrictions(permissions: Json) -> dict[str, list[str]]:
+    """Return the ask and deny rules for the MCP server, renamed for the plugin, by action."""
+    return {
+        action: [
+            rule.replace(_CLAUDE_SERVER, _CLAUDE_PLUGIN_SERVER, 1)
+            for rule in map(str, permissions[action])
+            if re.match(rf"{_CLAUDE_SERVER}(?:__|\*|\Z)", rule)
+        ]
+        for action in ("ask", "deny")
+        if isinstance(permissions.get(action), list)
+    }
 
 
 @record
@@ -178,8 +233,8 @@ class LegacyClaudeGrants:
 
         def remove_rules(permissions: Json) -> None:
             rules = permissions.get("allow")
-            if isinstance(rules, list) and (_LEGACY_SERVER_RULE in rules or has_legacy_hook(text)):
-                server_rules = [rule for rule in rules if rule == _LEGACY_SERVER_RULE]
+            if isinstance(rules, list) and (_CLAUDE_SERVER in rules or has_legacy_hook(text)):
+                server_rules = [rule for rule in rules if rule == _CLAUDE_SERVER]
                 remove_elements(permissions, "allow", [*_LEGACY_SHELL_RULES, *server_rules])
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
@@ -233,10 +288,6 @@ def _remove_legacy_markers(text: str, file: str) -> str:
     # The same line inside a multi-line string is not a comment.
     is_equivalent = is_same_value(parse_config(unmarked, file), parse_config(text, file))
     return unmarked if is_equivalent else text
-
-
-def _list_claude_rules() -> list[str]:
-    return [f"mcp__peer__{tool}" for tool in PRE_APPROVED_TOOLS]
 
 
 def _find_legacy_roots(roots: list[object]) -> list[str]:

@@ -64,7 +64,7 @@ def _build_files(
     server = fill_placeholders(agent.server.value, placeholders)
     files = {
         name: json.dumps(manifest, indent=2) + "\n"
-        for name, manifest in system.build_manifests(metadata, server).items()
+        for name, manifest in system.build_manifests(metadata, server, placeholders).items()
     }
     uninstall_command = " ".join((agent.name, *system.steps[-1][1]))
     hook_placeholders = {**placeholders, "hook_removal": f"run `{uninstall_command}`"}

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 
 from peer.core.version import VERSION
 from peer.integrations.agents.catalog import AgentProgram
-from peer.integrations.agents.config_files import ConfigFileError, Json
+from peer.integrations.agents.config_documents import ConfigFileError, Json
 from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
 from peer.platform.processes import KILL, get_detached_options, signal_process_tree
 from peer.platform.programs import find_program

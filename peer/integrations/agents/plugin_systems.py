@@ -12,7 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from peer.integrations.agents.config_files import Json
+from peer.integrations.agents.config_documents import Json, KeyPath
+from peer.integrations.agents.config_files import Placeholders
+from peer.integrations.agents.hook_settings import build_hook_command
 from peer.integrations.agents.permissions import PRE_APPROVED_TOOLS
 from soma_protocol.records import record
 
@@ -20,7 +22,6 @@ PLUGIN_NAME = "peer"
 MARKETPLACE_NAME = "soma"
 PLUGIN_ID = f"{PLUGIN_NAME}@{MARKETPLACE_NAME}"
 Arguments = tuple[str, ...]
-KeyPath = tuple[str, ...]
 
 
 @record
@@ -42,7 +43,7 @@ class PluginSystem:
 
     Attributes:
         build_manifests: Returns the JSON files that declare the plugin, by relative path, given
-            its name, version and description and its MCP server.
+            its metadata, its MCP server and the connection's placeholders.
         server_file: The manifest that contains the MCP server.
         steps: The arguments of each installation command, with those of the command that undoes it.
         refresh_steps: The commands that enable an installed plugin and load its current version.
@@ -54,7 +55,7 @@ class PluginSystem:
         directories: The directories that the commands create for this plugin alone.
     """
 
-    build_manifests: Callable[[Json, Json], Mapping[str, Json]]
+    build_manifests: Callable[[Json, Json, Placeholders], Mapping[str, object]]
     server_file: str
     steps: tuple[tuple[Arguments, Arguments], ...]
     refresh_steps: tuple[Arguments, ...]
@@ -65,7 +66,7 @@ class PluginSystem:
     directories: tuple[str, ...]
 
 
-def _build_marketplace(metadata: Json, server: Json) -> dict[str, Json]:
+def _build_marketplace(metadata: Json, server: Json) -> Json:
     """Return the manifests of a marketplace that consists of one plugin."""
     return {
         ".claude-plugin/plugin.json": metadata,
@@ -78,12 +79,23 @@ def _build_marketplace(metadata: Json, server: Json) -> dict[str, Json]:
     }
 
 
-def _build_codex_manifests(metadata: Json, server: Json) -> dict[str, Json]:
+def _build_claude_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
+    """Return the manifests with a monitor, whose output wakes an idle session."""
+    monitor = {
+        "name": "inbox",
+        "description": "peer messages",
+        "command": build_hook_command("Monitor", placeholders),
+    }
+    metadata = metadata | {"experimental": {"monitors": "./monitors/monitors.json"}}
+    return _build_marketplace(metadata, server) | {"monitors/monitors.json": [monitor]}
+
+
+def _build_codex_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
     approvals = {tool: {"approval_mode": "approve"} for tool in PRE_APPROVED_TOOLS}
     return _build_marketplace(metadata, server | {"tools": approvals})
 
 
-def _build_gemini_manifests(metadata: Json, server: Json) -> dict[str, Json]:
+def _build_gemini_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
     return {"gemini-extension.json": metadata | {"mcpServers": {"peer": server}}}
 
 
@@ -119,7 +131,7 @@ _REMOVE_MARKETPLACE = ("plugin", "marketplace", "remove", MARKETPLACE_NAME)
 _GEMINI_LINK_FILE = f"~/.gemini/extensions/{PLUGIN_NAME}/.gemini-extension-install.json"
 
 CLAUDE_PLUGINS = PluginSystem(
-    build_manifests=_build_marketplace,
+    build_manifests=_build_claude_manifests,
     server_file=".mcp.json",
     steps=(
         (_ADD_MARKETPLACE, _REMOVE_MARKETPLACE),
