@@ -52,7 +52,7 @@ class Installation:
     """The changes that connected or disconnected a program, or that would do so in a dry run.
 
     Attributes:
-        plugin: The path of the installed plugin, or None if no plugin is installed afterwards.
+        plugin: The path of the plugin that was installed or removed, or None if there is none.
         changes: The edited files.
         commands: The arguments of the program's own commands that ran.
         notes: Advice for the user.
@@ -182,8 +182,9 @@ def remove_connection(
     """
     with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
         installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
+        plugin_path = find_plugin_folder(agent)
         installer.uninstall()
-    return Installation(None, transaction.changes, installer.commands, installer.notes)
+    return Installation(plugin_path, transaction.changes, installer.commands, installer.notes)
 
 
 def _has_customized_server(agent: AgentProgram) -> bool:

@@ -9,6 +9,7 @@ from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.connections import read_setting
 from peer.integrations.agents.hook_settings import is_our_hook
 from peer.integrations.agents.plugin_status import PluginError, query_codex_hooks
+from peer.platform.programs import find_program
 
 # For each program: the file, the key and the value that turn off all of its hooks.
 _HOOK_SWITCHES = {
@@ -40,16 +41,24 @@ def list_manual_steps(agent: AgentProgram, *, may_start_program: bool = True) ->
                 f"remove {'.'.join(key_path)} from {path}",
             )
             return
-    if agent.name != "codex":
-        return
-    remedy = "start Codex and trust them when it asks, or with /hooks"
-    if may_start_program:
+    if agent.name == "codex":
+        yield from _check_codex_trust(agent, check, may_start_program=may_start_program)
+
+
+def _check_codex_trust(agent: AgentProgram, check: str, *, may_start_program: bool) -> Findings:
+    """Report untrusted hooks. Only Codex can tell whether a recorded trust is still valid."""
+    text = f"Codex skips the hooks until you trust them, {_CONSEQUENCE}"
+    remedy = "start Codex and choose to trust them, or type /hooks there"
+    records = read_setting(agent.directory.resolve("~/.codex/config.toml"), ("hooks", "state"))
+    if may_start_program and find_program(agent.name):
         with suppress(PluginError):
-            if _count_trusted_hooks(agent) < len(agent.hooks):
-                text = f"Codex does not trust the hooks yet, {_CONSEQUENCE}"
+            if not records or _count_trusted_hooks(agent) < len(agent.hooks):
                 yield finding_bad(check, text, remedy)
             return
-    yield finding_warn(check, "Codex skips new or changed hooks", remedy)
+    if records:
+        text = "Codex skips hooks that have changed since you trusted them"
+        remedy = "type /hooks in Codex to check them"
+    yield finding_warn(check, text, remedy)
 
 
 def _count_trusted_hooks(agent: AgentProgram) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import tempfile
 import threading
@@ -37,13 +38,14 @@ def query_plugin(
     Raises:
         PluginError: The program is not on PATH, or does not list its plugins.
     """
-    with _start_program(agent, system.list_arguments, variables or {}) as process:
-        listing, _ = process.communicate()
-    try:
-        return system.parse_listing(json.loads(listing))
-    except (ValueError, LookupError, TypeError) as error:
-        command = " ".join((agent.name, *system.list_arguments))
-        raise PluginError(f"`{command}` does not list plugins") from error
+    with _start_program(agent, system.list_arguments, variables or {}, subprocess.PIPE) as process:
+        listing = b"\n".join(process.communicate()).decode(errors="replace")
+    # Gemini CLI prints the list on stderr, where warnings may surround it.
+    for start in re.finditer(r"(?m)^[\[{]", listing):
+        with suppress(ValueError, LookupError, TypeError):
+            return system.parse_listing(json.JSONDecoder().raw_decode(listing, start.start())[0])
+    command = " ".join((agent.name, *system.list_arguments))
+    raise PluginError(f"`{command}` does not list plugins")
 
 
 def require_plugin_commands(agent: AgentProgram, system: PluginSystem) -> None:
@@ -77,7 +79,7 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
     )
     with (
         suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
-        _start_program(agent, ("app-server",), {}) as process,
+        _start_program(agent, ("app-server",), {}, subprocess.DEVNULL) as process,
     ):
         assert process.stdin is not None
         assert process.stdout is not None
@@ -93,7 +95,7 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
 
 @contextmanager
 def _start_program(
-    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str]
+    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str], stderr: int
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Start an agent program with pipes, and kill it on exit or after the time limit."""
     program = find_program(agent.name)
@@ -104,7 +106,7 @@ def _start_program(
             [program, *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
+            stderr=stderr,
             cwd=os.path.abspath(os.sep),  # A project's settings must not affect the answer.
             env={**os.environ, **variables},
             **get_detached_options(),
@@ -118,5 +120,4 @@ def _start_program(
             yield process
         finally:
             watchdog.cancel()
-            if process.poll() is None:
-                signal_process_tree(process, KILL)
+            signal_process_tree(process, KILL)  # Codex may have started a download.
