@@ -13,6 +13,8 @@ import sys
 from contextlib import suppress
 from typing import Any
 
+from peer.platform.programs import find_program
+
 TERMINATE = signal.SIGTERM
 KILL = getattr(signal, "SIGKILL", signal.SIGTERM)
 # Programs that only start another command. On Windows, a virtual environment's Python is one too.
@@ -116,3 +118,20 @@ def read_command_line(pid: int) -> list[str]:
         return list(psutil.Process(pid).cmdline())
     except (psutil.Error, OSError):
         return []
+
+
+def uses_terminal(pid: int) -> bool:
+    """Return whether a process's standard input and output are both terminals.
+
+    Where the system cannot tell, as on Windows, the answer is yes.
+    """
+    try:
+        paths = [os.readlink(f"/proc/{pid}/fd/{descriptor}") for descriptor in (0, 1)]
+    except OSError:
+        lsof = find_program("lsof") or find_program("lsof", "/usr/sbin")
+        if lsof is None:
+            return True
+        command = [lsof, "-a", "-p", str(pid), "-d", "0,1", "-F", "n"]
+        listing = subprocess.run(command, capture_output=True, text=True, errors="replace").stdout
+        paths = [line[1:] for line in listing.splitlines() if line.startswith("n")]
+    return len(paths) == 2 and all(path.startswith(("/dev/pts/", "/dev/tty")) for path in paths)

@@ -1,0 +1,70 @@
+"""Gemini CLI: recognise an interactive session and its approval mode.
+
+Nothing outside Gemini CLI can start a turn in it, so messages arrive when a turn ends or with the
+user's next prompt. Neither its hooks nor its MCP servers are told whether the run is interactive or
+which approval mode it uses. Both are derived from the process, by Gemini CLI's own rules.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import cached_property
+
+from peer.integrations.agents.adapters.base import Adapter, HookPayload, ProgramState
+from peer.integrations.agents.adapters.command_line import parse_options
+from peer.platform.processes import find_host_pid, read_command_line, uses_terminal
+
+_SESSION_VARIABLE = "GEMINI_SESSION_ID"  # Only hooks have it.
+_OWN_EVENTS = ("BeforeAgent", "AfterAgent", "BeforeTool", "AfterTool")
+_SCRIPT_OPTIONS = ("p", "prompt", "acp", "experimental-acp")
+_MODES_WITH_PROMPTS = ("default", "auto_edit", "plan")
+
+
+class GeminiAdapter(Adapter):
+    """The adapter for Gemini CLI."""
+
+    name = "gemini"
+
+    @cached_property
+    def _host_pid(self) -> int:
+        return find_host_pid()
+
+    @cached_property
+    def _command_line(self) -> list[str]:
+        return read_command_line(self._host_pid)
+
+    @cached_property
+    def _is_scripted(self) -> bool:
+        options = parse_options(self._command_line)
+        if any(option in options for option in _SCRIPT_OPTIONS):
+            return True
+        is_in_ci = "true" in (os.environ.get("CI"), os.environ.get("GITHUB_ACTIONS"))
+        return is_in_ci or not uses_terminal(self._host_pid)
+
+    def identify(self) -> ProgramState | None:
+        """Return the state at launch, or None for `gemini -p` and for redirected runs."""
+        return None if self._is_scripted else ProgramState(is_unattended=self._starts_in_yolo())
+
+    def owns_hook(self, event: str, payload: HookPayload) -> bool:
+        """Return whether the event or the session id is Gemini CLI's."""
+        session_id = os.environ.get(_SESSION_VARIABLE, "")
+        return event in _OWN_EVENTS or payload.get("session_id") == session_id != ""
+
+    def is_scripted_hook(self, payload: HookPayload) -> bool:
+        """Return whether Gemini CLI started the hook in a run without a user."""
+        return _SESSION_VARIABLE in os.environ and self._is_scripted
+
+    def read_hook_mode(self, payload: HookPayload) -> bool | None:
+        """Return whether Gemini CLI was started in YOLO mode. Later switches are invisible."""
+        return self._starts_in_yolo()
+
+    def _starts_in_yolo(self) -> bool | None:
+        """Return whether all tools are approved, or None if the command line is hidden.
+
+        Gemini CLI ignores a setting that selects this mode, so the command line is enough.
+        """
+        if not self._command_line:
+            return None
+        options = parse_options(self._command_line)
+        mode = options.get("approval-mode", "default")
+        return "y" in options or "yolo" in options or mode not in _MODES_WITH_PROMPTS

@@ -1,0 +1,52 @@
+"""Run opencode, interactively or for one prompt, with a scripted model."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.agents.account import AgentAccount
+from tests.agents.model import FakeModel
+from tests.agents.terminal import Terminal, open_terminal
+
+
+def build_opencode_environment(account: AgentAccount, model: FakeModel) -> dict[str, str]:
+    """Return an environment in which opencode uses the scripted model and downloads nothing."""
+    provider = {
+        "npm": "@ai-sdk/anthropic",
+        "options": {"baseURL": f"{model.url}/v1", "apiKey": "any"},
+        "models": {"scripted": {}, "other": {}},
+    }
+    config = {
+        "model": "local/scripted",
+        "provider": {"local": provider},
+        "agent": {"title": {"disable": True}},
+    }
+    return account.environment | {
+        "OPENCODE_CONFIG_CONTENT": json.dumps(config),
+        "OPENCODE_DISABLE_AUTOUPDATE": "1",
+        "OPENCODE_DISABLE_MODELS_FETCH": "1",
+        # Before it loads any plugin, opencode tries for a minute to install a package.
+        "npm_config_offline": "true",
+    }
+
+
+@contextmanager
+def open_opencode(
+    account: AgentAccount, directory: Path, model: FakeModel, *arguments: str, **variables: str
+) -> Iterator[Terminal]:
+    """Start opencode in a directory, and wait for its prompt.
+
+    Args:
+        account: The user's account.
+        directory: The project.
+        model: The scripted model.
+        arguments: Further arguments of `opencode`.
+        variables: Further environment variables.
+    """
+    environment = build_opencode_environment(account, model) | variables
+    with open_terminal(["opencode", *arguments], directory, environment) as terminal:
+        terminal.wait_for_text("ctrl+p")
+        yield terminal
