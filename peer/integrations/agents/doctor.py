@@ -12,13 +12,14 @@ from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.config_documents import ConfigFileError
-from peer.integrations.agents.config_files import Placeholders, read_config_file
+from peer.integrations.agents.config_files import ConfigEntry, Placeholders, read_config_file
 from peer.integrations.agents.config_transaction import has_interrupted_transaction
 from peer.integrations.agents.connections import (
     find_connection,
     find_plugin_folder,
     find_standalone_server,
 )
+from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.hook_settings import has_legacy_hook
 from peer.integrations.agents.manual_steps import list_manual_steps
 from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
@@ -86,10 +87,11 @@ def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Place
 
 
 def _check_standalone(agent: AgentProgram, placeholders: Placeholders) -> Finding:
-    # Hooks and the server are present if removing them would change their files.
-    for entries in filter(None, ([agent.server], agent.hooks)):
-        text = read_config_file(agent.directory.resolve(entries[0].file))
-        if all(entry.remove_from(text, placeholders) == text for entry in entries):
+    halt_hooks = [hook for hook in agent.hooks if hook.event in BEFORE_TOOL_EVENTS]
+    required_entries: list[ConfigEntry] = [agent.server, *halt_hooks]
+    for entry in required_entries:
+        text = read_config_file(agent.directory.resolve(entry.file))
+        if entry.remove_from(text, placeholders) == text:
             return _report_broken(agent, f"the tools or hooks of {agent.title} are missing")
     return _check_entries(agent, placeholders, with_plugin=False)
 

@@ -320,11 +320,7 @@ class _Installer:
             undo=(program, *undo_arguments) if undo_arguments else (),
             keys={agent.directory.resolve(file): keys for file, keys in system.keys.items()},
             directories=tuple(map(agent.directory.resolve, system.directories)),
-            environment={
-                name: os.path.abspath(os.environ[name])
-                for name, _ in agent.directory.variables
-                if os.environ.get(name)
-            },
+            environment={**agent.directory.read_variables(), **system.environment},
         )
         self._transaction.run_command(command)
         self.commands.append((agent.name, *arguments))

@@ -21,6 +21,14 @@ class ConfigDirectory:
     default: str
     variables: tuple[tuple[str, str], ...] = ()
 
+    def read_variables(self) -> dict[str, str]:
+        """Return the relocating variables that are set, with absolute paths as their values."""
+        return {
+            name: os.path.abspath(os.environ[name])
+            for name, _ in self.variables
+            if os.environ.get(name)
+        }
+
     def resolve(self, file: str = "") -> str:
         """Return the absolute path of the directory, or of one of the program's files.
 

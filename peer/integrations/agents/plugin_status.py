@@ -16,7 +16,7 @@ from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.config_documents import ConfigFileError, Json
 from peer.integrations.agents.plugin_systems import PluginStatus, PluginSystem
 from peer.platform.processes import KILL, get_detached_options, signal_process_tree
-from peer.platform.programs import find_program
+from peer.platform.programs import find_program, restrict_search_path
 
 QUERY_TIMEOUT_SECONDS = 60
 
@@ -108,7 +108,9 @@ def _start_program(
             stdout=subprocess.PIPE,
             stderr=stderr,
             cwd=os.path.abspath(os.sep),  # A project's settings must not affect the answer.
-            env={**os.environ, **variables},
+            env=restrict_search_path(
+                {**os.environ, **agent.directory.read_variables(), **variables}
+            ),
             **get_detached_options(),
         )
     except OSError as error:

@@ -10,6 +10,7 @@ Observed with Claude Code 2.1.358, Codex 0.177.3 and Gemini CLI 0.72.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import field
 from typing import Any
 
 from peer.integrations.agents.config_documents import Json, KeyPath
@@ -53,6 +54,7 @@ class PluginSystem:
         source: The file and the key in which the program records the plugin's folder.
         keys: The keys that the commands add, by file.
         directories: The directories that the commands create for this plugin alone.
+        environment: Additional variables for the commands.
     """
 
     build_manifests: Callable[[Json, Json, Placeholders], Mapping[str, object]]
@@ -64,6 +66,7 @@ class PluginSystem:
     source: tuple[str, KeyPath]
     keys: Mapping[str, tuple[KeyPath, ...]]
     directories: tuple[str, ...]
+    environment: Mapping[str, str] = field(default_factory=dict)
 
 
 def _build_marketplace(metadata: Json, server: Json) -> Json:
@@ -178,7 +181,6 @@ CODEX_PLUGINS = PluginSystem(
 GEMINI_EXTENSIONS = PluginSystem(
     build_manifests=_build_gemini_manifests,
     server_file="gemini-extension.json",
-    # `extensions install` would also require the user to trust the plugin's folder.
     steps=(
         (("extensions", "link", "{plugin}", "--consent"), ("extensions", "uninstall", PLUGIN_NAME)),
     ),
@@ -191,4 +193,6 @@ GEMINI_EXTENSIONS = PluginSystem(
         "~/.gemini/extensions/extension-enablement.json": ((PLUGIN_NAME,),),
     },
     directories=(f"~/.gemini/extensions/{PLUGIN_NAME}",),
+    # Otherwise `--consent` permanently trusts the command's working directory and all below it.
+    environment={"GEMINI_CLI_TRUST_WORKSPACE": "true"},
 )
