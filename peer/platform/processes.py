@@ -135,3 +135,13 @@ def uses_terminal(pid: int) -> bool:
         listing = subprocess.run(command, capture_output=True, text=True, errors="replace").stdout
         paths = [line[1:] for line in listing.splitlines() if line.startswith("n")]
     return len(paths) == 2 and all(path.startswith(("/dev/pts/", "/dev/tty")) for path in paths)
+
+
+def list_open_files(pid: int) -> list[str]:
+    """Return the paths of a process's open regular files, or an empty list if they are hidden."""
+    import psutil
+
+    try:
+        return [file.path for file in psutil.Process(pid).open_files()]
+    except (psutil.Error, OSError):
+        return []

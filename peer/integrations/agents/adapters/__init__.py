@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from peer.integrations.agents.adapters.base import Adapter, HookPayload
 from peer.integrations.agents.adapters.claude import ClaudeAdapter
+from peer.integrations.agents.adapters.codex import CodexAdapter
 from peer.integrations.agents.adapters.gemini import GeminiAdapter
 from peer.integrations.agents.adapters.opencode import OpencodeAdapter
 
 # Claude Code comes last, because it claims every hook call that no other program claims.
-ADAPTERS: tuple[type[Adapter], ...] = (OpencodeAdapter, GeminiAdapter, ClaudeAdapter)
+ADAPTERS: tuple[type[Adapter], ...] = (OpencodeAdapter, GeminiAdapter, CodexAdapter, ClaudeAdapter)
 
 
 def create_adapter(program: str, folder: str) -> Adapter | None:

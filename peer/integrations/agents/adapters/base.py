@@ -71,6 +71,10 @@ class Adapter:
         """Create an adapter for the peer in the directory `folder`."""
         self.folder = folder
 
+    def get_server_capabilities(self) -> dict[str, Any]:
+        """Return the experimental capabilities that the MCP server must announce to the program."""
+        return {}
+
     def identify(self) -> ProgramState | None:
         """Return the initial state of this MCP server's session.
 

@@ -5,7 +5,7 @@ JSON-RPC over a WebSocket on a Unix socket; `codex app-server generate-ts` print
 failure, including a response of an unexpected shape, raises `DaemonError`.
 
 Keep connections short. The daemon unloads an abandoned thread only when no client is attached to
-it, and `read_permissions` attaches the connection.
+it, and `is_unattended` attaches the connection.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from peer.core.version import VERSION
-from soma_protocol.records import record
+from peer.integrations.agents.adapters.codex_transcript import bypasses_prompts
 
 if TYPE_CHECKING:
     from websocket import WebSocket
@@ -34,30 +34,6 @@ class DaemonError(Exception):
 
 class RequestRefusedError(DaemonError):
     """The daemon answered a request with an error."""
-
-
-@record
-class Permissions:
-    """The settings that decide whether a thread asks its user before it acts.
-
-    Attributes:
-        approval_policy: The name of the policy, such as `on-request` or `never`.
-        reviewer: The party that answers approval requests, such as `user` or `auto_review`.
-        sandbox: The type of the sandbox, such as `workspaceWrite` or `danger-full-access`.
-    """
-
-    approval_policy: str
-    reviewer: str
-    sandbox: str
-
-    @property
-    def bypasses_prompts(self) -> bool:
-        """Whether a command can leave the sandbox unasked. Unknown values count as yes."""
-        return not (
-            self.approval_policy in ("untrusted", "on-request", "on-failure")
-            and self.reviewer == "user"
-            and self.sandbox in ("readOnly", "read-only", "workspaceWrite", "workspace-write")
-        )
 
 
 class DaemonClient:
@@ -98,8 +74,8 @@ class DaemonClient:
             return {}
         return next((server for server in servers if server["name"] == server_name), {})
 
-    def read_permissions(self, thread_id: str) -> Permissions:
-        """Return the current permission settings of a loaded thread."""
+    def is_unattended(self, thread_id: str) -> bool:
+        """Return whether a loaded thread currently bypasses permission prompts."""
         try:
             settings = self._call("thread/resume", threadId=thread_id, excludeTurns=True)
         except RequestRefusedError:
@@ -107,23 +83,18 @@ class DaemonClient:
             self._call("thread/read", threadId=thread_id, includeTurns=True)
             settings = self._call("thread/resume", threadId=thread_id, excludeTurns=True)
         self._call("thread/unsubscribe", threadId=thread_id)
-        return Permissions(
-            str(settings["approvalPolicy"]),
+        return bypasses_prompts(
+            settings["approvalPolicy"],
             settings["approvalsReviewer"],
-            settings["sandbox"]["type"],
+            is_sandboxed=settings["sandbox"]["type"] in ("readOnly", "workspaceWrite"),
         )
 
-    def list_active_hooks(self, directory: str) -> list[dict[str, Any]]:
-        """Return the hooks that Codex runs in a directory, which are the enabled, trusted ones."""
-        return [
-            hook
-            for entry in self._call("hooks/list", cwds=[directory])["data"]
-            for hook in entry["hooks"]
-            if hook["enabled"] and hook["trustStatus"] in ("trusted", "managed")
-        ]
+    def list_hooks(self, directory: str) -> list[dict[str, Any]]:
+        """Return the hooks that are configured for a directory, trusted or not."""
+        return list(self._call("hooks/list", cwds=[directory])["data"][0]["hooks"])
 
     def queue_message(self, thread_id: str, text: str, message_id: str) -> None:
-        """Queue a user message, which starts a turn once the thread is idle, as `codex queue` does."""
+        """Queue a message that starts a turn once the thread is idle, as `codex queue` does."""
         self._call(
             "thread/queue/add",
             threadId=thread_id,
