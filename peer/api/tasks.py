@@ -39,6 +39,8 @@ class TasksApi(RuntimeApi):
     ) -> Task:
         """Submit a task for an agent or a built-in method to run in the background.
 
+        If an agent's session submits the task, the end of the task wakes that session.
+
         Args:
             text: The task description.
             method: The method that runs the task. Inferred from the text by default.
@@ -58,12 +60,14 @@ class TasksApi(RuntimeApi):
             HumanNeededError: The caller is not permitted to submit this task.
             TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
+        from peer.sessions.inbox import record_submitted_task
         from peer.tasks import permissions, submit
         from peer.tasks.environment import record_user_path
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
         record_user_path(peer)
+        is_new = key is None or self.home.tasks.get_by_key(key) is None
         task = submit.add_task(
             peer,
             text,
@@ -75,6 +79,8 @@ class TasksApi(RuntimeApi):
             files=attach,
             parent=parent,
         )
+        if is_new:
+            record_submitted_task(peer, task.id)
         submitted = self._start_worker_for(task)
         return submitted if wait is None else self.wait_for(submitted, wait)
 
@@ -115,7 +121,15 @@ class TasksApi(RuntimeApi):
                 changes = self._tick_if_changed(changes)
                 mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)
-        return self._as_task(row)
+        return self._as_task(self._mark_seen(row))
+
+    def _mark_seen(self, task: stored.Task) -> stored.Task:
+        """Return a task, and record that the calling session needs no notice if it has ended."""
+        from peer.sessions.inbox import mark_tasks_seen
+
+        if self.caller.session_id and task.state in (*FINISHED_STATES, "review"):
+            mark_tasks_seen(self.context, self.caller.session_id, [task.id])
+        return task
 
     def _tick_if_changed(self, last_changes: object) -> object:
         """Tick if the shared folder changed, and return the value to pass in the next call."""
@@ -208,12 +222,14 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks import queue
 
-        return self._start_worker_for(queue.cancel_task(self.context, id, reason))
+        task = queue.cancel_task(self.context, id, reason)
+        return self._start_worker_for(self._mark_seen(task))
 
     def take_task(self, id: str = "") -> Task:
         """Claim a task to do it manually, and return the updated task.
 
-        For another peer's task, this sends a claim request to that peer.
+        For another peer's task, this sends a claim request to that peer. If an agent's session
+        claims the task, it is released when that session ends.
 
         Args:
             id: The task's id or a prefix of it. By default, the most urgent open task is claimed.
@@ -225,6 +241,16 @@ class TasksApi(RuntimeApi):
         from peer.tasks import claims
 
         return self._as_task(claims.claim_task(self.context, id))
+
+    def release_orphaned_tasks(self) -> None:
+        """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
+        if not self.home.agent_sessions.list_claims():
+            return  # Skips a slow import.
+        from peer.tasks import claims, updates
+
+        for task in claims.release_orphaned_tasks(self.context):
+            updates.flush_task_updates(self.context, task)
+            self._start_worker_for(task)
 
     def finish_task(self, id: str, text: str) -> Task:
         """Submit the result of a task that was claimed with `take_task`, and return the task.
@@ -239,7 +265,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks import claims
 
-        return self._start_worker_for(claims.submit_claimed_result(self.context, id, text))
+        task = claims.submit_claimed_result(self.context, id, text)
+        return self._start_worker_for(self._mark_seen(task))
 
     def fail_task(self, id: str, reason: str) -> Task:
         """Abandon a task that was claimed with `take_task`, so that it can be reassigned.
@@ -257,7 +284,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks import claims
 
-        return self._start_worker_for(claims.abandon_claimed_task(self.context, id, reason))
+        task = claims.abandon_claimed_task(self.context, id, reason)
+        return self._start_worker_for(self._mark_seen(task))
 
     def retry_task(self, id: str) -> Task:
         """Restart the failed or cancelled task whose id starts with `id`, and return it.
@@ -280,7 +308,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.tasks import queue
 
-        return self._start_worker_for(queue.accept_result(self.context, id))
+        task = queue.accept_result(self.context, id)
+        return self._start_worker_for(self._mark_seen(task))
 
     def return_task(self, id: str, reason: str) -> Task:
         """Reject a result that is awaiting review, so that the same agent resumes work on it.

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import SystemClock
-from peer.core.text import format_count, format_minute
+from peer.core.text import format_count, format_minute, one_line
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.output import (
     ID_CHARS,
@@ -19,6 +19,7 @@ from peer.formatting.output import (
 )
 from peer.formatting.terminal import truncate_line
 from peer.tasks.budgets import format_dollars
+from soma_protocol.records import replace
 from soma_protocol.tasks import FINISHED_STATES
 
 if TYPE_CHECKING:
@@ -185,6 +186,40 @@ def format_task_details(task: Task) -> Iterator[str]:
         if name == "check" and value["status"]:
             yield from format_quoted_text(value["said"])
     yield from _format_next_actions(task)
+
+
+def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
+    """Format a task's state and result for the agent that submitted it.
+
+    Everything that another agent or peer could have written is quoted.
+
+    Args:
+        task: The task, with its details.
+        start: The number of characters of the outcome to skip.
+        max_chars: The maximum number of characters of the outcome to show.
+    """
+    short_id = task.id[:ID_CHARS]
+    metadata = task.more["made"]
+    state = describe_task_state(replace(task, why=""))
+    lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
+    has_ended = task.state in (*FINISHED_STATES, "review")
+    parts = [task.why, task.result or ""] if has_ended else [task.why]
+    for name, value in metadata.items() if has_ended else ():
+        parts.append(f"{name}: {_format_metadata(name, value)}")
+        if name == "check" and value["status"]:
+            parts.append(value["said"])
+    outcome = "\n".join(filter(None, parts))
+    end = start + max_chars
+    if outcome[start:end]:
+        lines.append(f"  reported by {sanitize_line(task.who)}:" if task.result else "  reason:")
+        lines += format_quoted_text(outcome[start:end])
+    if len(outcome) > end:
+        lines.append(f"{len(outcome) - end} more characters: call read_result with start {end}")
+    if task.state == "review":
+        lines.append(f"ask your user to review it: `peer task show {short_id}`")
+    elif task.state == "done" and metadata.get("files"):
+        lines.append(f"copy its files with `peer task fetch {short_id}`")
+    return lines
 
 
 def _get_coordinator_task_id(key: str) -> str:

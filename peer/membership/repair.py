@@ -90,6 +90,7 @@ _TABLES = (
     "agent_sent",
     "agent_inbox",
     "agent_task",
+    "agent_claim",
     "agent_wake",
     "agent_wake_cause",
 )

@@ -127,19 +127,33 @@ class Assignment(NamedTuple):
 
 
 class FinishedTask(NamedTuple):
-    """A finished task whose submitting session has not been shown its end."""
+    """A task that has ended or awaits review, which its submitting session has not been shown.
+
+    Attributes:
+        id: The task's id.
+        cause: Identifies this end of the task, which can end again after a review or a retry.
+        session_id: The session that submitted it, or that session's successor.
+        wake_depth: The wake depth of the turn in which it was submitted.
+    """
 
     id: str
-    attempt: int
+    cause: str
     session_id: int
     wake_depth: int
 
-    @property
-    def cause(self) -> str:
-        """Identifies this end of the task, which can end again after a retry."""
-        return f"{self.id}:{self.attempt}"
+
+class TaskClaim(NamedTuple):
+    """A task that a session took. `is_released` is 1 if the session ended without finishing it."""
+
+    task_id: str
+    session_id: int
+    is_released: int
 
 
+# `FinishedTask.cause` for a row of the table `task`.
+TASK_CAUSE_SQL = (
+    "task.id || ':' || task.attempt || CASE task.state WHEN 'review' THEN ':review' ELSE '' END"
+)
 _SELECT_SESSIONS = f"SELECT n, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = "item.mine = 0 AND item.read_at IS NULL"
 
@@ -311,10 +325,10 @@ class AgentSessionStore:
     def list_finished_tasks(self) -> list[FinishedTask]:
         """Return the finished tasks that their sessions have not been shown, oldest first."""
         rows = self._db.read_cached(
-            "SELECT task.id, task.attempt, agent_task.session, agent_task.wake_depth"
+            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session, agent_task.wake_depth"
             " FROM agent_task CROSS JOIN task ON task.id = agent_task.task"
-            " WHERE task.state IN ('done', 'failed', 'cancelled')"
-            " AND seen_attempt IS NOT task.attempt ORDER BY task.since, task.n"
+            " WHERE task.state IN ('done', 'failed', 'cancelled', 'review')"
+            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since, task.n"
         )
         return [FinishedTask(*row) for row in rows]
 
@@ -328,9 +342,27 @@ class AgentSessionStore:
     def mark_tasks_seen(self, tasks: Iterable[FinishedTask]) -> None:
         """Record that sessions were shown the end of their tasks."""
         self._db.write_many(
-            "UPDATE agent_task SET seen_attempt = ? WHERE task = ?",
-            [(task.attempt, task.id) for task in tasks],
+            "UPDATE agent_task SET seen_cause = ? WHERE task = ?",
+            [(task.cause, task.id) for task in tasks],
         )
+
+    def get_submitter_id(self, task_id: str) -> int | None:
+        """Return the session that is told about the end of a task, or None."""
+        row = self._db.read_one("SELECT session FROM agent_task WHERE task = ?", task_id)
+        return None if row is None else int(row[0])
+
+    def list_claims(self) -> list[TaskClaim]:
+        """Return the tasks that sessions took. Some may have ended or been deleted since."""
+        rows = self._db.read_cached("SELECT task, session, released FROM agent_claim")
+        return [TaskClaim(*row) for row in rows]
+
+    def put_claim(self, claim: TaskClaim) -> None:
+        """Store a claim, replacing an earlier one on the same task."""
+        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?, ?)", *claim)
+
+    def delete_claim(self, task_id: str) -> None:
+        """Delete the claim on a task, if there is one."""
+        self._db.write("DELETE FROM agent_claim WHERE task = ?", task_id)
 
     def prune(self, max_ended: int) -> None:
         """Delete the rows about deleted items and tasks, and old sessions that nothing refers to.
@@ -340,7 +372,8 @@ class AgentSessionStore:
         """
         for table in ("agent_sent", "agent_inbox"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
-        self._db.write("DELETE FROM agent_task WHERE task NOT IN (SELECT id FROM task)")
+        for table in ("agent_task", "agent_claim"):
+            self._db.write(f"DELETE FROM {table} WHERE task NOT IN (SELECT id FROM task)")
         self._db.write(
             "DELETE FROM agent_session WHERE ended_at IS NOT NULL"
             " AND n NOT IN (SELECT n FROM agent_session WHERE ended_at IS NOT NULL"
@@ -348,6 +381,7 @@ class AgentSessionStore:
             " AND n NOT IN (SELECT session FROM agent_sent)"
             " AND n NOT IN (SELECT session FROM agent_inbox WHERE session IS NOT NULL)"
             " AND n NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
-            " AND n NOT IN (SELECT session FROM agent_task)",
+            " AND n NOT IN (SELECT session FROM agent_task)"
+            " AND n NOT IN (SELECT session FROM agent_claim)",
             max_ended,
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
+from peer.storage.agent_sessions import TASK_CAUSE_SQL
 from peer.storage.database import Database
 
 WakeState = Literal["pending", "confirmed", "failed"]
@@ -186,7 +187,7 @@ class WakeStore:
         """Delete the decisions about deleted items and tasks, and old wake-ups without causes."""
         self._db.write(
             "DELETE FROM agent_wake_cause WHERE cause NOT IN (SELECT id FROM item)"
-            " AND cause NOT IN (SELECT id || ':' || attempt FROM task)"
+            f" AND cause NOT IN (SELECT {TASK_CAUSE_SQL} FROM task)"
         )
         self._db.write(
             "DELETE FROM agent_wake WHERE age_ms < ?"

@@ -4,6 +4,8 @@ As in `dispatch`, the coordinator decides who gets a task. If no member of a squ
 the task is advertised to the members once, as attempt 0. Any of them may claim it, and the first
 claim to arrive wins. A claimed task ends when its claimant reports an outcome, or is reassigned
 like any other task.
+
+A task that an agent's session claimed is released when that session ends (SESS-49).
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.validation import validate_text
 from peer.governance.approval_requests import compose_automatic
+from peer.sessions.claims import list_orphaned_claims, record_claim
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import assignee, dispatch, permissions, queue, updates
@@ -23,6 +26,7 @@ from soma_protocol.messages import Item, TaskOffer, TaskUpdate
 
 _ADVERTISED_KEY_PREFIX = "shown:"  # A key-value prefix, followed by the task's ID.
 MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
+_SESSION_ENDED = "the agent session that had taken the task ended"
 
 
 def claim_task(peer: Context, prefix: str = "") -> Task:
@@ -33,7 +37,8 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
         prefix: A prefix of the task's ID. By default the most urgent open task is claimed.
 
     Raises:
-        UsageError: The task is running elsewhere, has finished or needs a steward's approval.
+        UsageError: The task is running elsewhere, is held by another session, has finished or
+            needs a steward's approval.
     """
     tasks = peer.home.tasks
     task = tasks.get(prefix) if prefix else _find_most_urgent(peer)
@@ -45,6 +50,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
         )
     with peer.home.transaction():
         task = tasks.get_by_row_id(task.row_id)
+        record_claim(peer, task)
         if (task.state, task.assignee) == ("running", peer.address):
             return task
         if task.state == "open" and task.assignee:
@@ -134,8 +140,37 @@ def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Ta
     if end(task):
         with peer.home.transaction():
             tasks.end_session(tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
+            peer.home.agent_sessions.delete_claim(task.id)
     updates.flush_task_updates(peer, task)
     return tasks.get_by_row_id(task.row_id)
+
+
+def release_orphaned_tasks(peer: Context) -> list[Task]:
+    """Requeue the tasks whose claiming session has ended, without counting a failed attempt.
+
+    Another peer's task is declined, so that its coordinator assigns it again. That update is only
+    queued. A task that the session had merely requested is released once it is granted.
+
+    Returns:
+        The released tasks.
+    """
+    if not list_orphaned_claims(peer):
+        return []
+    tasks = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    released = []
+    with peer.home.transaction():
+        for claim, task in list_orphaned_claims(peer):
+            if task.options.coordinator:
+                tasks.apply_event(task, "cancelled", now_ms, why=_SESSION_ENDED)
+                updates.report_to_coordinator(peer, task, "declined", _SESSION_ENDED)
+            else:
+                queue.release_task(peer, task, _SESSION_ENDED)
+            tasks.end_session(tasks.list_sessions(task)[-1].row_id, _SESSION_ENDED, now_ms)
+            peer.home.agent_sessions.put_claim(claim._replace(is_released=1))
+            released.append(task)
+        tasks.promote_due(now_ms)
+    return released
 
 
 def handle_claimable_offer(peer: Context, item: Item) -> bool:

@@ -287,7 +287,7 @@ class _HaltWatcher:
 
 
 def _sync_remote_tasks(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """Record task capacity and leases for the heartbeat, and expire unrenewed leases."""
+    """Record task capacity and leases for the heartbeat, and requeue abandoned tasks."""
     member = authorization.member
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
@@ -295,6 +295,7 @@ def _sync_remote_tasks(peer: Context, authorization: Authorization, report: Tick
     if in_squad or statistics.has_any_task(peer.home.db):
         from peer.tasks import assignee, claims, dispatch
 
+        claims.release_orphaned_tasks(peer)
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)

@@ -28,7 +28,7 @@ TEXT_TOOLS = {
     "read_message",
     "reply",
     "send_message",
-    "ask",
+    "read_result",
     "share_insight",
     "recall",
     "status",

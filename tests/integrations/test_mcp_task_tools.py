@@ -27,7 +27,6 @@ TASK_TOOLS = {
     "finish",
     "send_message",
     "recall",
-    "ask",
     "share_insight",
     "read_skill",
 }

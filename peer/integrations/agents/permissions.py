@@ -40,9 +40,9 @@ from soma_protocol.records import record
 PRE_APPROVED_TOOLS = (
     "read_inbox",
     "read_message",
+    "read_result",
     "reply",
     "send_message",
-    "ask",
     "share_insight",
     "recall",
     "status",

@@ -1,41 +1,40 @@
-"""The MCP tools with which a session sends and reads messages.
+"""The MCP tools with which a session sends messages and reads its inbox.
 
-A message counts as read only when the client returns the cursor of the result that showed it, which
-proves that the result arrived.
+A message that was shown in full counts as read only when the client returns the cursor of that
+result or the turn ends, which proves that the result arrived. A notification about a task is shown
+once; `read_result` can show the outcome again.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
+from typing import Literal
 
 from peer.api.peer import Peer
+from peer.core.caller import UNREGISTERED
+from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting import output
-from peer.formatting.messages import (
-    format_message,
-    is_urgent,
-)
-from peer.integrations.mcp.runner import (
-    MAX_ITEMS,
-    ToolRunner,
-    check_range,
-)
+from peer.formatting.messages import format_message, format_quoted_text, is_urgent
+from peer.formatting.tasks import format_task_outcome
+from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.mail.message import Message
 from peer.mail.send import Kind, Sent
+from peer.sessions.claims import describe_released_task, list_released_tasks, mark_releases_seen
+from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen
 from peer.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
+from soma_protocol.page import ALL
 from soma_protocol.records import replace
+from soma_protocol.tasks import FINISHED_STATES
 
-if TYPE_CHECKING:
-    pass
-
-
-MAX_WAIT_S = 300
-POLL_INTERVAL_S = 1
 PREVIEW_CHARS = 2_000
 MAX_PART_CHARS = 20_000
+_MAX_TITLE_CHARS = 200
 _NO_IDS: frozenset[str] = frozenset()
+# A question mark that ends a sentence, unlike one in a URL, or a full-width or Arabic one.
+_QUESTION_MARK = re.compile(r"\?[\"')*_]*(\s|$)|[\uff1f\u061f]")
 
 
 class InboxSession:
@@ -49,84 +48,142 @@ class InboxSession:
         self._reported_halts: set[str] = set()
 
     async def read_inbox(self, cursor: str = "", wait_s: int = 0, limit: int = 20) -> str:
-        """List unread messages, urgent ones first.
+        """List this session's unread messages, urgent ones first, and the outcomes of its tasks.
 
-        Pass the `cursor` of the previous result to mark its messages as read and get only new ones.
-
-        Set `wait_s` (up to 300; stay below your tool timeout) to wait for a new message or a halt
-        instead of polling.
+        cursor: from the previous result; marks its messages as read and lists only new ones.
+        wait_s: wait this long, at most 45, for anything new.
         """
-        from anyio import current_time, sleep
+        warning = None
 
-        def poll_inbox(peer: Peer) -> Iterator[str]:
-            check_range("wait_s", wait_s, 0, MAX_WAIT_S)
-            return self._format_new_messages(
-                peer, cursor, check_range("limit", limit, 1, MAX_ITEMS), new_ids
+        def has_news(peer: Peer) -> bool:
+            nonlocal warning
+            check_range("limit", limit, 1, MAX_ITEMS)
+            peer.release_orphaned_tasks()
+            unseen = self._select_unseen(peer, cursor, peer.inbox())
+            warning = peer.warning
+            halt_ids = {halt["id"] for halt in list_signed_halts(peer.context)}
+            return bool(
+                unseen
+                or halt_ids - self._reported_halts
+                or list_finished_tasks(peer.home, _get_session_id(peer))
+                or (peer.caller.session_id and list_released_tasks(peer.context))
             )
 
-        new_ids: list[str] = []
-        deadline = current_time() + wait_s
-        while True:
-            text = await self._runner.run_handler(poll_inbox)
-            if new_ids or current_time() >= deadline:
-                return text
-            await sleep(POLL_INTERVAL_S)
+        def format_news(peer: Peer) -> Iterator[str]:
+            if warning is not None:
+                yield output.sanitize_line(warning)
+            self._reported_halts.update(halt["id"] for halt in list_signed_halts(peer.context))
+            yield from format_halts(peer)
+            yield from self._format_unseen(peer, cursor, limit)
 
-    def _format_new_messages(
-        self, peer: Peer, cursor: str, limit: int, new_ids: list[str]
-    ) -> Iterator[str]:
-        """Yield halts and unseen messages, and append the newly reported IDs to `new_ids`."""
+        await self._runner.wait_until(has_news, wait_s)
+        return await self._runner.run_handler(format_news)
+
+    def _select_unseen(self, peer: Peer, cursor: str, unread: list[Message]) -> list[Message]:
+        """Mark the messages that a cursor acknowledges as read, and return those after it."""
         if cursor not in self._shown_by_cursor:
             raise UsageError(
                 "unknown cursor for this session; omit `cursor` to list all unread messages"
             )
         shown_in_full, shown_in_part = self._shown_by_cursor[cursor]
-        unread = peer.inbox()
-        if peer.warning is not None:
-            yield output.sanitize_line(peer.warning)
-        for halt in list_signed_halts(peer.context):
-            yield f"halted by a steward; do not process or send anything; {halt['signed']}"
-            new_ids += {halt["id"]} - self._reported_halts
-            self._reported_halts.add(halt["id"])
         if seen := [message for message in unread if message.id in shown_in_full]:
             peer.mark_read(seen)
-        unseen = [message for message in unread if message.id not in shown_in_full | shown_in_part]
+        return [message for message in unread if message.id not in shown_in_full | shown_in_part]
+
+    def _format_unseen(self, peer: Peer, cursor: str, limit: int) -> Iterator[str]:
+        """Yield up to `limit` messages after a cursor and as many tasks, then the next cursor."""
+        unseen = self._select_unseen(peer, cursor, peer.inbox(offline=True))
         batch = sorted(unseen, key=lambda message: not is_urgent(message))[:limit]
-        new_ids += [message.id for message in batch]
-        yield from format_previews(batch)
+        notifications = list(_format_task_notifications(peer, limit))
+        yield from format_previews(batch) if batch or not notifications else [UNTRUSTED_NOTICE]
+        yield from notifications
         if batch:
             truncated = frozenset(
                 message.id for message in batch if len(message.text) > PREVIEW_CHARS
             )
+            complete = frozenset(message.id for message in batch) - truncated
+            mark_shown(peer.context, _get_session_id(peer), complete)
+            shown_in_part = self._shown_by_cursor[cursor][1] | truncated
             cursor = f"{batch[-1].id[: output.ID_CHARS]}.{len(self._shown_by_cursor)}"
-            self._shown_by_cursor[cursor] = (
-                frozenset(message.id for message in batch) - truncated,
-                shown_in_part | truncated,
-            )
+            self._shown_by_cursor[cursor] = (complete, shown_in_part)
         remainder = f"{len(unseen) - len(batch)} more; " if len(unseen) > len(batch) else ""
         yield f"{remainder}cursor {cursor}" if cursor else ""
 
 
+def _get_session_id(peer: Peer) -> int:
+    return peer.caller.session_id or UNREGISTERED
+
+
+def _format_task_notifications(peer: Peer, limit: int) -> Iterator[str]:
+    """Yield the session's released and finished tasks, and mark them as seen."""
+    released = list_released_tasks(peer.context) if peer.caller.session_id else []
+    for task in released:
+        yield (
+            f"{task.id[: output.ID_CHARS]}  task that your previous session had taken "
+            f"{describe_released_task(task)}"
+        )
+        yield from format_quoted_text(one_line(task.text, _MAX_TITLE_CHARS))
+    finished = list_finished_tasks(peer.home, _get_session_id(peer))
+    for entry in finished[:limit]:
+        yield from format_outcome(peer, entry.id, 0, PREVIEW_CHARS)
+    if len(finished) > limit:
+        yield f"{len(finished) - limit} more tasks have finished: call read_inbox again"
+    mark_releases_seen(peer.context, [task.id for task in released])
+
+
+def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
+    """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
+    task = peer.task(task_id)
+    lines = format_task_outcome(task, start, max_chars)
+    if task.state in (*FINISHED_STATES, "review"):
+        mark_tasks_seen(peer.context, _get_session_id(peer), [task_id])
+    return lines
+
+
+def format_halts(peer: Peer) -> Iterator[str]:
+    """Yield a line for each halt that covers the peer, with its signers."""
+    for halt in list_signed_halts(peer.context):
+        yield f"halted by a steward; do not process or send anything; {halt['signed']}"
+
+
 def send_message(
-    peer: Peer, to: str, text: str, kind: Kind = "note", urgent: bool = False
+    peer: Peer,
+    to: str,
+    text: str,
+    *,
+    kind: Literal["auto", Kind] = "auto",
+    urgent: bool = False,
+    topics: str = "",
 ) -> Iterator[str]:
-    """Send a message to one peer, to several (comma-separated names), or to `all`."""
+    """Send a message or ask a question. Replies return to you.
+
+    to: PEER, PEER/SESSION for one of its sessions, several of these separated by commas, or `all`.
+    kind: use `question` if you need an answer; `auto` does so if the text has a question mark.
+    topics: space-separated; they direct a question to `all` to the likeliest experts.
+    """
     names = [name.strip() for name in to.split(",")]
-    yield from format_sent(peer.send(names, text, kind=kind, priority=1 if urgent else 2))
+    if kind == "auto":
+        kind = "question" if topics or _QUESTION_MARK.search(text) else "note"
+    if names == [ALL] and kind == "question" and not urgent:
+        sent = peer.ask(text, topics=topics.split())
+    else:
+        priority = 1 if urgent else 2
+        sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
+    yield from format_sent(sent)
 
 
 def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
     """Show a message in full and mark it as read. Use `start` to page through a long one."""
     message = peer.message(id)
     yield UNTRUSTED_NOTICE
-    yield from _format_message_part(
+    yield from format_message_part(
         message, check_range("start", start, 0, len(message.text)), MAX_PART_CHARS
     )
     peer.mark_read([message])
 
 
 def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
-    """Reply to the author of a message and mark the message as read."""
+    """Answer a message and mark it as read. The reply goes to the session that sent it."""
     yield from format_sent(peer.reply(id, text))
 
 
@@ -136,12 +193,12 @@ def format_previews(messages: Iterable[Message]) -> Iterator[str]:
     for number, message in enumerate(messages, 1):
         if number == 1:
             yield UNTRUSTED_NOTICE
-        yield from _format_message_part(message, 0, PREVIEW_CHARS)
+        yield from format_message_part(message, 0, PREVIEW_CHARS)
     if not number:
         yield "No messages"
 
 
-def _format_message_part(message: Message, start: int, max_chars: int) -> Iterator[str]:
+def format_message_part(message: Message, start: int, max_chars: int) -> Iterator[str]:
     """Yield up to `max_chars` of a message from `start`, and how to read the rest."""
     end = start + max_chars
     yield from format_message(replace(message, text=message.text[start:end]))
@@ -150,4 +207,5 @@ def _format_message_part(message: Message, start: int, max_chars: int) -> Iterat
 
 
 def format_sent(sent: Sent) -> Iterator[str]:
+    """Yield the delivery state and the IDs of sent items."""
     yield f"{output.describe_delivery(sent)}; id {' '.join(sent.ids)}"

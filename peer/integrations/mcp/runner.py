@@ -31,7 +31,11 @@ if TYPE_CHECKING:
 # A handler takes a `Peer` and the tool's arguments, and returns the lines of the result.
 ToolHandler = Callable[..., Iterable[str]]
 
-CALL_TIMEOUT_S = 90
+# Codex abandons a tool call after 60 s by default, so every call ends before that.
+CALL_TIMEOUT_S = 55
+MAX_WAIT_S = 45
+POLL_INTERVAL_S = 0.5
+_LAST_POLL_TIMEOUT_S = 10
 MAX_ITEMS = 50
 
 
@@ -79,6 +83,27 @@ class ToolRunner:
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
                 "unresponsive. Check `peer outbox` before sending again"
             ) from error
+
+    async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:
+        """Poll a condition at least once, without occupying a thread between the polls.
+
+        Args:
+            condition: It must consume nothing, because a poll that hangs is abandoned.
+            wait_s: The time after which to give up. At most `MAX_WAIT_S` is used.
+
+        Raises:
+            ToolError: The condition failed.
+        """
+        from anyio import current_time, move_on_after, sleep
+
+        def poll(peer: Peer) -> list[str]:
+            return ["met"] if condition(peer) else []
+
+        wait_s = min(max(wait_s, 0), MAX_WAIT_S)
+        deadline_s = current_time() + wait_s
+        with move_on_after(wait_s + _LAST_POLL_TIMEOUT_S):
+            while not await self.run_handler(poll) and current_time() < deadline_s:
+                await sleep(POLL_INTERVAL_S)
 
     def _run_in_thread(self, handler: ToolHandler) -> str:
         """Run a handler with this thread's peer and convert expected errors to `ToolError`."""

@@ -2,7 +2,8 @@
 
 Tool results use the same text as the command line, so text from other peers is quoted behind a
 margin and shown with its author, kind and trust level.
-`mail_tools` and `team_tools` hold the tools for messages and for tasks, and `runner` runs them.
+`mail_tools` and `team_tools` hold the tools for messages and for tasks, `results` the tool that
+waits for either, and `runner` runs them.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from peer.integrations.mcp.mail_tools import (
     reply,
     send_message,
 )
+from peer.integrations.mcp.results import ResultReader
 from peer.integrations.mcp.runner import (
     MAX_ITEMS,
     ToolHandler,
@@ -35,7 +37,7 @@ from peer.integrations.mcp.runner import (
     check_range,
     make_strict_tool,
 )
-from peer.integrations.mcp.team_tools import add_task, finish_task, take_task
+from peer.integrations.mcp.team_tools import TaskSubmitter, finish_task, take_task
 from peer.locator import Locator
 
 if TYPE_CHECKING:
@@ -56,19 +58,23 @@ def build_session_server(locator: Locator) -> MCPServer:
 
     _, identity = locator.identity()  # Report an unknown peer at start-up.
     runner = ToolRunner(locator)
+    submitter = TaskSubmitter()
     handlers: list[ToolHandler] = [
         send_message,
         read_message,
         reply,
-        ask,
         share_insight,
         recall,
         status,
-        add_task,
+        submitter.add_task,
         take_task,
         finish_task,
     ]
-    tools = [make_strict_tool(InboxSession(runner).read_inbox), *map(runner.make_tool, handlers)]
+    tools = [
+        make_strict_tool(InboxSession(runner).read_inbox),
+        make_strict_tool(ResultReader(runner, submitter).read_result),
+        *map(runner.make_tool, handlers),
+    ]
     server = MCPServer(
         identity.address, instructions=INSTRUCTIONS, tools=tools, version=VERSION, log_level=None
     )
@@ -102,11 +108,6 @@ def _register_resources(server: MCPServer, runner: ToolRunner) -> None:
     text_resource("peer://thread/{id}", name="thread")(thread)
     text_resource("peer://goals", name="goals")(goals)
     server.prompt()(start)
-
-
-def ask(peer: Peer, question: str, topics: str = "") -> Iterator[str]:
-    """Ask all peers a question; answers arrive in your inbox. Separate `topics` by spaces."""
-    yield from format_sent(peer.ask(question, topics=topics.split()))
 
 
 def share_insight(

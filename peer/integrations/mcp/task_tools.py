@@ -84,7 +84,6 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     agent_runner.precondition = tools.check_running
     sending_handlers: list[ToolHandler] = [
         send_message,
-        server.ask,
         server.share_insight,
     ]
     return [*map(owner_runner.make_tool, handlers), *map(agent_runner.make_tool, sending_handlers)]

@@ -50,14 +50,22 @@ CREATE TABLE agent_inbox (
     wakes        INTEGER NOT NULL DEFAULT 1
 ) WITHOUT ROWID;
 
--- The tasks that sessions submitted. `seen_attempt`: the attempt whose end the session was shown.
+-- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
 CREATE TABLE agent_task (
     task         TEXT PRIMARY KEY,
     session      INTEGER NOT NULL,
     wake_depth   INTEGER NOT NULL,
-    seen_attempt INTEGER
+    seen_cause   TEXT
 ) WITHOUT ROWID;
 CREATE INDEX agent_task_session ON agent_task (session);
+
+-- The tasks that sessions took. `released`: the session ended first, and the row is kept until its
+-- successor has been told.
+CREATE TABLE agent_claim (
+    task     TEXT PRIMARY KEY,
+    session  INTEGER NOT NULL,
+    released INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
 
 -- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
 -- `age_ms`: the home's age, on which the rate limits are measured.
@@ -75,7 +83,7 @@ CREATE INDEX agent_wake_age ON agent_wake (age_ms);
 CREATE INDEX agent_wake_pending ON agent_wake (session) WHERE state = 'pending';
 
 -- The latest decision about each cause of a wake-up: either the `wake` that it is part of, or the
--- reason why it was `withheld`. `cause` is an item id, or `TASK:ATTEMPT` for the end of a task.
+-- reason why it was `withheld`. `cause` is an item id, or `FinishedTask.cause` for a task.
 -- `reported`: the reason has been shown in the agent program.
 CREATE TABLE agent_wake_cause (
     cause      TEXT NOT NULL,
