@@ -260,7 +260,6 @@ def test_task_agent_sends_as_its_connected_peer_or_not_at_all(
         async with connect_mcp(peer, "") as client:
             assert TASK_TOOLS - await list_tool_names(client) == {
                 "send_message",
-                "ask",
                 "share_insight",
             }
             assert "Result submitted" in await client("finish", text="Done.", learned="It rains.")
