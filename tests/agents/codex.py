@@ -10,7 +10,7 @@ from pathlib import Path
 import tomlkit
 
 from tests.agents.account import CODEX, AgentAccount
-from tests.agents.model import FakeModel, ModelRequest
+from tests.agents.model import FakeModel
 from tests.agents.terminal import Terminal, open_terminal
 
 PROMPT_TEXT = "Ask Codex to do anything"
@@ -51,11 +51,6 @@ def open_codex(
 
         terminal.wait_until(is_ready, "the prompt")
         yield terminal
-
-
-def is_title_request(request: ModelRequest) -> bool:
-    """Return whether a request only asks for the title of a conversation, which needs no tools."""
-    return not any(tool.endswith("read_inbox") for tool in request.tools)
 
 
 def _write_settings(account: AgentAccount, directory: Path, model: FakeModel) -> None:

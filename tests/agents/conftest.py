@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.agents.account import AgentAccount
+from tests.agents.team import set_up_team
 from tests.agents.terminal import create_two_machines
 
 PROGRAMS = os.environ.get("AGENTS", "")
@@ -32,3 +33,10 @@ def machines() -> Iterator[tuple[AgentAccount, AgentAccount]]:
     """Return the steward's account and an account that joined its network as `desktop`."""
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         yield create_two_machines(Path(base), Path(PROGRAMS).resolve())
+
+
+@pytest.fixture
+def team() -> Iterator[tuple[AgentAccount, AgentAccount]]:
+    """Return two accounts as `machines` does, but connected, and set up with no extra command."""
+    with set_up_team(Path(PROGRAMS).resolve()) as accounts:
+        yield accounts

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -15,9 +15,12 @@ from tests.agents.account import AgentAccount
 from tests.agents.claude import open_claude
 from tests.agents.codex import open_codex
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.terminal import Terminal
+from tests.agents.terminal import TIMEOUT_S, Terminal
 
-_OPENERS = {"claude": open_claude, "codex": open_codex}
+_OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
+    "claude": open_claude,
+    "codex": open_codex,
+}
 _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)", re.MULTILINE)
 
 
@@ -45,7 +48,9 @@ class Responder:
 
     Attributes:
         name: The signature of its replies.
-        calls_by_prompt: For a user's prompt, the tool and arguments to call instead.
+        calls_by_prompt: For a user's prompt, the tool to call instead and its arguments. The end
+            of the tool's name is enough.
+        delay_until: A condition for which each response waits, for at most `TIMEOUT_S`.
         turn_start_times: The `time.monotonic()` of the first request of each turn.
         prompts: The user text of each turn.
         tool_results: The results of all tool calls.
@@ -54,21 +59,24 @@ class Responder:
 
     name: str
     calls_by_prompt: dict[str, tuple[str, dict[str, Any]]] = field(default_factory=dict)
+    delay_until: Callable[[], bool] = lambda: True
     turn_start_times: list[float] = field(default_factory=list)
     prompts: list[str] = field(default_factory=list)
     tool_results: list[str] = field(default_factory=list)
     finished_turns: int = 0
 
     def __call__(self, request: ModelRequest) -> ModelResponse:
-        read_inbox = next((tool for tool in request.tools if tool.endswith("__read_inbox")), None)
-        if read_inbox is None:  # The program only wants a title for the conversation.
-            return "Title"
+        if not any(tool.endswith("__read_inbox") for tool in request.tools):
+            return "Title"  # The program only wants a title for the conversation.
         results = request.tool_results
         if results:
             self.tool_results.append(results[-1])
         else:
             self.turn_start_times.append(time.monotonic())
             self.prompts.append(request.user)
+        deadline = time.monotonic() + TIMEOUT_S
+        while not self.delay_until() and time.monotonic() < deadline:
+            time.sleep(0.05)
         calls = [call for prompt, call in self.calls_by_prompt.items() if prompt in request.user]
         if not calls:
             calls = [("read_inbox", {})] + [
@@ -77,7 +85,7 @@ class Responder:
             ]
         if len(results) < len(calls):
             tool, arguments = calls[len(results)]
-            return ToolCall(read_inbox.removesuffix("read_inbox") + tool, arguments)
+            return ToolCall(next(name for name in request.tools if name.endswith(tool)), arguments)
         self.finished_turns += 1
         return f"Finished turn {self.finished_turns}."
 
@@ -112,9 +120,9 @@ def open_agent(
         yield OpenAgent(terminal, script, model)
 
 
-def list_sessions(account: AgentAccount, *arguments: str) -> list[dict[str, Any]]:
+def list_sessions(account: AgentAccount) -> list[dict[str, Any]]:
     """Return the live sessions that an account knows of."""
-    sessions: list[dict[str, Any]] = account("sessions", "--json", *arguments).json
+    sessions: list[dict[str, Any]] = account("sessions", "--json").json
     return sessions
 
 
@@ -126,6 +134,11 @@ def wait_for_sessions(terminal: Terminal, account: AgentAccount, *addresses: str
     )
 
 
+def ask(account: AgentAccount, address: str, question: str) -> str:
+    """Send a question as the account's user, and return its id."""
+    return account("send", address, "--kind", "question", question).stdout[:8]
+
+
 def list_inbox_texts(account: AgentAccount) -> list[str]:
-    """Return the texts of the unread messages of the account's user."""
-    return [message["text"] for message in account("inbox", "--json").json]
+    """Return the sorted texts of the unread messages of the account's user."""
+    return sorted(message["text"] for message in account("inbox", "--json").json)
