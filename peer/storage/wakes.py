@@ -152,8 +152,11 @@ class WakeStore:
         return [WakeDecision(*row) for row in rows]
 
     def list_withheld(self) -> list[WakeDecision]:
-        """Return the decisions that withheld a cause from any session."""
-        rows = self._db.read_cached(f"{_SELECT_DECISIONS} WHERE withheld IS NOT NULL")
+        """Return the decisions that withheld a cause, except those about read messages."""
+        rows = self._db.read_cached(
+            f"{_SELECT_DECISIONS} WHERE withheld IS NOT NULL"
+            " AND NOT EXISTS (SELECT 1 FROM item WHERE id = cause AND read_at IS NOT NULL)"
+        )
         return [WakeDecision(*row) for row in rows]
 
     def has_woken(self, cause: str, session_id: int) -> bool:

@@ -39,6 +39,7 @@ from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
 from peer.knowledge.mentoring.search import request_mentor_if_due
+from peer.sessions.withheld import update_wake_notices
 from peer.storage import statistics
 from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
 from peer.tick.retention import apply_retention, withdraw_compromised_pages
@@ -165,6 +166,7 @@ def _run_phases(peer: Context, report: TickReport) -> None:
 
         report.problems += filter(None, [schedule_cycle(peer)])
     _write_results(peer, watcher.authorization, report, received_pages)
+    update_wake_notices(peer)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
     peer.home.erasures.purge_if_needed()
 

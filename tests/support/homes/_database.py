@@ -135,3 +135,9 @@ def limit_growth(owner: HomeOwner, pages: int | None) -> None:
     _get_home(owner).db.read_one(
         f"PRAGMA max_page_count = {2**30 if pages is None else page_count + pages}"
     )
+
+
+def count_session_rows(owner: ReadableHome) -> dict[str, int]:
+    """Count the rows in each table about agent sessions, their messages and their wake-ups."""
+    tables = ("agent_session", "agent_sent", "agent_inbox", "agent_wake", "agent_wake_cause")
+    return {table: _read_rows(owner, f"SELECT count(*) FROM {table}")[0][0] for table in tables}

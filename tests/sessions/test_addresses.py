@@ -1,0 +1,142 @@
+"""Tests for sending to `PEER/SESSION` with the command line and the Python API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from peer import Peer
+from peer.core.caller import Caller
+from soma_protocol.errors import TimedOutError, UsageError
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.sessions import SessionOpener, make_repository, open_session
+
+__all__ = ["open_session"]
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> PeerCli:
+    """Return a command line that acts as core."""
+    cli = make_network(tmp_path)
+    cli.env["PEER_NAME"] = "core"
+    return cli
+
+
+@pytest.fixture
+def core(cli: PeerCli) -> Iterator[Peer]:
+    with Peer.open(home=str(cli.home), name="core") as peer:
+        yield peer
+
+
+def test_user_inside_a_repository_reaches_the_session_in_that_repository(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-4."""
+    open_session(core.context)
+    open_session(core.context, "api")
+    make_repository(cli.base, "git@example.org:acme/shop.git")
+    sent = cli("send", "core,core/API,core/gone", "hello", "--as", "scout", "--json").json
+    assert sent["to"] == ["core"] * 3
+    inbox = cli("inbox", "--json").json
+    assert [(row["id"], row["from"]) for row in inbox] == [(id, "scout") for id in sent["ids"]]
+    assert [row["session"] for row in inbox] == ["shop", "api", "shop"]
+    listing = cli("inbox").stdout
+    assert "core/api" in listing
+    assert "gone" in listing
+
+
+def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-11."""
+    shop = open_session(core.context)
+    api = open_session(core.context, "api")
+    (cli.base / "notes.txt").write_text("attached")
+    cli.share.rename(cli.base / "unmounted")
+    options = ("--kind", "question", "--attach", "notes.txt", "--wait", "processed", "--json")
+    sent = cli("send", "core/shop", "ready?", *options).json
+    assert sent["state"] == "delivered"
+    (question_id,) = sent["ids"]
+    assert shop.wake()
+    assert [message.trust for message in shop.list_unread()] == ["own"]
+    (saved,) = core.save(question_id, str(open_session.base))
+    assert Path(saved.path).read_text() == "attached"
+    cli("reply", question_id, "to myself", code=2)
+    cli("outbox", "cancel", question_id, code=1)
+    with pytest.raises(TimedOutError):
+        core.wait([question_id], "answer", 0.01)
+    shop.reply(question_id, "yes")
+    core.wait([question_id], "answer", 0.01)
+    assert shop.list_texts() == api.list_texts() == []
+    assert [(row["kind"], row["text"]) for row in cli("inbox", "--json").json] == [
+        ("answer", "yes")
+    ]
+    assert cli("trace", question_id, "--json").json["events"]
+    assert not cli.share.exists()
+
+
+@pytest.mark.parametrize("encrypt", [False, True])
+def test_message_within_one_peer_never_leaves_the_home_or_returns_to_its_sender(
+    cli: PeerCli, core: Peer, open_session: SessionOpener, encrypt: bool
+) -> None:
+    """SESS-11."""
+    shop = open_session(core.context)
+    sibling = open_session(core.context)
+    with pytest.raises(UsageError):
+        shop.send("core/shop")
+    message_id = shop.send("core/shop-2", "ready?", encrypt=encrypt)
+    sibling.kill()
+    cli.tick_all()
+    assert shop.list_texts() == []
+    assert core.outbox() == []
+    assert not list(cli.share.glob("peers/core/*box/*core*"))
+    successor = open_session(core.context)
+    assert successor.list_texts() == ["ready?"]
+    shop.kill()
+    successor.reply(message_id, "yes")
+    assert successor.list_texts() == []
+    assert open_session(core.context).list_texts() == ["yes"]
+
+
+def test_message_within_one_peer_is_refused_during_a_halt(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-11."""
+    shop = open_session(core.context)
+    cli("halt", env={"PEER_NAME": ""})
+    cli("send", "core/shop", "hello", code=6)
+    assert shop.list_texts() == []
+
+
+@pytest.mark.parametrize(
+    ("to", "code"),
+    [("core/gone", 3), ("nobody/shop", 3), ("core", 2), ("scout/", 2), ("scout/a/b", 2)],
+)
+def test_bad_address_fails_and_sends_nothing_to_the_other_recipients(
+    cli: PeerCli, core: Peer, open_session: SessionOpener, to: str, code: int
+) -> None:
+    shop = open_session(core.context)
+    cli("send", f"librarian,core/shop,{to}", "hello", code=code)
+    cli("send", "all/shop", "hello", code=2)
+    assert core.outbox() == []
+    assert shop.list_texts() == []
+
+
+def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-4."""
+    shop = open_session(core.context)
+    api = open_session(core.context, "api")
+    sent = cli("send", "core/shop,core/api", "hello", "--as", "scout", "--json").json
+    shop_id, api_id = sent["ids"]
+    core.caller = Caller(shop.id)
+    assert [message.id for message in core.inbox()] == [shop_id]
+    assert core.count_inbox() == 1
+    core.read(shop_id)
+    core.read(api_id)
+    assert core.inbox() == []
+    assert [message.id for message in api.read_all()] == [api_id]
+    assert [message.id for message in core.inbox(unread=False)] == [shop_id]

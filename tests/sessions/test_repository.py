@@ -1,0 +1,69 @@
+"""Tests for finding the repository of a directory."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.sessions.repository import Repository, find_repository, find_root_commit, to_wire_name
+from soma_protocol import limits, names
+from tests.support.git_repositories import run_git
+from tests.support.sessions import make_repository
+
+
+@pytest.mark.parametrize(
+    ("origin", "name"),
+    [
+        ("git@example.org:acme/Shop.git", "Shop"),
+        ("example.org:shop", "shop"),
+        ("https://user:secret@example.org/acme/shop.git/", "shop"),
+        ("https://example.org/shop?token=secret/more", "shop"),
+        ("https://user:secret@example.org", "example.org"),
+        ("/srv/shop/.git", "shop"),
+        ('"C:\\\\repos\\\\my shop"', "my-shop"),
+        ("", "checkout"),
+    ],
+)
+def test_repository_is_named_after_its_origin_without_credentials(
+    tmp_path: Path, origin: str, name: str
+) -> None:
+    root = make_repository(tmp_path / "checkout", origin)
+    (root / "src").mkdir()
+    assert find_repository(str(root / "src")) == Repository(name, str(root), "main")
+
+
+def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_path: Path) -> None:
+    main = tmp_path / "shop"
+    run_git(tmp_path, "init", "-q", "shop")
+    assert find_root_commit(str(main)) == ""
+    run_git(main, "commit", "-q", "--allow-empty", "-m", "first")
+    first_commit = run_git(main, "rev-parse", "HEAD")
+    run_git(main, "commit", "-q", "--allow-empty", "-m", "second")
+    run_git(main, "remote", "add", "upstream", "https://example.org/other")
+    run_git(main, "worktree", "add", "-q", "-b", "fix/tax", "../second")
+    run_git(tmp_path, "clone", "-q", "--depth=1", main.as_uri(), "shallow")
+    second = str(tmp_path / "second")
+    assert find_repository(second) == Repository("shop", second, "fix/tax")
+    assert find_root_commit(second) == first_commit
+    assert find_root_commit(str(tmp_path / "shallow")) == ""
+
+
+def test_directory_with_a_broken_git_link_is_no_repository(tmp_path: Path) -> None:
+    (tmp_path / ".git").write_bytes(b"gitdir: \0\xff/missing")
+    assert find_repository(str(tmp_path)) is None
+
+
+@given(st.text(max_size=200))
+def test_any_directory_name_becomes_a_valid_wire_name(text: str) -> None:
+    name = to_wire_name(text)
+    assert len(name) <= limits.session_chars_max
+    assert re.fullmatch(names.repository_pattern, name)
+    assert re.fullmatch(names.session_pattern, name.lower())
+
+
+def test_names_in_other_scripts_stay_distinct() -> None:
+    assert to_wire_name("商店") != to_wire_name("仓库")

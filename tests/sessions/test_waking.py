@@ -1,0 +1,332 @@
+"""Tests for the policy that decides whether a message or a finished task wakes a session."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.core.settings import load_settings
+from peer.governance.muting import set_muted
+from peer.governance.trusted_peers import is_trusted_peer
+from peer.mail.replies import send_reply
+from peer.sessions.inbox import mark_shown
+from peer.sessions.waking import (
+    END_OF_TURN,
+    claim_wake,
+    confirm_wakes,
+    contains_wake_notice,
+    fail_wake,
+    record_user_prompt,
+)
+from peer.sessions.withheld import take_user_notice
+from peer.stewards.halts import sign_halt
+from soma_protocol import DAY_MS, HOUR_MS, limits
+from soma_protocol.messages import Note, Question
+from tests.support.links import queue_forged_item, revoke_key
+from tests.support.network import Network, make_insight, make_network
+from tests.support.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
+
+__all__ = ["open_session"]
+
+
+@pytest.fixture
+def network() -> Network:
+    """Return a network in which core shares a squad with scout, but not with smith or warden."""
+    network = make_network("core", "scout", "smith", "warden")
+    network.roles = {"core": ("squad/a",), "scout": ("squad/a",), "smith": ("squad/b",)}
+    network.sign_roster(network.members())
+    network.run_rounds()
+    return network
+
+
+@pytest.fixture
+def shop(network: Network, open_session: SessionOpener) -> FakeAgent:
+    """Return a session of core."""
+    return open_session(network.peers["core"])
+
+
+def deliver(network: Network, author: str = "scout", to: str = "core") -> str:
+    """Send a note that core then receives, and return its id."""
+    (item_id,) = network.send(author, to, "SECRET").ids
+    network.tick("core")
+    return item_id
+
+
+def list_trusted(network: Network, name: str) -> set[str]:
+    """Return the names of the peers that a peer trusts."""
+    return {
+        other.name
+        for other in network.peers.values()
+        if is_trusted_peer(network.peers[name], other.address, other.signer.key)
+    }
+
+
+def test_peer_trusts_its_squads_and_the_stewards_or_else_its_cluster(network: Network) -> None:
+    """SESS-6."""
+    network.add_mailboxes("kay")
+    network.run_rounds()
+    assert list_trusted(network, "core") == {"core", "scout", "kay"}
+    assert list_trusted(network, "warden") == set(network.peers)
+    warden = network.peers["warden"]
+    scout = network.peers["scout"]
+    assert not is_trusted_peer(warden, scout.address, None)
+    assert not is_trusted_peer(warden, "scout@other.eu", scout.signer.key)
+    set_muted(warden.home, network.peers["smith"].address)
+    revoke_key(network, scout.signer.key)
+    network.tick("warden")
+    assert list_trusted(network, "warden") == {"core", "warden", "kay"}
+
+
+def test_message_signed_with_a_key_that_is_later_compromised_does_not_wake(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-6."""
+    deliver(network)
+    network.rekey("scout", "compromised")
+    network.tick("core")
+    assert not shop.wake()
+
+
+def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7, SESS-8."""
+    deliver(network)
+    deliver(network)
+    wake = claim_wake(shop.context, shop.id, "test")
+    assert wake is not None
+    assert wake.notice == "peer: 2 unread messages; call read_inbox"
+    assert contains_wake_notice(f"<event>{wake.notice}</event>")
+    assert not contains_wake_notice("peer: please call read_inbox")
+    deliver(network)
+    assert claim_wake(shop.context, shop.id, "test") is None
+    confirm_wakes(shop.context, shop.id)
+    assert not fail_wake(shop.context, wake.id)
+    assert shop.wake()
+    assert not shop.wake()
+    assert not shop.wake(END_OF_TURN)
+
+
+def test_cause_wakes_again_after_a_failure_and_wakes_a_successor(
+    network: Network, shop: FakeAgent, open_session: SessionOpener
+) -> None:
+    """SESS-8."""
+    message_id = deliver(network)
+    wake = claim_wake(shop.context, shop.id, "broken")
+    assert wake is not None
+    assert fail_wake(shop.context, wake.id)
+    assert shop.wake()
+    mark_shown(shop.context, shop.id, [message_id])
+    shop.kill()
+    assert not shop.wake()
+    assert open_session(network.peers["core"]).wake()
+
+
+def test_message_that_was_shown_does_not_wake(network: Network, shop: FakeAgent) -> None:
+    deliver(network)
+    mark_shown(shop.context, shop.id, [message.id for message in shop.list_unread()])
+    assert not shop.wake(END_OF_TURN)
+
+
+def test_only_a_trusted_broadcast_question_continues_a_turn_and_none_starts_one(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7."""
+    network.send("scout", "all", "news")
+    network.send("scout", "all", make_insight("tin melts"))
+    network.send("smith", "all", Question(text="anyone?"))
+    network.run_rounds(2)
+    assert not shop.wake(END_OF_TURN)
+    network.send("scout", "all", Question(text="anyone?"))
+    network.run_rounds(2)
+    assert not shop.wake()
+    assert shop.wake(END_OF_TURN)
+
+
+def test_untrusted_message_waits_for_a_prompt_even_if_the_session_is_woken(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7."""
+    deliver(network, "smith")
+    assert not shop.wake()
+    assert not shop.wake(END_OF_TURN)
+    deliver(network)
+    assert shop.wake()
+    assert [message.sender for message in shop.read_all()] == ["scout"]
+    record_user_prompt(shop.context, shop.id)
+    assert [message.sender for message in shop.read_all()] == ["smith"]
+
+
+def test_untrusted_peer_wakes_only_with_its_first_reply_to_a_question_for_it(
+    network: Network, shop: FakeAgent, open_session: SessionOpener
+) -> None:
+    """SESS-7."""
+    api = open_session(network.peers["core"], "api")
+    question_id = shop.send("smith", "ready?")
+    note_id = shop.send("smith", "for your information")
+
+    def is_woken_by(author: str, to: str, parent_id: str) -> bool:
+        network.send(author, to, "reply", re=parent_id)
+        network.tick("core")
+        return shop.wake() or api.wake()
+
+    assert not is_woken_by("warden", "core", question_id)
+    assert not is_woken_by("smith", "core", note_id)
+    assert not is_woken_by("smith", "core/api", question_id)
+    assert is_woken_by("smith", "core", question_id)
+    assert len(shop.read_all()) == 1
+    assert not is_woken_by("smith", "core", question_id)
+
+
+def test_answer_to_a_published_question_wakes_unless_its_author_is_muted(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7."""
+    question_id = shop.send("all", "anyone?")
+    network.run_rounds(2)
+    set_muted(network.peers["core"].home, network.peers["warden"].address)
+    for author, wakes in (("warden", False), ("smith", True)):
+        send_reply(network.peers[author], question_id, "me")
+        network.tick("core")
+        assert shop.wake() == wakes
+
+
+@pytest.mark.parametrize("unattended", [True, None])
+def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
+    network: Network, open_session: SessionOpener, unattended: bool | None
+) -> None:
+    """SESS-8, SESS-10."""
+    core = network.peers["core"]
+    shop = open_session(core, unattended=unattended)
+    deliver(network)
+    assert not shop.wake()
+    assert not shop.wake(END_OF_TURN)
+    assert network.notice_keys("core") == ["wake:unattended" if unattended else "wake:unknown-mode"]
+    configure_sessions(core, wake_unattended="yes")
+    assert shop.wake()
+    assert network.notice_keys("core") == []
+
+
+def test_agent_cannot_opt_in_through_its_environment() -> None:
+    """SESS-8."""
+    environment = {"PEER_SESSIONS_WAKE_UNATTENDED": "yes", "PEER_AGENT": "core@lab"}
+    assert load_settings(None, environment).sessions.wake_unattended == "no"
+
+
+def test_halted_or_disabled_peer_is_woken_only_afterwards(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-8."""
+    deliver(network)
+    sign_halt(network.signing, "*", "")
+    network.tick("core")
+    assert not shop.wake()
+    network.resume_all()
+    network.tick("core")
+    configure_sessions(network.peers["core"], wake="no")
+    assert not shop.wake(END_OF_TURN)
+    configure_sessions(network.peers["core"], wake="yes")
+    assert shop.wake()
+
+
+@pytest.mark.parametrize(
+    ("setting", "window_ms", "notice_key"),
+    [
+        ("wakes_per_hour", HOUR_MS, "wake:hourly-limit"),
+        ("wakes_per_day", DAY_MS, "wake:daily-limit"),
+    ],
+)
+def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
+    network: Network, open_session: SessionOpener, setting: str, window_ms: int, notice_key: str
+) -> None:
+    """SESS-10."""
+    core = network.peers["core"]
+    configure_sessions(core, **{setting: 2})
+    shop = open_session(core)
+    api = open_session(core, "api")
+    for agent, address in ((shop, "core/shop"), (api, "core/api")):
+        deliver(network, to=address)
+        assert agent.wake()
+    network.clock.advance(window_ms - 1)
+    network.clock.shift_wall_clock(2 * DAY_MS)
+    deliver(network, to="core/shop")
+    assert not shop.wake()
+    assert notice_key in network.notice_keys("core")
+    assert take_user_notice(core, api.id) is None
+    assert take_user_notice(core, shop.id)
+    assert take_user_notice(core, shop.id) is None
+    network.clock.advance(1)
+    assert not shop.wake(), "the withheld message waits for a prompt"
+    deliver(network, to="core/shop")
+    assert shop.wake()
+    assert len(shop.read_all()) == 3
+    network.tick("core")
+    assert notice_key not in network.notice_keys("core")
+
+
+@pytest.mark.parametrize("other_peer", ["scout", "core"])
+@pytest.mark.parametrize("mechanism", ["test", END_OF_TURN])
+def test_two_agents_stop_waking_each_other_until_a_user_prompts(
+    network: Network, shop: FakeAgent, open_session: SessionOpener, other_peer: str, mechanism: str
+) -> None:
+    """SESS-9."""
+    for peer in network.peers.values():
+        configure_sessions(peer, max_wake_depth=4)
+    api = open_session(network.peers[other_peer], "api")
+
+    def count_wake_ups() -> int:
+        shop.send(f"{other_peer}/api")
+        for count in range(20):
+            network.run_rounds(hours=0, only=["core", "scout"])
+            agent, to = (shop, f"{other_peer}/api") if count % 2 else (api, "core/shop")
+            if not agent.wake(mechanism):
+                return count
+            agent.read_all()
+            agent.send(to)
+        return 20
+
+    assert count_wake_ups() == 5
+    assert "wake:depth" in network.notice_keys("core")
+    for agent in (shop, api):
+        record_user_prompt(agent.context, agent.id)
+    assert count_wake_ups() == 5
+
+
+@pytest.mark.parametrize("replier", ["scout", "smith"])
+def test_program_that_replies_without_counting_cannot_keep_a_session_awake(
+    network: Network, shop: FakeAgent, replier: str
+) -> None:
+    """SESS-9."""
+    configure_sessions(network.peers["core"], max_wake_depth=2)
+    wake_ups = []
+    for _ in range(4):
+        network.send(replier, "core", "reply", re=shop.send(replier, "again?"))
+        network.tick("core")
+        wake_ups.append(shop.wake())
+    assert wake_ups == [True, True, True, False]
+
+
+def test_huge_wake_depth_withholds_only_its_own_message(network: Network, shop: FakeAgent) -> None:
+    """SESS-9."""
+    scout = network.peers["scout"]
+    queue_forged_item(scout, "core", Note(text="deep"), wake_depth=limits.int_abs_max)
+    network.run_rounds(2)
+    assert not shop.wake()
+    deliver(network)
+    assert shop.wake()
+    shop.send("scout")
+    network.tick("scout")
+    assert [message.more["wake_depth"] for message in FakeAgent(scout).list_unread()] == [1]
+
+
+def test_unregistered_agent_is_never_woken_and_not_prolonged_for_the_users_replies(
+    network: Network,
+) -> None:
+    agent = FakeAgent(network.peers["core"])
+    (question_id,) = network.send("core", "scout", Question(text="?")).ids
+    network.send("scout", "core", "for the user", re=question_id)
+    network.tick("core")
+    assert not agent.wake(END_OF_TURN, unattended=False)
+    deliver(network)
+    assert not agent.wake(unattended=False)
+    assert agent.wake(END_OF_TURN, unattended=False)
+    assert not agent.wake(END_OF_TURN, unattended=False)
