@@ -70,8 +70,15 @@ class Invocation(Locator):
 
     def _bind_caller(self, peer: PeerT) -> PeerT:
         """Tell an opened peer on whose behalf this command runs, and return the peer."""
+        directory = None
         with suppress(OSError):  # The working directory may have been deleted.
-            peer.caller = Caller(directory=os.getcwd())
+            directory = os.getcwd()
+        session_id = None
+        if os.environ.get("PEER_AGENT") or os.environ.get("GEMINI_CLI"):
+            from peer.integrations.agents.current_session import find_shell_session_id
+
+            session_id = find_shell_session_id(peer.home, os.environ)
+        peer.caller = Caller(session_id, directory)
         return peer
 
     def open_context(self) -> Context:

@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
@@ -100,14 +101,32 @@ def find_host_pid() -> int:
     return os.getppid()
 
 
-def list_ancestor_pids() -> list[int]:
-    """Return the PIDs of this process's ancestors, nearest first."""
+def find_ancestor(programs: Collection[str]) -> tuple[str, int] | None:
+    """Return the name and PID of the nearest ancestor that is one of the named programs, or None.
+
+    A program may also be a script that Node.js runs.
+    """
+    import psutil
+
+    with suppress(psutil.Error, OSError):
+        for process in psutil.Process().parents():
+            arguments = [word for word in read_command_line(process.pid) if word[:1] != "-"]
+            names = [os.path.basename(word).partition(".")[0] for word in arguments[:2]]
+            if names[:1] == ["node"]:
+                del names[0]
+            if names and names[0] in programs:
+                return names[0], process.pid
+    return None
+
+
+def describe_process(pid: int) -> str:
+    """Return `PID:START`, which differs between two processes that had the same PID."""
     import psutil
 
     try:
-        return [parent.pid for parent in psutil.Process().parents()]
+        return f"{pid}:{psutil.Process(pid).create_time():.0f}"
     except (psutil.Error, OSError):
-        return [os.getppid()]
+        return f"{pid}:"
 
 
 def read_command_line(pid: int) -> list[str]:

@@ -10,33 +10,36 @@ from typing import Any
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.core import lock
 from peer.formatting import output
 from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.integrations.agents import hooks
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from peer.integrations.agents.monitor import run_monitor
 from peer.platform.terminal import is_terminal
+from peer.sessions.waking import fail_wake
 from peer.tasks.environment import TASK_VARIABLE
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
 # must stay below the timeout in `peer.integrations.agents.catalog`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
+MONITOR_EVENT = "Monitor"
 # These variables tell the hook who started it. All other PEER_ variables are ignored.
 _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 
 
 @click.command(epilog=output.format_examples("peer hook Stop --as claude"))
-@click.argument("event", type=click.Choice(list(hooks.EVENTS)))
+@click.argument("event", type=click.Choice([*hooks.EVENTS, MONITOR_EVENT]))
 @common_options
 def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 
     The event's JSON is read from stdin and the response, if any, is written to stdout. A new
-    session gets a briefing, a turn that ends with unread messages continues with them, and a halted
-    agent's tool calls are denied.
+    session gets a briefing, a turn that ends with new mail continues, and a halted agent's tool
+    calls are denied. Monitor keeps running, and prints a line whenever the session should wake.
     """
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)
@@ -46,8 +49,12 @@ def command(invocation: Invocation, event: str) -> None:
         finally:
             watchdog.cancel()
             watchdog.join()
-    elif TASK_VARIABLE not in os.environ:
-        # An agent that runs a task is not shown the peer's messages.
+    elif TASK_VARIABLE in os.environ:
+        return  # An agent that runs a task is not shown the peer's messages.
+    elif event == MONITOR_EVENT:
+        _ignore_inherited_settings(invocation)
+        run_monitor(invocation.identity()[0], _print_notice)
+    else:
         _answer_hook(invocation, event)
 
 
@@ -78,19 +85,25 @@ def _ignore_inherited_settings(invocation: Invocation) -> None:
 
 
 def _answer_hook(invocation: Invocation, event: str) -> None:
-    """Print the hook's response, then mark the messages in it as read."""
+    """Print the hook's response. If that fails, the mail that it announces can wake again."""
     _ignore_inherited_settings(invocation)
-    peer = invocation.open_peer()
-    payload = _read_hook_input()
-    shows_messages = event in ("Stop", "AfterAgent")
-    with lock.try_acquire(peer.folder if shows_messages else None, "hook.lock") as acquired:
-        if not acquired:
-            return  # Another session of this agent is being shown the same messages.
-        response = hooks.handle_hook(peer, event, payload)
-        if response.output is not None:
-            output.print_json(response.output)
-            output.ensure_output_written()
-            peer.mark_read(response.shown_messages)
+    peer = Peer(*invocation.identity(), exit_on_hang=True)
+    response = hooks.handle_hook(peer, event, _read_hook_input())
+    if response.output is None:
+        return
+    is_written = False
+    try:
+        output.print_json(response.output)
+        output.ensure_output_written()
+        is_written = True
+    finally:
+        if not is_written and response.wake_id is not None:
+            fail_wake(peer.context, response.wake_id)
+
+
+def _print_notice(notice: str) -> None:
+    click.echo(notice)
+    output.ensure_output_written()
 
 
 def _read_hook_input() -> dict[str, Any]:

@@ -1,12 +1,13 @@
 """Answer the hook calls of connected agent programs.
 
 - At the start of a session, the agent receives a briefing.
+- At a user's prompt, the agent is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
-- At the end of a turn, unread messages extend the turn, each at most once and at most
-  `MAX_EXTRA_TURNS_PER_HOUR` times per hour. Notes alone never extend it.
+- At the end of a turn, new mail extends the turn if `peer.sessions.waking` allows it.
 
-A message that was shown only in part stays unread. All sessions of an agent share its inbox, so the
-first one to end a turn gets the messages.
+Reminders and extensions are fixed notices; the agent reads the mail with its tools. The hooks also
+tell the session's watcher whether a turn is running, and whether its wake-up began one. They work
+without a registered session too, and then see only the mail that no session has.
 """
 
 from __future__ import annotations
@@ -14,32 +15,38 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from peer.core.caller import UNREGISTERED, Caller
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
-from peer.platform.processes import get_detached_options
+from peer.integrations.agents.adapters import select_hook_adapter
+from peer.integrations.agents.adapters.base import Adapter, HookPayload
+from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
+from peer.integrations.agents.receiver import is_receiving
+from peer.platform.processes import find_host_pid, get_detached_options
+from peer.sessions import registry, waking
+from peer.sessions.inbox import mark_shown_as_read
+from peer.sessions.withheld import take_user_notice
+from peer.storage.agent_sessions import AgentSession, SessionState
 from peer.storage.paths import get_home_root
 from peer.storage.statistics import SESSION_KEY
-from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.mail.message import Message
 
-MAX_EXTRA_TURNS_PER_HOUR = 6
-MAX_SHOWN_CHARS = 8_000  # Clients truncate output after 10,000 characters.
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
-# Stored keys: the times of recent extra turns, and the unread messages that were shown in part.
-_EXTRA_TURNS_KEY = "hook_turns"
-_TRUNCATED_IDS_KEY = "hook_cut"
+_UNATTENDED_REFUSAL = (
+    "peer: this session was not woken, because it now bypasses permission prompts; the mail waits "
+    "for your next prompt"
+)
 
 
 @record
@@ -48,28 +55,62 @@ class HookResponse:
 
     Attributes:
         output: The JSON to print, or None to print nothing.
-        shown_messages: The messages to mark as read once the output has been written.
+        wake_id: The wake-up that the output delivers. It must be failed if printing fails.
     """
 
     output: Mapping[str, Any] | None
-    shown_messages: tuple[Message, ...] = ()
+    wake_id: int | None = None
 
 
-def handle_hook(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """Return the response to a hook call, and record the session's state for the next heartbeat.
+@record
+class HookCall:
+    """One hook call, with the program and the session that made it."""
+
+    peer: Peer
+    event: str
+    payload: HookPayload
+    adapter: Adapter
+    session: AgentSession | None
+
+    @property
+    def session_id(self) -> int:
+        """The id of the session, or `UNREGISTERED`."""
+        return UNREGISTERED if self.session is None else self.session.id
+
+    @property
+    def is_scripted(self) -> bool:
+        """Whether the call comes from a run without a user, such as `claude -p`."""
+        return self.session is None and self.adapter.is_scripted_hook(self.payload)
+
+    @property
+    def is_subagent(self) -> bool:
+        """Whether a subagent made the call. It may run while its session is idle."""
+        return bool(self.payload.get("agent_id"))
+
+
+def handle_hook(peer: Peer, event: str, payload: HookPayload) -> HookResponse:
+    """Return the response to a hook call, and record the state of its session.
 
     Args:
         peer: The peer that the agent is connected as.
         event: The hook event, which must be a key of `EVENTS`.
         payload: The JSON that the agent program sent.
     """
-    response = EVENTS[event](peer, event, payload)
-    is_idle = EVENTS[event] is _handle_turn_end and response.output is None
-    if "PEER_TASK" not in os.environ:  # For a task's agent, the worker records the state.
-        with _best_effort(peer, "record the session's state"):
-            lifecycle = "idle" if is_idle else "busy"
-            _record_session_state(peer, "warm" if event == "SessionStart" else lifecycle)
-    return response
+    adapter = select_hook_adapter(event, payload, peer.folder)
+    call = HookCall(peer, event, payload, adapter, _find_session(peer, adapter, payload))
+    peer.caller = Caller(session_id=call.session_id)
+    return EVENTS[event](call)
+
+
+def _find_session(peer: Peer, adapter: Adapter, payload: HookPayload) -> AgentSession | None:
+    if "PEER_TASK" in os.environ or not peer.home.agent_sessions.list_open():
+        return None
+    if adapter.has_own_process:
+        session = find_session_by_process(peer.home, adapter.name, find_host_pid())
+        # A script can resume the conversation of an open session, and then has its id.
+        if session is not None or adapter.is_scripted_hook(payload):
+            return session
+    return find_session_by_handle(peer.home, adapter.name, payload.get("session_id"))
 
 
 @contextmanager
@@ -82,79 +123,172 @@ def _best_effort(peer: Peer, action: str) -> Iterator[None]:
         sys.stderr.write(f"peer: could not {action}: {error}\n")
 
 
-def _record_session_state(peer: Peer, lifecycle: str) -> None:
-    """Store the session's state for the next heartbeat, at most once a minute if unchanged."""
-    value = f"{lifecycle} {peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS}"
-    if peer.home.state.get_text(SESSION_KEY) != value:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(SESSION_KEY, value)
+def _record_state(call: HookCall, state: SessionState | None) -> None:
+    """Store the session's activity, id and permission mode, and the peer's state for heartbeats.
+
+    Args:
+        call: The hook call.
+        state: The session's new state, or None at its start, which may be in the middle of a turn.
+    """
+    if "PEER_TASK" in os.environ:  # For a task's agent, the worker records the state.
+        return
+    changes: registry.SessionChanges = {}
+    if not call.is_subagent:
+        if state is not None:
+            changes["state"] = state
+        if isinstance(handle := call.payload.get("session_id"), str):
+            changes["handle"] = handle
+        if (is_unattended := call.adapter.read_hook_mode(call.payload)) is not None:
+            changes["unattended"] = is_unattended
+    peer = call.peer
+    # The time is rounded so that an unchanged state is written at most once a minute.
+    minute_ms = peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS
+    lifecycle = f"{state or 'warm'} {minute_ms}"
+    with _best_effort(peer, "record the session's state"):
+        registry.record_activity(peer.context, call.session_id, **changes)
+        if peer.home.state.get_text(SESSION_KEY) != lifecycle:
+            with peer.home.transaction(durable=False):
+                peer.home.state.put(SESSION_KEY, lifecycle)
 
 
-def _handle_session_start(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
+def _handle_session_start(call: HookCall) -> HookResponse:
     """Receive new mail and return a briefing for a session that is new or has lost its context."""
+    peer = call.peer
+    _record_state(call, None)
     peer.inbox()
     text = peer.briefing().as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
-    return HookResponse(_build_event_output(event, additionalContext=text))
+    return HookResponse(_build_event_output(call.event, additionalContext=text))
 
 
-def _handle_before_tool(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
+def _handle_prompt(call: HookCall) -> HookResponse:
+    """Begin a turn: confirm the wake-up that caused it, or remind the agent of unread mail."""
+    if call.is_scripted or call.is_subagent:
+        return HookResponse(None)
+    peer = call.peer.context
+    prompt = str(call.payload.get("prompt", ""))
+    if waking.contains_wake_notice(prompt):
+        return _handle_wake_notice(call)
+    _record_state(call, "busy")
+    if not call.adapter.is_automatic_prompt(prompt):
+        waking.record_user_prompt(peer, call.session_id)
+    output = {}
+    if reminder := waking.build_reminder(peer, call.session_id):
+        output = _build_event_output(call.event, additionalContext=reminder)
+    return HookResponse(_add_user_notice(call, output))
+
+
+def _handle_wake_notice(call: HookCall) -> HookResponse:
+    """Confirm a wake-up, unless the session has begun to bypass permission prompts.
+
+    No hook reports a change of mode in an idle session, so the watcher may have had an old one.
+    """
+    peer = call.peer.context
+    pending = peer.home.wakes.list_pending(call.session_id)
+    is_allowed = peer.settings.sessions.wake_unattended == "yes"
+    if pending and not is_allowed and call.adapter.read_hook_mode(call.payload):
+        # The mode is stored first, so that the freed causes are withheld and not claimed again.
+        registry.update_session(peer, call.session_id, unattended=True)
+        for wake in pending:
+            waking.fail_wake(peer, wake.id)
+        return HookResponse({"decision": "block", "reason": _UNATTENDED_REFUSAL})
+    _record_state(call, "busy")
+    waking.confirm_wakes(peer, call.session_id)
+    return HookResponse(None)
+
+
+def _handle_before_tool(call: HookCall) -> HookResponse:
     """Deny the tool call if the peer is halted; otherwise sync, so that a halt is noticed soon."""
+    peer = call.peer
     halt_message = describe_halt(peer.context)
+    _record_state(call, "busy")
     if halt_message is None:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
         return HookResponse(None)
-    if event == "BeforeTool":
+    if call.event == "BeforeTool":
         return HookResponse({"decision": "deny", "reason": halt_message})
     return HookResponse(
-        _build_event_output(event, permissionDecision="deny", permissionDecisionReason=halt_message)
+        _build_event_output(
+            call.event, permissionDecision="deny", permissionDecisionReason=halt_message
+        )
     )
 
 
-def _handle_turn_end(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """Extend the turn to show unread messages, unless this hook has already extended it."""
-    if payload.get("stop_hook_active", True) or describe_halt(peer.context) is not None:
-        return HookResponse(None)
-    state = peer.home.state
-    now_ms = peer.context.clock.wall_ms()
-    truncated_ids = set((state.get_text(_TRUNCATED_IDS_KEY) or "").split())
-    unread = peer.inbox()
-    unseen = [message for message in unread if message.id not in truncated_ids]
-    recent_turns = [
-        int(timestamp_ms)
-        for timestamp_ms in (state.get_text(_EXTRA_TURNS_KEY) or "").split()
-        if 0 <= now_ms - int(timestamp_ms) < HOUR_MS
-    ]
-    if (
-        all(message.kind == "note" for message in unseen)
-        or len(recent_turns) >= MAX_EXTRA_TURNS_PER_HOUR
-    ):
-        return HookResponse(None)
-    unseen.sort(key=lambda message: (message.kind == "note", message.priority))
-    text, complete, truncated = _format_unread(unseen, peer.name)
-    remaining_ids = truncated_ids.intersection(message.id for message in unread) | {
-        message.id for message in truncated
-    }
-    with peer.home.transaction(durable=False):
-        state.put_all(
-            {
-                _EXTRA_TURNS_KEY: " ".join(map(str, [*recent_turns, now_ms])),
-                _TRUNCATED_IDS_KEY: " ".join(remaining_ids),
-            }
-        )
-    return HookResponse({"decision": "block", "reason": text}, tuple(complete))
+def _handle_turn_end(call: HookCall) -> HookResponse:
+    """Mark the mail that the agent was shown as read, and extend the turn for new mail."""
+    peer = call.peer.context
+    wake = None
+    try:
+        mark_shown_as_read(peer, call.session_id)
+        if call.is_scripted:
+            return HookResponse(None)
+        waking.confirm_wakes(peer, call.session_id)
+        wake = _claim_extension(call)
+    finally:
+        # The session stays busy until now, so that its watcher does not claim the same mail.
+        _record_state(call, "idle" if wake is None else "busy")
+    if wake is None:
+        return HookResponse(_add_user_notice(call, {}))
+    output = call.adapter.build_hook_continuation(call.event, wake.notice)
+    return HookResponse(_add_user_notice(call, output), wake.id)
 
 
-EVENTS = {
+def _claim_extension(call: HookCall) -> waking.Wake | None:
+    """Return the wake-up with which to extend the ending turn, or None."""
+    session = call.session
+    # Programs limit how often a turn is extended, so a working mechanism starts a new turn instead.
+    has_waker = session is not None and session.waker
+    if has_waker and (call.adapter.prefers_waking or call.payload.get("stop_hook_active")):
+        return None
+    if describe_halt(call.peer.context) is not None:
+        return None
+    if session is None or not is_receiving(call.peer.folder):
+        call.peer.inbox()
+    is_unattended = call.adapter.read_hook_mode(call.payload)
+    if session is None and is_unattended is None:
+        is_unattended = False  # The program has no such mode, and its user began this turn.
+    return waking.claim_wake(
+        call.peer.context, call.session_id, waking.END_OF_TURN, unattended=is_unattended
+    )
+
+
+def _handle_aborted_turn(call: HookCall) -> HookResponse:
+    """Record that a turn was interrupted or failed. The mail that it was shown stays unread."""
+    if not call.is_scripted and not call.is_subagent:
+        waking.confirm_wakes(call.peer.context, call.session_id)
+        _record_state(call, "idle")
+    return HookResponse(None)
+
+
+def _handle_session_end(call: HookCall) -> HookResponse:
+    """Record that no turn is running. The session lives on if only its conversation has ended."""
+    with _best_effort(call.peer, "record the session's state"):
+        registry.update_session(call.peer.context, call.session_id, state="idle")
+    return HookResponse(None)
+
+
+EVENTS: dict[str, Callable[[HookCall], HookResponse]] = {
     "SessionStart": _handle_session_start,
+    "UserPromptSubmit": _handle_prompt,
+    "BeforeAgent": _handle_prompt,
     "PreToolUse": _handle_before_tool,
     "BeforeTool": _handle_before_tool,
     "Stop": _handle_turn_end,
     "AfterAgent": _handle_turn_end,
+    "StopFailure": _handle_aborted_turn,
+    "Interrupt": _handle_aborted_turn,
+    "SessionEnd": _handle_session_end,
 }
+
+
+def _add_user_notice(call: HookCall, output: dict[str, Any]) -> dict[str, Any] | None:
+    """Add any news about withheld wake-ups to a hook's output. Return None if that is empty."""
+    if notice := take_user_notice(call.peer.context, call.session_id):
+        return output | {"systemMessage": notice}
+    return output or None
 
 
 def _build_event_output(event: str, **fields: str) -> dict[str, Any]:
@@ -205,47 +339,4 @@ def _start_background_tick(peer: Peer) -> None:
         stderr=devnull,
         env=environment,
         **get_detached_options(),
-    )
-
-
-def _format_unread(messages: list[Message], name: str) -> tuple[str, list[Message], list[Message]]:
-    """Return the text for the agent, the messages shown in full and those that were truncated."""
-    complete: list[Message] = []
-    truncated: list[Message] = []
-    lines: list[str] = []
-    remaining_chars = MAX_SHOWN_CHARS
-    for message in messages:
-        steward = ", a steward's mailbox" if message.steward else ""
-        heading = f"- {message.kind} from {message.sender} ({message.trust}{steward}), {message.id}"
-        text = quote_untrusted(message.text or "(no text)")
-        if len(text) > remaining_chars:
-            if complete:
-                break  # It is shown in full in the next turn.
-            text = (
-                f"{text[:remaining_chars]} …\n  read the rest with `read_message` or `peer read "
-                f"{message.id}`"
-            )
-            truncated.append(message)
-        else:
-            complete.append(message)
-        lines += [heading, text]
-        remaining_chars -= len(heading) + len(text)
-        if truncated or remaining_chars <= 0:
-            break
-    omitted_count = len(messages) - len(complete) - len(truncated)
-    return (
-        "\n".join(
-            [
-                f"Unread messages for {name}. {UNTRUSTED_NOTICE}",
-                *lines,
-                *(
-                    [f"{omitted_count} more unread; list them with `read_inbox` or `peer inbox`"]
-                    if omitted_count
-                    else []
-                ),
-                "Answer the messages that need it with the `reply` tool, then end your turn.",
-            ]
-        ),
-        complete,
-        truncated,
     )

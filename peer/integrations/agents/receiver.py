@@ -7,6 +7,7 @@ and one of them takes over when that session ends. No daemon is started while `p
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,6 +18,8 @@ from peer.daemon.supervisor import DaemonSpec, Supervisor
 from soma_protocol.errors import SomaError
 
 RECEIVER_LOCK = "receiver.lock"
+# The daemon starts workers, whose tasks must not inherit the means to send prompts to a session.
+_SESSION_VARIABLE_PREFIXES = ("CLAUDE_CODE_MESSAGING_", "PEER_OPENCODE_", "PEER_PROGRAM")
 _RETRY_INTERVAL_MS = 30_000  # After a daemon that could not start, such as with invalid settings.
 
 
@@ -46,7 +49,14 @@ class Receiver:
         if self._clock.monotonic_ms() < self._retry_at_ms:
             return
         if not lock.is_held(self._spec.folder, RECEIVER_LOCK):
-            supervisor = Supervisor([self._spec], lambda *_: self._on_event(), self._clock)
+            environment = {
+                name: value
+                for name, value in os.environ.items()
+                if not name.startswith(_SESSION_VARIABLE_PREFIXES)
+            }
+            supervisor = Supervisor(
+                [self._spec], lambda *_: self._on_event(), self._clock, environment=environment
+            )
             thread = threading.Thread(
                 target=self._supervise, args=(supervisor,), name="receiver", daemon=True
             )

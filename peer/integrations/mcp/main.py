@@ -7,13 +7,19 @@ An interactive session gets the tools in `server`. An agent that runs a task get
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import threading
-from signal import SIG_DFL, SIGINT, signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from peer.core.caller import UNREGISTERED
 from peer.core.version import VERSION
 from peer.formatting import output
+from peer.integrations.agents.adapters import create_adapter
+from peer.integrations.agents.current_session import PROGRAM_VARIABLE
+from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
 from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
@@ -29,11 +35,12 @@ SHUTDOWN_TIMEOUT_S = 2
 
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
-    server = build_server(locator)
-    if is_terminal(sys.stdin):
-        output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
-    signal(SIGINT, SIG_DFL)  # Otherwise the SDK keeps running until stdin is closed.
-    server.run("stdio")
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
+    with _watch_session(locator) as get_session_id:
+        server = build_server(locator, get_session_id)
+        if is_terminal(sys.stdin):
+            output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
+        server.run("stdio")
     threads = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
     for thread in threads:
         thread.join(0 if thread.daemon else SHUTDOWN_TIMEOUT_S)
@@ -41,8 +48,42 @@ def serve_stdio(locator: Locator) -> None:
         os._exit(0)  # A call that hangs on the shared folder would block the exit.
 
 
-def build_server(locator: Locator) -> MCPServer:
-    """Build the MCP server for the selected peer, or for the task that PEER_TASK names."""
+@contextmanager
+def _watch_session(locator: Locator) -> Iterator[Callable[[], int]]:
+    """Run the watcher if an agent program started the server, and yield the session's lookup."""
+    adapter = None
+    if not os.environ.get(TASK_VARIABLE):
+        adapter = create_adapter(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
+    if adapter is None:
+        yield lambda: UNREGISTERED
+        return
+    watcher = SessionWatcher(locator, adapter)
+
+    def end_session(signal_number: int, frame: object) -> None:
+        watcher.stop()
+        signal.signal(signal_number, signal.SIG_DFL)
+        signal.raise_signal(signal_number)
+
+    watcher.start()
+    # Programs end their servers with a signal. Other peers should learn at once that it has gone.
+    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
+        if hasattr(signal, name):
+            signal.signal(getattr(signal, name), end_session)
+    try:
+        yield watcher.get_session_id
+    finally:
+        watcher.stop()
+
+
+def build_server(
+    locator: Locator, get_session_id: Callable[[], int] = lambda: UNREGISTERED
+) -> MCPServer:
+    """Build the MCP server for the selected peer, or for the task that PEER_TASK names.
+
+    Args:
+        locator: Selects the peer.
+        get_session_id: Returns the id of the server's session, or `UNREGISTERED`.
+    """
     from mcp.server import MCPServer
 
     if attempt := os.environ.get(TASK_VARIABLE):
@@ -54,4 +95,4 @@ def build_server(locator: Locator) -> MCPServer:
             version=VERSION,
             log_level=None,
         )
-    return build_session_server(locator)
+    return build_session_server(locator, get_session_id)

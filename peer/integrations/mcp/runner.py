@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.api.peer import Peer
+from peer.core.caller import UNREGISTERED, Caller
 from peer.core.context import stat_identity_files
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.output import format_os_error
 from peer.locator import Locator
+from peer.sessions.waking import confirm_wakes
 from soma_protocol.errors import SomaError, UsageError
 
 if TYPE_CHECKING:
@@ -58,8 +60,12 @@ class ToolRunner:
         precondition: Called before each handler. It raises `SomaError` to refuse the call.
     """
 
-    def __init__(self, locator: Locator) -> None:
+    def __init__(
+        self, locator: Locator, get_session_id: Callable[[], int] = lambda: UNREGISTERED
+    ) -> None:
+        """Create a runner for the selected peer. `get_session_id` names the calling session."""
         self._locator = locator
+        self._get_session_id = get_session_id
         self._context = click.get_current_context()
         self._thread_state = threading.local()
         self.precondition: Callable[[], None] = lambda: None
@@ -137,6 +143,10 @@ class ToolRunner:
             self._thread_state.peer = Peer(folder, identity)
             self._thread_state.files = files
         peer: Peer = self._thread_state.peer
+        session_id = self._get_session_id()
+        peer.caller = Caller(session_id)
+        if session_id != UNREGISTERED:
+            confirm_wakes(peer.context, session_id)  # A tool call shows that a turn has begun.
         return peer
 
     def make_tool(self, handler: ToolHandler) -> Tool:

@@ -8,7 +8,7 @@ waits for either, and `runner` runs them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -52,12 +52,17 @@ For anything else, use the command line: `peer help --all`."""
 MAX_DECISIONS = 5
 
 
-def build_session_server(locator: Locator) -> MCPServer:
-    """Build the MCP server for an agent's interactive session as the selected peer."""
+def build_session_server(locator: Locator, get_session_id: Callable[[], int]) -> MCPServer:
+    """Build the MCP server for an agent's interactive session as the selected peer.
+
+    Args:
+        locator: Selects the peer.
+        get_session_id: Returns the id of the server's session, or `UNREGISTERED`.
+    """
     from mcp.server import MCPServer
 
     _, identity = locator.identity()  # Report an unknown peer at start-up.
-    runner = ToolRunner(locator)
+    runner = ToolRunner(locator, get_session_id)
     submitter = TaskSubmitter()
     handlers: list[ToolHandler] = [
         send_message,

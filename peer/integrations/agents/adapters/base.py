@@ -75,6 +75,11 @@ class Adapter:
         """Return the experimental capabilities that the MCP server must announce to the program."""
         return {}
 
+    @property
+    def can_be_woken(self) -> bool:
+        """Whether the program has any wake-up mechanism, even if none is available now."""
+        return type(self).list_wakers is not Adapter.list_wakers
+
     def identify(self) -> ProgramState | None:
         """Return the initial state of this MCP server's session.
 
@@ -112,6 +117,10 @@ class Adapter:
         turn may be extended.
         """
         return True
+
+    def is_automatic_prompt(self, prompt: str) -> bool:
+        """Return whether the prompt in a hook call was written by the program, not by the user."""
+        return False
 
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Return whether a hook call shows that permission prompts are bypassed, or None.

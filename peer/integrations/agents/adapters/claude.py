@@ -80,6 +80,10 @@ class ClaudeAdapter(Adapter):
         """Return whether the hook was started by `claude -p` or an SDK."""
         return _is_scripted()
 
+    def is_automatic_prompt(self, prompt: str) -> bool:
+        """Return whether a prompt reports the end of a background command or subagent."""
+        return prompt.startswith("<task-notification>")
+
     def build_hook_continuation(self, event: str, notice: str) -> dict[str, Any]:
         """Add the notice as context, because `decision: block` is displayed as an error."""
         return {"hookSpecificOutput": {"hookEventName": event, "additionalContext": notice}}

@@ -1,0 +1,62 @@
+"""Check for `peer doctor` whether each open session can be woken (SESS-31)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import closing
+
+from peer.core.settings import Settings, load_settings
+from peer.health.doctor.findings import Finding, Findings, finding_ok, finding_warn
+from peer.integrations.agents.adapters import create_adapter
+from peer.integrations.agents.receiver import is_receiving
+from peer.sessions.registry import list_live_sessions
+from peer.storage import open_home_in
+from peer.storage.agent_sessions import AgentSession
+from peer.storage.paths import Identity
+from soma_protocol.errors import SomaError
+
+
+def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Report how mail reaches each open session of the given peer directories and identities."""
+    for folder, identity in identities:
+        try:
+            with closing(open_home_in(folder)) as home:
+                sessions = list_live_sessions(home)
+            settings = load_settings(folder, os.environ)
+        except SomaError:
+            continue  # The checks of the home and the settings report this.
+        for session in sessions:
+            yield _check_session(
+                f"session {identity.name}/{session.name}", session, folder, settings
+            )
+        if sessions and not is_receiving(folder):
+            yield finding_warn(
+                f"sessions of {identity.name}",
+                "no process receives mail for the open sessions, so it arrives only with a tick",
+                "if this lasts for a minute, run `peer run` to see the cause",
+            )
+
+
+def _check_session(check: str, session: AgentSession, folder: str, settings: Settings) -> Finding:
+    if settings.sessions.wake != "yes":
+        return finding_ok(check, "wake-ups are turned off by the setting sessions.wake")
+    if session.unattended != 0 and settings.sessions.wake_unattended != "yes":
+        mode = "bypasses" if session.unattended else "may bypass"
+        return finding_warn(
+            check,
+            f"it is not woken, because it {mode} permission prompts",
+            "to wake it anyway, run `peer config set sessions.wake_unattended yes`",
+        )
+    adapter = create_adapter(session.program, folder)
+    remedy = f"restart the session; if that does not help, run `peer connect {session.program}`"
+    problem = session.waker_problem or "it is still starting"
+    if not session.waker:
+        text = f"mail is delivered only at the end of a turn, because {problem}"
+        if adapter is not None and not adapter.can_be_woken:
+            return finding_ok(check, text)
+        return finding_warn(check, text, remedy)
+    text = f"it is woken through the {session.waker}"
+    if session.waker_problem:
+        return finding_warn(check, f"{text}, because {problem}", remedy)
+    return finding_ok(check, text)
