@@ -151,7 +151,7 @@ def uses_terminal(pid: int) -> bool:
         if lsof is None:
             return True
         command = [lsof, "-a", "-p", str(pid), "-d", "0,1", "-F", "n"]
-        listing = subprocess.run(command, capture_output=True, text=True, errors="replace").stdout
+        listing = os.fsdecode(subprocess.run(command, capture_output=True, check=False).stdout)
         paths = [line[1:] for line in listing.splitlines() if line.startswith("n")]
     return len(paths) == 2 and all(path.startswith(("/dev/pts/", "/dev/tty")) for path in paths)
 
