@@ -26,6 +26,7 @@ from peer.sessions.claims import describe_released_task, list_released_tasks, ma
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
 from peer.storage.knowledge import KnowledgeNode
+from peer.tasks.claims import release_orphaned_tasks
 from peer.views import status
 from peer.voting import proposals
 from soma_protocol import canonical
@@ -200,6 +201,7 @@ def build_briefing(
         raise UsageError(
             f"invalid cursor {since[:40]!r}; copy it from the last line of an earlier briefing"
         )
+    release_orphaned_tasks(peer)  # No tick may have run since the previous session ended.
     # Items that arrive during this call belong to the next briefing.
     newest_row_id = peer.home.knowledge.get_newest_row_id()
     end_cursor = encode_cursor(peer.home, newest_row_id)

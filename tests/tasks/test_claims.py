@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from peer.core import settings
+from peer.core.caller import Caller
 from peer.core.context import Context
+from peer.sessions.registry import register_session
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import claims, dispatch, queue, submit
@@ -135,6 +139,38 @@ def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
     assert squad.get_status(task) == ("running", "librarian")
     notes = homes.list_task_notes(librarian, list_remote_tasks(librarian)[0])
     assert notes == [], "no note was added"
+
+
+@pytest.mark.parametrize("is_granted", [True, False])
+def test_task_of_another_peer_is_returned_when_the_claiming_session_dies(
+    squad: Squad, tmp_path: Path, is_granted: bool
+) -> None:
+    """SESS-49: the session may die before or after the coordinator grants its claim."""
+    task = squad.submit_task()
+    squad.tick_everyone()
+    core = squad.peers["core"]
+    scout = squad.peers["scout"]
+    lock = register_session(scout, "claude", str(tmp_path), "run")
+    assert lock is not None
+    scout.caller = Caller(lock.session_id)
+    claims.claim_task(scout, list_remote_tasks(scout)[0].id)
+    scout.caller = Caller()
+    if is_granted:
+        squad.tick_everyone()
+        squad.tick_everyone()
+        assert squad.get_status(task) == ("running", "scout")
+    lock.release()
+    squad.tick_everyone()
+    squad.tick("core")
+    submit.enqueue_due_tasks(core)
+    assert squad.get_status(task) == ("open", "squad dev")
+    released = homes.get_task(core, task.id)
+    assert (released.attempt, released.failed_attempts) == (1, 0)
+    squad.tick_everyone()
+    librarian = squad.peers["librarian"]
+    claims.claim_task(librarian, list_remote_tasks(librarian)[0].id)
+    squad.tick_everyone()
+    assert squad.get_status(task) == ("running", "librarian")
 
 
 def test_task_notes_travel_both_ways_between_submitter_and_claiming_peer(squad: Squad) -> None:

@@ -63,7 +63,7 @@ class TaskSubmitter:
         repo: "." gives it your repository at the last commit, and it returns a branch; "none" gives
         it no repository. The default is "." on this machine and "none" on another peer.
         check: a shell command that must succeed on the result, such as "make test".
-        after: comma-separated IDs of your earlier tasks; it waits for them and gets their results.
+        after: comma-separated IDs of your earlier tasks; it starts after them, with their results.
         """
         context = peer.context
         read_local_documents(context)  # A squad or a halt may be newer than the last tick.
