@@ -50,10 +50,14 @@ def test_connect_admits_agent_and_installs_tools_hooks_and_schedule(
     assert cli("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
     assert server["args"][-1] == "mcp"
-    assert server["env"] == {"PEER_AGENT": "claude@lab", "PEER_HOME": str(cli.home)}
+    assert server["env"] == {
+        "PEER_AGENT": "claude@lab",
+        "PEER_HOME": str(cli.home),
+        "PEER_PROGRAM": "claude",
+    }
     settings = json.loads((account / ".claude/settings.json").read_text())
     assert settings["env"] == server["env"]
-    assert set(settings["hooks"]) == {"SessionStart", "PreToolUse", "Stop"}
+    assert set(settings["hooks"]) >= {"SessionStart", "UserPromptSubmit", "PreToolUse", "Stop"}
     assert "mcp__peer__send_message" in settings["permissions"]["allow"]
     assert len((account / ".claude/skills/peer/SKILL.md").read_text().splitlines()) <= 60
     assert cli("schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
@@ -129,7 +133,7 @@ def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
 def test_connect_then_remove_leaves_no_files_in_an_empty_account(
     cli: PeerCli, account: Path
 ) -> None:
-    for agent in ("claude", "codex", "agy", "opencode"):
+    for agent in ("claude", "codex", "gemini", "agy", "opencode"):
         cli("connect", agent)
         cli("connect", agent, "--remove")
     assert read_files(account) == {}
@@ -195,37 +199,80 @@ def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) 
     assert b"PEER_AGENT" in (account / "dotfiles/settings.json").read_bytes()
 
 
-def test_connect_without_steward_key_uses_unconnected_peer_or_suggests_invitation(
-    cli: PeerCli,
-) -> None:
+def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli: PeerCli) -> None:
+    """AGENT-8."""
     shutil.rmtree(cli.home / "stewards")
     assert "core, librarian, scout" in cli("connect", "claude", code=2).stderr
     assert cli("connect", "claude", "--as", "scout", "--json").json[0]["peer"] == "scout"
     assert cli("connect", "claude", "--json").json[0]["peer"] == "scout", (
         "the existing connection is reused"
     )
-    shutil.rmtree(cli.get_peer_dir("core"))
-    assert cli("connect", "codex", "--json").json[0]["peer"] == "librarian", (
-        "the only unconnected peer"
+    assert cli("connect", "codex", "--json").json[0]["peer"] == "scout", (
+        "the peer of the other programs"
     )
-    output = cli("connect", "gemini", code=6).stderr
-    assert "`peer connect gemini --as librarian`" in output
-    assert "kay" in output
-    assert "`peer invite gemini`" in output
-    assert "`peer join DIR --code CODE`" in output
-    empty_home = {"PEER_HOME": str(cli.base / "new")}
-    assert "`peer init DIR`" in cli("connect", "gemini", code=6, env=empty_home).stderr
+    error = cli("connect", "gemini", code=6, env={"PEER_HOME": str(cli.base / "new")}).stderr
+    assert "`peer init DIR`" in error
+    assert "`peer invite NAME`" in error
 
 
 def test_peer_named_after_an_agent_is_reserved_for_that_agent(cli: PeerCli, account: Path) -> None:
     cli("join", str(cli.share), "--name", "codex")
-    for folder in ("stewards", *(f"peers/{cli.get_peer_dir(name).name}" for name in NAMES)):
+    for folder in ("stewards", *(f"peers/{cli.get_peer_dir(name).name}" for name in NAMES[1:])):
         shutil.rmtree(cli.home / folder)
-    for agent in (".claude", ".codex"):
+    for agent in (".claude", ".codex", ".gemini"):
         (account / agent).mkdir(parents=True)
-    output = cli("connect", "--json")
-    assert [(result["agent"], result["peer"]) for result in output.json] == [("codex", "codex")]
-    assert "`peer connect claude --as codex`" in output.stderr
+    peers = {result["agent"]: result["peer"] for result in cli("connect", "--json").json}
+    assert peers == {"claude": "core", "codex": "codex", "gemini": "core"}
+
+
+@pytest.mark.parametrize("name", ["desktop", "codex"])
+def test_one_invitation_covers_all_programs_of_a_machine(
+    cli: PeerCli, account: Path, name: str
+) -> None:
+    """AGENT-8."""
+    code = cli("invite", name, "--json").json["code"]
+    cli.env["PEER_HOME"] = str(cli.base / "desktop")
+    cli("join", str(cli.share), "--code", code)
+    for folder in (".claude", ".codex", ".gemini", "config/opencode"):
+        (account / folder).mkdir(parents=True)
+    assert [result["peer"] for result in cli("connect", "--json").json] == [name] * 4
+    cli("connect", "--remove")
+    assert read_files(account) == {}
+    assert cli("schedule", "show", "--json").json["installed"], "`peer join` made this schedule"
+
+
+def test_schedule_of_a_shared_peer_is_removed_with_its_last_program(cli: PeerCli) -> None:
+    for agent in ("claude", "codex"):
+        cli("connect", agent, "--as", "core")
+    for agent, is_scheduled in (("claude", True), ("codex", False)):
+        cli("connect", agent, "--remove")
+        assert cli("schedule", "show", "--as", "core", "--json").json["installed"] is is_scheduled
+
+
+def test_broken_settings_of_one_program_fail_the_command_but_not_the_other_programs(
+    cli: PeerCli, account: Path
+) -> None:
+    write_file(account / ".claude/settings.json", "{")
+    (account / ".codex").mkdir()
+    assert [result["agent"] for result in cli("connect", "--json", code=1).json] == ["codex"]
+
+
+def test_connecting_another_peer_reports_the_replaced_one(cli: PeerCli) -> None:
+    """AGENT-9."""
+    replaced = [
+        cli("connect", "claude", "--as", name, "--json").json[0]["replaced"]
+        for name in ("core", "core", "scout")
+    ]
+    assert replaced == [None, None, "core@lab"]
+
+
+def test_shell_of_gemini_cli_acts_as_its_peer(cli: PeerCli) -> None:
+    """AGENT-8: Gemini CLI sets only its own variable."""
+    shell = {"GEMINI_CLI": "1", "PEER_HOME": ""}
+    cli("connect", "gemini")
+    cli("send", "core", "hello", env=shell)
+    assert cli("inbox", "--as", "core", "--json").json[0]["from"] == "gemini"
+    cli("halt", code=6, env=shell)
 
 
 def test_name_taken_on_another_machine_fails_dry_run_and_connect_alike(

@@ -17,6 +17,7 @@ import pytest
 
 from peer.core.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
+from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from tests.support import homes
 from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
@@ -124,10 +125,10 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     assert set(rules) == {f"mcp__peer__{tool}" for tool in TEXT_TOOLS}
     codex = load_config(account / CODEX_CONFIG)
     assert set(codex) == {"mcp_servers", "shell_environment_policy"}
-    assert set(codex["mcp_servers"]["peer"]) == {"command", "args", "env", "tools"}
+    assert set(codex["mcp_servers"]["peer"]) == {"command", "args", "env", "env_vars", "tools"}
     assert set(codex["mcp_servers"]["peer"]["tools"]) == TEXT_TOOLS
     assert (
-        load_config(account / ".config/opencode/opencode.json")["permission"]["peer_add_task"]
+        load_config(account / "config/opencode/opencode.json")["permission"]["peer_add_task"]
         == "ask"
     )
     assert list_failed_checks(cli) == []
@@ -137,7 +138,7 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
 def test_connect_keeps_stricter_opencode_rules(
     cli: PeerCli, account: Path, permission: Any
 ) -> None:
-    path = account / ".config/opencode/opencode.json"
+    path = account / "config/opencode/opencode.json"
     write_file(path, json.dumps({"permission": permission}))
     cli("connect", "opencode")
     assert load_config(path)["permission"] == permission
@@ -248,7 +249,9 @@ def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path
     assert load_config(path) == settings
 
 
-@pytest.mark.parametrize(("agent", "file"), [("codex", ".codex/AGENTS.md"), ("claude", SKILL)])
+@pytest.mark.parametrize(
+    ("agent", "file"), [("codex", ".codex/skills/peer/SKILL.md"), ("claude", SKILL)]
+)
 def test_user_lines_in_instruction_block_survive_reconnect_and_removal(
     cli: PeerCli, account: Path, agent: str, file: str
 ) -> None:
@@ -305,7 +308,7 @@ def test_halt_blocks_agent_tools_even_if_project_has_shadowing_python_modules(
     """AGENT-2."""
     cli("connect", agent)
     commands = read_hook_commands(account / HOOK_FILES[agent])
-    [command] = [command for event, command in commands.items() if "Tool" in event]
+    [command] = [command for event, command in commands.items() if event in BEFORE_TOOL_EVENTS]
     plant_modules(cli.base / "project")
     cli("halt")
     result = run_hook(cli, command, PYTHONPATH=".")

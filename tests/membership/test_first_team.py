@@ -85,7 +85,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
     output = laptop("join", share, "--code", code).stdout
     assert "5 minutes" in output
-    assert "peer connect codex" in output, "the hint must name the matching agent"
+    assert "peer connect\n" in output, "one invitation covers all agents of a machine"
     assert laptop("schedule", "show", "--json").json["cron"] == "*/5 * * * *"
     assert (kay.share / "peers" / "codex" / "heartbeat.json").exists(), (
         "the first tick must have run"

@@ -89,6 +89,13 @@ class AgentProgram:
     obsolete: tuple[ConfigEntry, ...] = ()
     notes: tuple[str, ...] = ()
 
+    def get_installation_id(self) -> str:
+        """Return the name under which a home keeps this program's plugin and original files.
+
+        One home can serve several configuration directories of a program, each as another peer.
+        """
+        return f"{self.name}-{self.directory.hash_path()}"
+
     def list_entries(self, *, with_plugin: bool) -> tuple[ConfigEntry, ...]:
         """Return the entries for the program's configuration files, in the order of application."""
         common = (*self.settings, self.script) if self.script else self.settings
@@ -107,7 +114,7 @@ AGENTS = (
     AgentProgram(
         name="claude",
         title="Claude Code",
-        directory=ConfigDirectory("~/.claude", (("CLAUDE_CONFIG_DIR", ""),)),
+        directory=ConfigDirectory("~/.claude", "CLAUDE_CONFIG_DIR"),
         # Without `alwaysLoad`, tool search hides the tools from the model (seen with 2.1.353).
         server=ServerEntry(
             "~/.claude.json",
@@ -130,7 +137,7 @@ AGENTS = (
     AgentProgram(
         name="codex",
         title="Codex",
-        directory=ConfigDirectory("~/.codex", (("CODEX_HOME", ""),)),
+        directory=ConfigDirectory("~/.codex", "CODEX_HOME"),
         # Codex passes only the listed variables to an MCP server.
         server=ServerEntry(
             _CODEX_CONFIG, ("mcp_servers", "peer"), _SERVER | {"env_vars": ["CODEX_HOME"]}
@@ -148,7 +155,7 @@ AGENTS = (
     AgentProgram(
         name="gemini",
         title="Gemini CLI",
-        directory=ConfigDirectory("~/.gemini", (("GEMINI_CLI_HOME", ".gemini"),)),
+        directory=ConfigDirectory("~/.gemini", "GEMINI_CLI_HOME", ".gemini"),
         dialect="comments",
         server=ServerEntry(_GEMINI_SETTINGS, ("mcpServers", "peer"), _SERVER),
         hooks=_build_hooks(
@@ -186,9 +193,8 @@ AGENTS = (
     AgentProgram(
         name="opencode",
         title="opencode",
-        directory=ConfigDirectory(
-            "~/.config/opencode", (("OPENCODE_CONFIG_DIR", ""), ("XDG_CONFIG_HOME", "opencode"))
-        ),
+        # opencode reads OPENCODE_CONFIG_DIR in addition to this directory, not instead of it.
+        directory=ConfigDirectory("~/.config/opencode", "XDG_CONFIG_HOME", "opencode"),
         dialect="jsonc",
         server=ServerEntry(
             _OPENCODE_CONFIG,

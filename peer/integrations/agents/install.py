@@ -148,7 +148,8 @@ def install_connection(
     Raises:
         ConfigFileError: A file cannot be read, parsed or written. Nothing was changed.
     """
-    with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
+    home = str(placeholders["home"])
+    with open_transaction(home, agent.get_installation_id(), dry_run=dry_run) as transaction:
         installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
         plugin_path = None
         if agent.plugins is not None and obstacle is None:
@@ -180,7 +181,8 @@ def remove_connection(
     Raises:
         ConfigFileError: A file cannot be read, parsed or written. Nothing was changed.
     """
-    with open_transaction(str(placeholders["home"]), agent.name, dry_run=dry_run) as transaction:
+    home = str(placeholders["home"])
+    with open_transaction(home, agent.get_installation_id(), dry_run=dry_run) as transaction:
         installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
         plugin_path = find_plugin_folder(agent)
         installer.uninstall()

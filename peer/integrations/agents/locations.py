@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 
 from peer.storage.paths import expand_user_path
@@ -14,20 +15,18 @@ class ConfigDirectory:
 
     Attributes:
         default: The directory's path as the program's documentation gives it, such as `~/.codex`.
-        variables: The environment variables that relocate it, by falling precedence. Each comes
-            with the directory's path relative to the variable's value.
+        variable: The environment variable that relocates it, if there is one.
+        subdirectory: The directory's path relative to the value of that variable.
     """
 
     default: str
-    variables: tuple[tuple[str, str], ...] = ()
+    variable: str = ""
+    subdirectory: str = ""
 
     def read_variables(self) -> dict[str, str]:
-        """Return the relocating variables that are set, with absolute paths as their values."""
-        return {
-            name: os.path.abspath(os.environ[name])
-            for name, _ in self.variables
-            if os.environ.get(name)
-        }
+        """Return the relocating variable with an absolute path as its value, if it is set."""
+        value = os.environ.get(self.variable)
+        return {self.variable: os.path.abspath(value)} if value else {}
 
     def resolve(self, file: str = "") -> str:
         """Return the absolute path of the directory, or of one of the program's files.
@@ -37,13 +36,16 @@ class ConfigDirectory:
                 `~/.claude.json`, moves into a relocated one.
         """
         file = file or self.default
-        path = expand_user_path(file)
-        for variable, subdirectory in self.variables:
-            if value := os.environ.get(variable):
-                relative_path = os.path.relpath(file, self.default).removeprefix(f"..{os.sep}")
-                path = os.path.abspath(os.path.join(value, subdirectory, relative_path))
-                break
+        if base := os.environ.get(self.variable):
+            relative_path = os.path.relpath(file, self.default).removeprefix(f"..{os.sep}")
+            path = os.path.abspath(os.path.join(base, self.subdirectory, relative_path))
+        else:
+            path = expand_user_path(file)
         # opencode accepts both extensions, and the user should not end up with two files.
         if path.endswith("opencode.json") and not os.path.exists(path):
             return f"{path}c" if os.path.exists(f"{path}c") else path
         return path
+
+    def hash_path(self) -> str:
+        """Return eight hexadecimal digits that identify the directory's current location."""
+        return hashlib.sha256(os.fsencode(self.resolve())).hexdigest()[:8]

@@ -43,11 +43,10 @@ def build_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeh
         system: The program's plugin system.
         placeholders: The result of `install.build_placeholders`.
     """
-    # One home can serve several configuration directories of a program, each as another peer.
-    directory_hash = _hash_text(os.path.realpath(agent.directory.resolve()))
-    folder = os.path.join(str(placeholders["home"]), "plugins", f"{agent.name}-{directory_hash}")
+    folder = os.path.join(str(placeholders["home"]), "plugins", agent.get_installation_id())
     unversioned_files = _build_files(agent, system, placeholders, VERSION)
-    version = f"{VERSION}+{_hash_text(json.dumps(unversioned_files))}"
+    content_hash = hashlib.sha256(json.dumps(unversioned_files).encode()).hexdigest()
+    version = f"{VERSION}+{content_hash[:8]}"
     files = _build_files(agent, system, placeholders, version)
     return Plugin(
         folder,
@@ -74,7 +73,3 @@ def _build_files(
     files["hooks/hooks.json"] = hooks
     files[f"skills/{PLUGIN_NAME}/SKILL.md"] = agent.skill.add_to("", placeholders, [])
     return files
-
-
-def _hash_text(text: str) -> str:
-    return hashlib.sha256(os.fsencode(text)).hexdigest()[:8]

@@ -57,9 +57,8 @@ def require_plugin_commands(agent: AgentProgram, system: PluginSystem) -> None:
     Raises:
         PluginError: The program is not on PATH, or is too old.
     """
-    variable, _ = agent.directory.variables[0]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        query_plugin(agent, system, {variable: directory})
+        query_plugin(agent, system, {agent.directory.variable: directory})
 
 
 def query_codex_hooks(agent: AgentProgram) -> list[Json]:
