@@ -120,7 +120,8 @@ def test_nothing_changes_if_neither_plugin_nor_settings_can_be_installed(
     cli: PeerCli, account: Path
 ) -> None:
     """AGENT-4."""
-    write_file(account / ".claude.json", '{"mcpServers": {"peer": {"command": "other"}}}')
+    write_file(account / ".claude.json", "{}")
+    (account / ".claude.json").chmod(0o444)
     before = read_files(account)
     cli("connect", "claude", "--as", "core", code=1, env={"FAKE_CLAUDE_FAULT": "error"})
     assert read_files(account) == before

@@ -19,7 +19,7 @@ from peer.integrations.agents.config_files import VariablesEntry, is_our_server,
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 
-_PLUGIN_FOLDER = re.compile(r"[/\\]plugins[/\\][a-z]+-[0-9a-f]{8}\Z")
+_PLUGIN_FOLDER = re.compile(r"[/\\]plugins[/\\]+[a-z]+-[0-9a-f]{8}\b")
 _IDENTITY_MEMBER = re.compile(r'"(PEER_AGENT|PEER_HOME)": ?("(?:[^"\\]|\\.)*")')
 
 
@@ -79,18 +79,23 @@ def export_identity(agent_name: str) -> None:
         )
 
 
-def read_plugin_source(agent: AgentProgram) -> Any:
-    """Return the source that a program has recorded under the plugin's name, or None."""
+def find_plugin_folder(agent: AgentProgram) -> str | None:
+    """Return the folder from which `peer connect` installed a program's plugin, or None."""
     if agent.plugins is None:
         return None
     file, key_path = agent.plugins.source
-    return read_setting(agent.directory.resolve(file), key_path)
-
-
-def find_plugin_folder(agent: AgentProgram) -> str | None:
-    """Return the folder from which `peer connect` installed a program's plugin, or None."""
-    source = read_plugin_source(agent)
+    source = read_setting(agent.directory.resolve(file), key_path)
     return source if isinstance(source, str) and _PLUGIN_FOLDER.search(source) else None
+
+
+def is_name_taken(agent: AgentProgram) -> bool:
+    """Return whether the user has a plugin, marketplace or MCP server with the name of ours."""
+    server = read_setting(agent.directory.resolve(agent.server.file), agent.server.path)
+    namesakes = agent.plugins.namesakes if agent.plugins else ()
+    values = [read_setting(agent.directory.resolve(file), key_path) for file, key_path in namesakes]
+    return bool(server and not is_our_server(server)) or any(
+        value is not None and not _PLUGIN_FOLDER.search(str(value)) for value in values
+    )
 
 
 def find_standalone_server(agent: AgentProgram) -> Json | None:

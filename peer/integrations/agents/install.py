@@ -33,7 +33,7 @@ from peer.integrations.agents.connections import (
     find_connection,
     find_plugin_folder,
     find_standalone_server,
-    read_plugin_source,
+    is_name_taken,
 )
 from peer.integrations.agents.plugin_folder import Plugin, build_plugin
 from peer.integrations.agents.plugin_status import (
@@ -122,8 +122,8 @@ def find_plugin_obstacle(agent: AgentProgram) -> str | None:
         return None
     if find_program(agent.name) is None:
         return f"`{agent.name}` is not on PATH"
-    if read_plugin_source(agent) is not None and find_plugin_folder(agent) is None:
-        return "another plugin or marketplace already has its name"
+    if is_name_taken(agent):
+        return "another plugin, marketplace or server already has its name"
     if _has_customized_server(agent):
         return f"it would drop your own settings in {'.'.join(agent.server.path)}"
     try:

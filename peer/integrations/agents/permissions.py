@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
 from peer.integrations.agents.config_documents import (
@@ -50,6 +51,7 @@ PRE_APPROVED_TOOLS = (
 # Finishing a task also makes work run: it starts the tasks that depend on it.
 TASK_TOOLS = ("add_task", "take_task", "finish_task")
 
+_RETIRED_TOOLS = ("ask",)  # Earlier versions pre-approved these.
 _CLAUDE_SERVER = "mcp__peer"
 _CLAUDE_PLUGIN_SERVER = "mcp__plugin_peer_peer"
 _LEGACY_COMMANDS = (
@@ -80,7 +82,7 @@ class ClaudeApprovals:
             rules = permissions.setdefault("allow", [])
             if not isinstance(rules, list):
                 raise invalid_file_error(self.file, "permissions.allow is not a list")
-            rules += [rule for rule in self._list_rules() if rule not in rules]
+            rules += [rule for rule in self._list_rules(PRE_APPROVED_TOOLS) if rule not in rules]
 
         return edit_object(text, self.file, ("permissions",), add_rules)
 
@@ -91,13 +93,15 @@ class ClaudeApprovals:
         """
 
         def remove_rules(permissions: Json) -> None:
-            remove_elements(permissions, "allow", self._list_rules())
+            remove_elements(
+                permissions, "allow", self._list_rules((*PRE_APPROVED_TOOLS, *_RETIRED_TOOLS))
+            )
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
 
-    def _list_rules(self) -> list[str]:
+    def _list_rules(self, tools: Sequence[str]) -> list[str]:
         server = _CLAUDE_PLUGIN_SERVER if self.in_plugin else _CLAUDE_SERVER
-        return [f"{server}__{tool}" for tool in PRE_APPROVED_TOOLS]
+        return [f"{server}__{tool}" for tool in tools]
 
 
 @record

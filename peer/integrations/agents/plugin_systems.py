@@ -52,6 +52,7 @@ class PluginSystem:
         parse_listing: Returns the plugin's entry in that list, or None. Raises `LookupError` or
             `TypeError` if the JSON is not such a list.
         source: The file and the key in which the program records the plugin's folder.
+        namesakes: The files and keys in which another plugin of the same name would appear.
         keys: The keys that the commands add, by file.
         directories: The directories that the commands create for this plugin alone.
         environment: Additional variables for the commands.
@@ -64,6 +65,7 @@ class PluginSystem:
     list_arguments: Arguments
     parse_listing: Callable[[Any], PluginStatus | None]
     source: tuple[str, KeyPath]
+    namesakes: tuple[tuple[str, KeyPath], ...]
     keys: Mapping[str, tuple[KeyPath, ...]]
     directories: tuple[str, ...]
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -151,6 +153,10 @@ CLAUDE_PLUGINS = PluginSystem(
         "~/.claude/settings.json",
         ("extraKnownMarketplaces", MARKETPLACE_NAME, "source", "path"),
     ),
+    namesakes=(
+        ("~/.claude/settings.json", ("extraKnownMarketplaces", MARKETPLACE_NAME)),
+        ("~/.claude/plugins/known_marketplaces.json", (MARKETPLACE_NAME,)),
+    ),
     keys={
         "~/.claude/settings.json": (
             ("enabledPlugins", PLUGIN_ID),
@@ -174,6 +180,7 @@ CODEX_PLUGINS = PluginSystem(
     list_arguments=("plugin", "list", "--marketplace", MARKETPLACE_NAME, "--json"),
     parse_listing=_parse_codex_listing,
     source=("~/.codex/config.toml", ("marketplaces", MARKETPLACE_NAME, "source")),
+    namesakes=(("~/.codex/config.toml", ("marketplaces", MARKETPLACE_NAME)),),
     keys={"~/.codex/config.toml": (("plugins", PLUGIN_ID), ("marketplaces", MARKETPLACE_NAME))},
     directories=(f"~/.codex/plugins/cache/{MARKETPLACE_NAME}",),
 )
@@ -188,6 +195,10 @@ GEMINI_EXTENSIONS = PluginSystem(
     list_arguments=("extensions", "list", "--output-format", "json"),
     parse_listing=_parse_gemini_listing,
     source=(_GEMINI_LINK_FILE, ("source",)),
+    namesakes=(
+        (_GEMINI_LINK_FILE, ("source",)),
+        (f"~/.gemini/extensions/{PLUGIN_NAME}/gemini-extension.json", ("name",)),
+    ),
     keys={
         _GEMINI_LINK_FILE: (("source",), ("type",)),
         "~/.gemini/extensions/extension-enablement.json": ((PLUGIN_NAME,),),

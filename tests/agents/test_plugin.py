@@ -1,0 +1,198 @@
+"""`peer connect` with the real plugin commands of Claude Code, Codex and Gemini CLI."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.agents.account import AgentAccount
+from tests.agents.codex import open_codex
+from tests.agents.model import ModelRequest, ModelResponse, serve_model
+from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
+from tests.support.config_files import (
+    FILES_BEFORE_LEGACY_CONNECTION,
+    read_files,
+    write_file,
+    write_legacy_connection,
+)
+
+for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
+USER_SETTINGS = {
+    "claude": (".claude/settings.json", '{\r\n\t"theme": "dark",\r\n\t"model": "opus"\r\n}'),
+    "codex": (".codex/config.toml", '# Mine.\r\nmodel = "m" # Fast.\r\n# The end.'),
+    "gemini": (".gemini/settings.json", '{\n  // Mine.\n  "ui": {"hideTips": true}\n}\n'),
+}
+
+
+def run_program(account: AgentAccount, *argv: str) -> str:
+    """Run an agent program's own command, and return everything that it prints."""
+    return subprocess.run(
+        argv,
+        env=account.environment,
+        cwd=account.base / "work",
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=True,
+    ).stdout
+
+
+def connect(account: AgentAccount, agent: str, *options: str) -> Any:
+    return account("connect", agent, "--json", *options).json[0]
+
+
+def list_doctor_levels(account: AgentAccount, agent: str) -> list[str]:
+    findings = account.run(["doctor", "--json"]).json["checks"]
+    return [finding["level"] for finding in findings if finding["check"] == f"connect {agent}"]
+
+
+def list_files_with_traces(folder: Path) -> list[str]:
+    """Return the files that mention a connection or the plugin's folder."""
+    return [
+        name
+        for name, content in read_files(folder).items()
+        if b"PEER_AGENT" in content or b"home/plugins" in content
+    ]
+
+
+@for_each_plugin_system
+def test_plugin_is_installed_updated_and_removed_with_the_users_settings_restored(
+    account: AgentAccount, agent: str
+) -> None:
+    """AGENT-4, AGENT-9."""
+    home = Path(account.env["HOME"])
+    file, text = USER_SETTINGS[agent]
+    target = account.base / "dotfiles/settings"
+    write_file(target, text)
+    (home / file).parent.mkdir()
+    (home / file).symlink_to(target)
+    before = read_files(home)
+    plan = connect(account, agent, "--dry-run")
+    assert read_files(home) == before
+
+    result = connect(account, agent)
+    assert (result["plugin"], result["commands"]) == (plan["plugin"], plan["commands"])
+    assert result["plugin"], result["notes"]
+    assert target.read_bytes().startswith(text[:20].encode())
+    assert not (home / ".gemini/trustedFolders.json").exists()
+
+    result = connect(account, agent, "--as", "core")
+    assert (result["plugin"], result["replaced"]) == (plan["plugin"], f"{agent}@lab")
+    assert list_doctor_levels(account, agent)[0] == "ok"
+
+    connect(account, agent, "--remove")
+    assert (home / file).is_symlink()
+    assert target.read_bytes() == text.encode()
+    assert list_files_with_traces(home) == []
+
+
+@pytest.mark.parametrize(
+    ("agent", "variable"),
+    [("claude", "CLAUDE_CONFIG_DIR"), ("codex", "CODEX_HOME"), ("gemini", "GEMINI_CLI_HOME")],
+)
+def test_plugin_in_a_relocated_directory_can_be_removed_after_its_home_was_deleted(
+    account: AgentAccount, agent: str, variable: str
+) -> None:
+    directory = account.base / "elsewhere"
+    directory.mkdir()
+    account.env[variable] = str(directory)
+    assert connect(account, agent)["plugin"]
+    assert list_files_with_traces(directory)
+    assert list_files_with_traces(Path(account.env["HOME"])) == []
+    shutil.rmtree(account.home)
+    connect(account, agent, "--remove")
+    assert list_files_with_traces(directory) == []
+
+
+def test_opencode_stays_connected_with_an_additional_configuration_directory(
+    account: AgentAccount,
+) -> None:
+    (account.base / "profile").mkdir()
+    account.env["OPENCODE_CONFIG_DIR"] = str(account.base / "profile")
+    connect(account, "opencode")
+    assert "opencode@lab" in run_program(account, "opencode", "debug", "config")
+
+
+@for_each_plugin_system
+def test_doctor_reports_a_disabled_or_deleted_plugin_and_connect_repairs_it(
+    account: AgentAccount, agent: str
+) -> None:
+    """AGENT-10."""
+    plugin = connect(account, agent)["plugin"]
+    if agent == "claude":
+        run_program(account, "claude", "plugin", "disable", "peer@soma")
+    elif agent == "gemini":
+        run_program(account, "gemini", "extensions", "disable", "peer")
+    else:
+        path = Path(account.env["HOME"], ".codex/config.toml")
+        path.write_text(path.read_text().replace("enabled = true", "enabled = false"))
+    for _ in ("disabled", "deleted"):
+        assert list_doctor_levels(account, agent)[0] == "bad"
+        assert connect(account, agent)["plugin"] == plugin
+        assert list_doctor_levels(account, agent)[0] == "ok"
+        shutil.rmtree(plugin)
+
+
+def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: AgentAccount) -> None:
+    """AGENT-10."""
+    assert len(connect(account, "codex")["steps"]) == 1
+    assert list_doctor_levels(account, "codex") == ["ok", "bad"]
+    with serve_model(lambda _: "Done.") as model, open_codex(account, account.base / "work", model):
+        pass
+    assert list_doctor_levels(account, "codex") == ["ok"]
+    assert connect(account, "codex")["steps"] == []
+    assert len(connect(account, "codex", "--as", "core")["steps"]) == 1, "the hooks have changed"
+    connect(account, "codex", "--remove")
+    assert "peer@soma" not in Path(account.env["HOME"], ".codex/config.toml").read_text()
+
+
+@for_each_agent
+def test_installation_of_an_older_release_is_upgraded_without_duplicates(
+    account: AgentAccount, agent: str
+) -> None:
+    """AGENT-8, AGENT-9."""
+    write_legacy_connection(account)
+    assert connect(account, agent)["plugin"]
+
+    def script(request: ModelRequest) -> ModelResponse:
+        return "Done." if request.tool_results else shell_call(agent, "echo I am $PEER_AGENT")
+
+    allow_shell = ["--allowedTools=Bash"] if agent == "claude" else []
+    request = account.run_turn(agent, "Work.", script, *allow_shell).requests[-1]
+    assert sum(tool.endswith("read_inbox") for tool in request.tools) == 1
+    assert (request.system + request.user).count("Exchange messages with the other agents") == 1
+    assert "I am core@lab" in request.tool_results[0]
+    home = Path(account.env["HOME"])
+    settings = [home / ".claude/settings.json", home / ".codex/hooks.json"][agent == "codex"]
+    assert not settings.exists() or "hooks" not in json.loads(settings.read_text())
+    account("connect", "--remove")
+    assert (home / ".codex/AGENTS.md").read_bytes() == FILES_BEFORE_LEGACY_CONNECTION[
+        ".codex/AGENTS.md"
+    ]
+
+
+@for_each_agent
+@pytest.mark.parametrize("options", [{}, {"no_sandbox": True}])
+def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
+    account: AgentAccount, agent: str, options: dict[str, bool]
+) -> None:
+    """AGENT-5."""
+    requests = list[ModelRequest]()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        return "Done."
+
+    assert connect(account, agent)["plugin"]
+    with open_core_peer(account, script) as peer:
+        assert run_task(peer, "Work.", engine=agent, **options).state == "done"
+    assert any(tool.startswith("mcp__peer__") for tool in requests[0].tools)
+    assert not any("plugin_peer" in tool or "take_task" in tool for tool in requests[0].tools)
+    has_skill = "Exchange messages with the other agents" in requests[0].system + requests[0].user
+    assert not has_skill or options, "only an unconfined task of the user loads their settings"
