@@ -1,0 +1,200 @@
+"""Edits of JSON and TOML keep the user's content and can be reverted, whatever the layout."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from collections import Counter
+from typing import Any
+
+import pytest
+import tomlkit
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.core.json_editor import JsonError, list_comments, parse_json, update_json
+from peer.integrations.agents.config_documents import (
+    is_same_value,
+    parse_config,
+    revert_change,
+    update_config,
+)
+from peer.integrations.agents.config_files import (
+    ConfigEntry,
+    ElementsEntry,
+    InstructionsBlock,
+    ServerEntry,
+    ValueEntry,
+)
+
+TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])
+VALUES = st.recursive(
+    st.sampled_from([None, True, 1, 0.5]) | TEXTS,
+    lambda children: st.lists(children, max_size=4) | st.dictionaries(TEXTS, children, max_size=3),
+    max_leaves=8,
+)
+OBJECTS = st.dictionaries(TEXTS, VALUES, max_size=4)
+GAPS = st.sampled_from(["", "", " ", "\n", "\n  ", "\n\t", ' // x, "}\n', "/* y, ] */", "/*\n*/"])
+WORDS = st.sampled_from(["a", "b", "ours"])
+SETTINGS = st.fixed_dictionaries(
+    {},
+    optional={
+        "theme": WORDS,
+        "servers": st.dictionaries(WORDS, st.fixed_dictionaries({"command": WORDS})),
+        "rules": st.fixed_dictionaries({}, optional={"allow": st.lists(WORDS, max_size=3)}),
+    },
+)
+
+
+@st.composite
+def json_layouts(draw: st.DrawFn, values: dict[str, Any]) -> str:
+    """Return a JSONC document with random spacing, comments and trailing commas."""
+
+    def format_value(value: Any) -> str:
+        if isinstance(value, dict):
+            members = [f"{format_value(key)}:{format_value(value[key])}" for key in value]
+            brackets = "{}"
+        elif isinstance(value, list):
+            members = [format_value(element) for element in value]
+            brackets = "[]"
+        else:
+            return draw(GAPS) + json.dumps(value) + draw(GAPS)
+        comma = "," if members and draw(st.booleans()) else ""
+        return draw(GAPS) + brackets[0] + ",".join(members) + comma + draw(GAPS) + brackets[1]
+
+    return draw(encodings(format_value(values) + draw(GAPS)))
+
+
+@st.composite
+def toml_layouts(draw: st.DrawFn, values: dict[str, Any]) -> str:
+    """Return a TOML document with comments, and with tables, dotted keys or inline tables."""
+    lines: list[str] = []
+    sections: list[str] = []
+    for key, value in values.items():
+        style = draw(st.sampled_from(["table", "dotted", "inline"]))
+        if isinstance(value, dict) and style == "table":
+            sections += [f"[{key}]", *(f"{name} = {format_toml(value[name])}" for name in value)]
+        elif isinstance(value, dict) and value and style == "dotted":
+            lines += [f"{key}.{name} = {format_toml(value[name])}" for name in value]
+        else:
+            lines.append(f"{key} = {format_toml(value)}")
+    endings = st.sampled_from(["\n", "\n\n", " # x\n", "\n# x\n"])
+    text = "".join(line + draw(endings) for line in lines + sections)
+    if draw(st.booleans()):
+        text = text.replace('"]', '", # x\n]')
+    return draw(encodings(text.removesuffix(draw(st.sampled_from(["", "\n"])))))
+
+
+def format_toml(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{key} = {format_toml(value[key])}" for key in value) + "}"
+    return tomlkit.item(value).as_string()
+
+
+def encodings(text: str) -> st.SearchStrategy[str]:
+    return st.sampled_from([text, text.replace("\n", "\r\n"), f"\ufeff{text}"])
+
+
+def add_entries(text: str, file: str) -> tuple[str, list[ConfigEntry]]:
+    entries: list[ConfigEntry] = [
+        ServerEntry(file, ("servers", "peer"), {"env": {"PEER_AGENT": "core@lab"}}),
+        ValueEntry(file, ("theme",), "ours"),
+        ElementsEntry(file, ("rules", "allow"), ["ours", "more"]),
+    ]
+    for entry in entries:
+        text = entry.add_to(text, {}, [])
+    return text, entries
+
+
+@given(st.data(), OBJECTS, OBJECTS)
+def test_json_update_yields_the_requested_values_and_keeps_every_comment(
+    data: st.DataObject, old: dict[str, Any], new: dict[str, Any]
+) -> None:
+    text = data.draw(json_layouts(old))
+    assert is_same_value(parse_json(text), old)
+    assert update_json(text, old) == text
+    updated = update_json(text, new)
+    updated.encode()
+    assert is_same_value(parse_json(updated), new)
+    assert Counter(list_comments(updated)) == Counter(list_comments(text))
+    assert updated.startswith("\ufeff") == text.startswith("\ufeff")
+    assert updated.endswith("\n") == text.endswith("\n")
+    assert "\r\n" not in text or "\n" not in updated.replace("\r\n", "")
+
+
+@given(OBJECTS.filter(bool), VALUES, st.sampled_from([None, 2, 4, "\t"]))
+def test_added_json_key_follows_the_layout_and_its_removal_restores_the_text(
+    values: dict[str, Any], added: Any, indent: int | str | None
+) -> None:
+    def format_document(document: dict[str, Any]) -> str:
+        text = json.dumps(document, indent=indent, ensure_ascii=False)
+        return text.encode(errors="backslashreplace").decode()
+
+    updated = update_json(format_document(values), values | {"new": added})
+    assert updated == format_document(values | {"new": added})
+    assert update_json(updated, values) == format_document(values)
+
+
+@given(OBJECTS, OBJECTS, st.sampled_from([None, 2]))
+def test_plain_json_stays_plain(old: dict[str, Any], new: dict[str, Any], indent: int) -> None:
+    assert json.loads(update_json(json.dumps(old, indent=indent), new)) == new
+
+
+@pytest.mark.parametrize("text", ["{,}", '{"a": [,]}', '{"a": 1,,}', "{} /*", '{"a": NaN}', "[]"])
+def test_invalid_json_is_rejected(text: str) -> None:
+    with pytest.raises(JsonError):
+        parse_json(text)
+
+
+def test_every_copy_of_a_repeated_json_key_is_removed() -> None:
+    assert update_json('{"a": 1, "b": 2, "a": 3}', {"b": 2}) == '{"b": 2}'
+
+
+@pytest.mark.parametrize("file", ["settings.json", "config.toml"])
+@given(st.data(), SETTINGS)
+def test_revert_keeps_later_changes_and_restores_the_other_values(
+    file: str, data: st.DataObject, settings: dict[str, Any]
+) -> None:
+    """SESS-56."""
+    is_toml = file.endswith(".toml")
+    before = data.draw(toml_layouts(settings) if is_toml else json_layouts(settings))
+    after, entries = add_entries(before, file)
+    assert add_entries(after, file)[0] == after
+    values = parse_config(after, file)
+    values["servers"]["peer"]["timeout"] = 9
+    for edit in data.draw(st.sets(st.sampled_from(["theme", "server", "rule"]))):
+        for document in (values, settings := json.loads(json.dumps(settings))):
+            if edit == "theme":
+                document["theme"] = "later"
+            elif edit == "server":
+                document.setdefault("servers", {})["later"] = {"command": "later"}
+            else:
+                document.setdefault("rules", {}).setdefault("allow", []).append("later")
+    current = update_config(after, file, values)
+    stripped = current
+    for entry in entries:
+        stripped = entry.remove_from(stripped, {})
+
+    reverted = revert_change(file, before=before, after=after, current=current, stripped=stripped)
+
+    assert parse_config(reverted, file) == settings
+    for text in (after, reverted):
+        assert [text.count(mark) for mark in "xy"] == [before.count(mark) for mark in "xy"]
+        if is_toml:
+            tomllib.loads(text.removeprefix("\ufeff"))
+
+
+@given(st.text("a \n").flatmap(encodings), st.text("b\n", min_size=1))
+def test_revert_of_instructions_keeps_the_text_before_and_after_them(
+    before: str, later: str
+) -> None:
+    """SESS-56."""
+    entry = InstructionsBlock("AGENTS.md")
+    after = entry.add_to(before, {}, [])
+    for stripped in (after + later, entry.remove_from(after + later, {})):
+        reverted = revert_change(
+            entry.file, before=before, after=after, current=after + later, stripped=stripped
+        )
+        assert reverted.startswith(before)
+        assert reverted.endswith(later)
+        assert len(reverted) <= len(before + later) + len("\r\n")
