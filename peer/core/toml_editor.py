@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from difflib import SequenceMatcher
 from typing import Any
 
 import tomlkit
 from tomlkit.container import Container
 from tomlkit.exceptions import TOMLKitError
-from tomlkit.items import AoT, Comment, InlineTable, Item, Table, Whitespace
+from tomlkit.items import AoT, Array, Comment, InlineTable, Item, Table, Whitespace
 
 KeyPath = tuple[str, ...]
 
@@ -118,14 +119,19 @@ def _set_keys(text: str, values: Mapping[KeyPath, Any]) -> str:
 
 def _assign_value(table: Any, key: str, value: Any) -> None:
     current = table.get(key)
-    if isinstance(value, list) and isinstance(current, list):
-        # Deleting single elements keeps the layout and the comments of the others.
-        for index in reversed(range(len(current))):
-            if current[index] not in value:
+    if not (isinstance(value, list) and isinstance(current, Array)):
+        table[key] = value
+        return
+    # Changing single elements keeps the layout and the comments of the others.
+    matcher = SequenceMatcher(
+        a=list(map(repr, current.unwrap())), b=list(map(repr, value)), autojunk=False
+    )
+    for action, old_start, old_end, new_start, new_end in reversed(matcher.get_opcodes()):
+        if action != "equal":
+            for index in reversed(range(old_start, old_end)):
                 del current[index]
-        if current == value:
-            return
-    table[key] = value
+            for offset, element in enumerate(value[new_start:new_end]):
+                current.insert(old_start + offset, element)
 
 
 def _remove_key(text: str, path: KeyPath) -> str:

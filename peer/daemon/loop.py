@@ -30,6 +30,7 @@ FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification 
 MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
 HOME_POLL_INTERVAL_MS = 2_000
 BUSY_RETRY_MS = 1_000
+PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
 MIN_SEND_BACKOFF_MS = 1_000
 MAX_SEND_BACKOFF_MS = 600_000
 MIN_OUTAGE_BACKOFF_MS = 2_000
@@ -175,6 +176,9 @@ class DaemonLoop:
             self._send_backoff_ms = 0
             if self._required_action or self._unsent.has_unsent():
                 return "home"
+            if self._peer.home.message_events.list_unreported_authors():
+                due_ms = self._now_ms() + PROGRESS_DELAY_MS
+                self._send_retry_at_ms = min(self._send_retry_at_ms or due_ms, due_ms)
         if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
             return "retry"
         return None

@@ -106,7 +106,7 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
         receipt: A receipt whose key was verified and whose epoch (database instance) has not ended.
         data: The receipt's bytes, saved so that an unchanged file is not verified again.
     """
-    from peer.delivery import remote_epochs
+    from peer.delivery import progress, remote_epochs
 
     sent = peer.home.sent
     receipts = peer.home.receipts
@@ -136,6 +136,7 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
         for entry in current:
             for refused in entry.refused:
                 _notify_refused_page(peer, receipt.reader, refused)
+        progress.save_reported_events(peer.home, receipt, now_ms)
         peer.home.state.put(f"receipt:{peer.short_name(receipt.reader)}", data)
         recheck = peer.home.state.get_text(f"recheck:{receipt.reader}") or ""
         if recheck.partition(" ")[0] == receipt.reader_epoch:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from peer.core.context import Context
 from peer.delivery.key_state import pause_for_clone, require_not_exported
+from peer.delivery.progress import build_progress, schedule_progress_receipts
 from peer.governance.authorization import get_authorization
 from soma_protocol import limits, peer_documents
 from soma_protocol.errors import RuleError, ShareError
@@ -61,6 +62,7 @@ def audit_own_receipt(peer: Context, names: Sequence[str]) -> None:
 
 def write_due_receipts(peer: Context, report: TickReport) -> None:
     """Sign and publish a receipt for every author that is due one."""
+    schedule_progress_receipts(peer)
     for author in peer.home.received.list_due_receipts():
         name = peer.short_name(author)
         try:
@@ -106,12 +108,15 @@ def _send_remote_receipt(peer: Context, author: str) -> None:
 def _sign_within_limit(
     peer: Context, receipt: Receipt, max_bytes: int = limits.document_bytes_max
 ) -> bytes:
-    """Sign a receipt, dropping its oldest streams until it fits the size limit."""
-    while receipt.streams:
+    """Sign a receipt, dropping its oldest progress, then streams, until it fits the size limit."""
+    while receipt.streams or receipt.progress:
         with suppress(ValueError):
             if len(data := peer_documents.sign_peer_document(receipt, peer.signer)) <= max_bytes:
                 return data
-        receipt = replace(receipt, streams=receipt.streams[: len(receipt.streams) // 2])
+        if progress := receipt.progress:
+            receipt = replace(receipt, progress=progress[: len(progress) // 2] or None)
+        else:
+            receipt = replace(receipt, streams=receipt.streams[: len(receipt.streams) // 2])
     return peer_documents.sign_peer_document(receipt, peer.signer)
 
 
@@ -158,6 +163,7 @@ def build_receipt(peer: Context, author: str, number: int) -> Receipt:
         at=peer.clock.wall_ms(),
         author=author,
         streams=tuple(_build_stream_receipt(peer, stream) for stream in feeds + streams),
+        progress=build_progress(peer, author),
     )
 
 

@@ -90,6 +90,7 @@ def send_reply(
         text += _quote_question(peer, message)
         validate_text(text)
     body: Body = Answer(text=text) if kind == "question" else Note(text=text)
+    read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
         peer,
         recipients,
@@ -102,7 +103,7 @@ def send_reply(
     )
     if not auto and exclude_other_sessions(peer, [message]):
         with peer.home.transaction():
-            peer.home.messages.mark_read([message.row_id], peer.clock.wall_ms())
+            peer.home.messages.mark_read([message.row_id], read_ms)
     return sent
 
 

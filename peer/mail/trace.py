@@ -3,7 +3,10 @@
 The sender knows when a message was queued, written to the shared folder and acknowledged. The
 recipient knows when it was received, processed and read. A full trace adds the events of other
 identities in the same home, and the current state of the page and receipt in the shared folder.
-Only the recipient's own trace shows whether the message was read.
+
+The events in the recipient's agent sessions (routing, wake-up and reading) reach the sender in
+receipts. A tick stops fetching a receipt once everything is acknowledged, so a full trace takes
+them from the receipt in the shared folder. Tracing writes nothing.
 """
 
 from __future__ import annotations
@@ -12,10 +15,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from peer.core.clock import SystemClock
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.core.text import JsonModel, format_timestamp
+from peer.delivery.progress import extract_reported_events
 from peer.mail.mailbox import ALL, Mailbox
+from peer.sessions.registry import list_live_sessions
+from peer.sessions.withheld import DESCRIPTIONS
 from peer.storage import Home, open_home_in, statistics
+from peer.storage.message_events import CONTINUED, EVENT_TYPES, READ, WOKEN, MessageEvent
 from peer.storage.messages import StoredMessage
 from peer.storage.paths import Identity, get_home_root, list_identities
 from soma_protocol import canonical
@@ -37,6 +45,9 @@ from soma_registry.layout import PageName
 from soma_registry.peer_folder import try_read_receipt
 
 _FINAL_STATES = ("expired", "cancelled", "dropped")  # The message is no longer resent.
+_UNSENT_STATES = ("asked", "dropped", "expired")  # A reply in these states has answered nobody.
+# The first of these events that a message has is its state, whatever the clocks of two peers say.
+_DECISIVE_EVENTS = ("quarantined", "answered", READ, CONTINUED, WOKEN)
 
 
 @record
@@ -47,11 +58,15 @@ class Event(JsonModel):
         at: The time, in UTC.
         what: The event type; see `Trace`.
         where: The place or peer where it happened.
+        session: The name of the recipient's agent session, if one was involved and is known.
+        reason: For `withheld`, the code of the reason, such as `untrusted` or `hourly-limit`.
     """
 
     at: str
     what: str
     where: str
+    session: str | None = None
+    reason: str | None = None
 
 
 @record
@@ -93,11 +108,14 @@ class Trace(JsonModel):
         state: The latest delivery state.
         events: Oldest first. The types are `queued`, `delivered`, `acknowledged`, `received`,
             `processed`, `read`, `answered`, `quarantined`, `expired` and `cancelled`. Between
-            clusters there are also `published` and `carried` (handled by a bridge).
+            clusters there are also `published` and `carried` (handled by a bridge). In agent
+            sessions there are `routed`, `woken` (a turn began), `continued` (an ending turn went
+            on), `withheld` (no wake-up was attempted) and `wake-failed`.
         other_sides: The events of other identities in the same home.
         share: The state of the shared folder, or None if it was not inspected.
         route: For an item from another cluster, its author and the bridges that forwarded it, as
             reported by the last bridge.
+        wake_problem: For an unread message, the reason why its idle session cannot be woken.
     """
 
     id: str
@@ -108,39 +126,71 @@ class Trace(JsonModel):
     other_sides: tuple[PeerTrace, ...]
     share: FolderInspection | None
     route: tuple[str, ...] = ()
+    wake_problem: str | None = None
 
 
-def trace_message(home: Home, identity: Identity, message: StoredMessage) -> Trace:
+def trace_message(
+    home: Home,
+    identity: Identity,
+    message: StoredMessage,
+    reported_events: list[MessageEvent] | None = None,
+) -> Trace:
     """Return the delivery history of a message from the local home's records.
 
     Args:
         home: The local home.
         identity: Its identity.
         message: A message that it sent or received.
+        reported_events: The session events of a sent message in a receipt that is not stored yet.
     """
     answered: list[_RawEvent] = [
-        (stored.stored_at, "answered", f"by {reply.sender}, {stored.id[:8]}")
+        (stored.stored_at, "answered", f"by {reply.sender_address}, {stored.id[:8]}")
         for stored, reply in Mailbox(home, identity).list_replies(message)
+        if stored.state not in _UNSENT_STATES
     ]
     route, bridge_events = _reconstruct_route(home, identity, message)
     if message.is_local and _is_cross_cluster(identity, message):
         bridge_events = _list_bridge_events(home, identity, message)
-    events = _build_events(identity, message, [*answered, *bridge_events])
+    session_events = home.message_events.list_events(message.id)
+    if reported_events:  # A folder may serve a receipt that is older than the stored one.
+        session_events = _merge_events(session_events, reported_events)
+    events = _build_events(identity, message, [*answered, *bridge_events], session_events)
     states = [event.what for event in events]
+    decisive = next((state for state in _DECISIVE_EVENTS if state in states), None)
+    last_session_state = next((state for state in states[::-1] if state in EVENT_TYPES), None)
     # A bridge's receipt may arrive after the recipient's.
     if {"acknowledged", "quarantined"} & set(states):
         states = [state for state in states if state not in ("delivered", "carried")]
     held = "held" if message.state == "asked" else None
+    final = message.state if message.state in _FINAL_STATES else None
     return Trace(
         id=message.id,
         sender=to_short_name(message.author, identity.cluster),
         to=to_short_name(message.audience, identity.cluster),
-        state=held or (message.state if message.state in _FINAL_STATES else states[-1]),
+        state=held or final or decisive or last_session_state or states[-1],
         events=events,
         other_sides=(),
         share=None,
         route=route,
+        wake_problem=None if decisive else _find_wake_problem(home, message),
     )
+
+
+def _merge_events(first: list[MessageEvent], second: list[MessageEvent]) -> list[MessageEvent]:
+    """Return the latest event of each type and session in two lists."""
+    events = sorted([*first, *second], key=lambda event: (event.at, EVENT_TYPES.index(event.event)))
+    return list({(event.event, event.session): event for event in events}.values())
+
+
+def _find_wake_problem(home: Home, message: StoredMessage) -> str | None:
+    """Return why the live session of a received direct message has no wake-up mechanism."""
+    assignment = home.agent_sessions.get_assignment(message.id)
+    if assignment is None or message.audience == ALL:
+        return None
+    for session in list_live_sessions(home):
+        if session.id == assignment.session_id and not session.waker:
+            return session.waker_problem or None
+    return None
 
 
 def _is_cross_cluster(identity: Identity, message: StoredMessage) -> bool:
@@ -193,12 +243,42 @@ def build_full_trace(
     """
     root = get_home_root(folder)
     inspection = None
+    reported_events = None
     if check_folder:
-        inspection = inspect_shared_folder(
-            open_share(identity.share, identity.name), home, identity, message
-        )
+        share = open_share(identity.share, identity.name)
+        inspection = inspect_shared_folder(share, home, identity, message)
+        if message.is_local and inspection.facts:
+            reported_events = fetch_reported_events(share, home, identity, message)
     sides = tuple(trace_other_identities(root, identity, message))
-    return replace(trace_message(home, identity, message), other_sides=sides, share=inspection)
+    trace = trace_message(home, identity, message, reported_events)
+    return replace(trace, other_sides=sides, share=inspection)
+
+
+def fetch_reported_events(
+    share: Share, home: Home, identity: Identity, message: StoredMessage
+) -> list[MessageEvent]:
+    """Return the session events of a sent message from the receipt in the shared folder.
+
+    Args:
+        share: The shared folder.
+        home: The local home.
+        identity: Its identity.
+        message: A direct message to a peer of the local cluster.
+
+    Returns:
+        No events if the receipt is unavailable or not signed with the recipient's current key.
+    """
+    recipient = to_short_name(message.audience, identity.cluster)
+    try:
+        data = call_with_timeout(
+            lambda: try_read_receipt(share, recipient, identity.cluster, identity.name)
+        )
+        receipt = verify_receipt(data or b"", identity.network, message.audience, identity.address)
+    except (ShareError, RuleError):
+        return []
+    if Mailbox(home, identity).get_key_trust(receipt.reader, receipt.key) != "admitted":
+        return []
+    return extract_reported_events(home, receipt, SystemClock().wall_ms()).get(message.id, [])
 
 
 def trace_other_identities(
@@ -226,8 +306,8 @@ def trace_other_identities(
         except HomeError:
             continue
         else:
-            events = _build_events(other, stored, [])
-            yield PeerTrace(other.name, tuple(event for event in events if event.what != "read"))
+            events = _build_events(other, stored, [], [])
+            yield PeerTrace(other.name, tuple(event for event in events if event.what != READ))
 
 
 def inspect_shared_folder(
@@ -239,10 +319,11 @@ def inspect_shared_folder(
         share: The shared folder.
         home: The local home.
         identity: Its identity.
-        message: The message. Broadcasts and cross-cluster messages yield no facts.
+        message: The message. Broadcasts, internal and cross-cluster messages yield no facts.
     """
     position = statistics.get_item_position(home.db, message.row_id)
-    if position is None or message.audience == ALL or _is_cross_cluster(identity, message):
+    is_direct = message.audience != ALL and not message.is_internal
+    if position is None or not is_direct or _is_cross_cluster(identity, message):
         return FolderInspection(None, ())
     try:
         facts = call_with_timeout(lambda: _collect_facts(share, identity, message, position))
@@ -346,20 +427,47 @@ def _describe_page_status(receipt: Receipt, epoch: str, seq: int) -> tuple[str, 
 
 
 def _build_events(
-    identity: Identity, message: StoredMessage, extra_events: list[_RawEvent]
+    identity: Identity,
+    message: StoredMessage,
+    extra_events: list[_RawEvent],
+    session_events: list[MessageEvent],
 ) -> tuple[Event, ...]:
     own_events = (
         _list_sender_events(identity, message)
         if message.is_local
         else _list_recipient_events(identity, message)
     )
-    events = sorted(
-        (event for event in [*own_events, *extra_events] if event[0] is not None),
-        key=lambda event: event[0] or 0,
-    )
-    return tuple(
-        Event(format_timestamp(timestamp_ms or 0), event_type, location)
+    if any(event.event == READ for event in session_events):
+        own_events = [event for event in own_events if event[1] != READ]
+    recipient = to_short_name(message.audience, identity.cluster)
+    peer_name = recipient if message.is_local else identity.name
+    timed_events = [
+        *_convert_events(own_events),
+        *((event.at, _convert_session_event(event, peer_name)) for event in session_events),
+        *_convert_events(extra_events),
+    ]
+    return tuple(event for _, event in sorted(timed_events, key=lambda pair: pair[0]))
+
+
+def _convert_events(events: list[_RawEvent]) -> list[tuple[int, Event]]:
+    """Return the events that have happened, each with its time in milliseconds."""
+    return [
+        (timestamp_ms, Event(format_timestamp(timestamp_ms), event_type, location))
         for timestamp_ms, event_type, location in events
+        if timestamp_ms is not None
+    ]
+
+
+def _convert_session_event(event: MessageEvent, peer_name: str) -> Event:
+    location = f"{peer_name}/{event.session}" if event.session else peer_name
+    if event.reason in DESCRIPTIONS:
+        location += f", because {DESCRIPTIONS[event.reason]}"
+    return Event(
+        format_timestamp(event.at),
+        event.event,
+        location,
+        session=event.session or None,
+        reason=event.reason or None,
     )
 
 
@@ -388,9 +496,11 @@ def _list_sender_events(identity: Identity, message: StoredMessage) -> list[_Raw
 
 def _list_recipient_events(identity: Identity, message: StoredMessage) -> list[_RawEvent]:
     home = f"home of {identity.name}"
+    if message.is_internal:
+        return [(message.stored_at, "delivered", home), (message.read_at, READ, home)]
     outcome = "quarantined" if message.state == "set-aside" else "processed"
     return [
         (message.stored_at, "received", home),
         (message.processed_at, outcome, home),
-        (message.read_at, "read", home),
+        (message.read_at, READ, home),
     ]

@@ -93,6 +93,7 @@ _TABLES = (
     "agent_claim",
     "agent_wake",
     "agent_wake_cause",
+    "message_event",
 )
 
 

@@ -21,6 +21,20 @@ def is_terminal(stream: IO[Any] | IOBase | None) -> bool:
     return stream is not None and stream.isatty()
 
 
+def is_output_closed(descriptor: int = 1) -> bool:
+    """Return whether a pipe or terminal has lost its reader, without writing to it.
+
+    Windows cannot tell, so there the result is always False.
+    """
+    import select  # noqa: PLC0415 - the hook imports this module, and must start quickly
+
+    if not hasattr(select, "poll"):
+        return False
+    poller = select.poll()
+    poller.register(descriptor, select.POLLERR | select.POLLHUP)
+    return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
+
+
 def get_columns(descriptor: int = 1) -> int:
     """Return the width of a terminal in columns, or 80 if it is unknown.
 

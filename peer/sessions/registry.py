@@ -243,6 +243,7 @@ def prune_sessions(peer: Context) -> None:
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}
     home.agent_sessions.prune(MAX_ENDED_SESSIONS)
+    home.message_events.prune()
     home.wakes.prune(peer.age_ms - DAY_MS)
     if peer.folder is None:
         return

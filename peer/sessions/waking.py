@@ -32,12 +32,13 @@ from peer.sessions.inbox import (
 )
 from peer.sessions.routing import route_messages
 from peer.sessions.withheld import LIMIT_REASONS, Reason, update_wake_notices
+from peer.storage import wakes
 from peer.storage.agent_sessions import RoutedMessage
 from peer.storage.messages import INTERNAL
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.page import ALL
 
-END_OF_TURN = "end-of-turn"  # The mechanism that continues a turn instead of starting one.
+END_OF_TURN = wakes.END_OF_TURN
 _WAKING_KINDS = ("note", "question", "answer", "alert")
 _NOTICE_PATTERN = r"peer: \d+ (unread message|finished task)[a-z0-9 ]*; call read_inbox"
 

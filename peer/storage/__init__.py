@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.storage.knowledge_index import KnowledgeIndex
     from peer.storage.mail_index import MailIndex
     from peer.storage.mentoring import MentoringStore
+    from peer.storage.message_events import MessageEventStore
     from peer.storage.messages import MessageStore
     from peer.storage.misbehaviour import MisbehaviourStore
     from peer.storage.neighbours import NeighbourStore
@@ -97,6 +98,9 @@ class Home:
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge_index", "KnowledgeIndex")
     mail_index: _LazyStore[MailIndex] = _LazyStore("mail_index", "MailIndex")
     mentoring: _LazyStore[MentoringStore] = _LazyStore("mentoring", "MentoringStore")
+    message_events: _LazyStore[MessageEventStore] = _LazyStore(
+        "message_events", "MessageEventStore"
+    )
     messages: _LazyStore[MessageStore] = _LazyStore("messages", "MessageStore")
     misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore("misbehaviour", "MisbehaviourStore")
     neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")

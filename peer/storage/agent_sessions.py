@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.storage.database import Database
+from peer.storage.message_events import ROUTED, MessageEventStore
 from peer.storage.messages import IN_INBOX_SQL
 
 if TYPE_CHECKING:
@@ -294,6 +295,10 @@ class AgentSessionStore:
             "UPDATE agent_inbox SET session = ?, routed_at = ?, shown_to = NULL WHERE item = ?",
             [(session_id, now_ms, item_id) for item_id, session_id in session_ids.items()],
         )
+        events = MessageEventStore(self._db)
+        for item_id, session_id in session_ids.items():
+            if session_id is not None:
+                events.add(item_id, ROUTED, session_id, now_ms)
 
     def get_assignment(self, item_id: str) -> Assignment | None:
         """Return the session that a message is assigned to, or None."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.storage.database import Database
+from peer.storage.message_events import MessageEventStore
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record
@@ -135,6 +136,10 @@ class MessageStore:
         """
         where = _build_inbox_condition(include_read, row_ids)
         return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", limit)[::-1]
+
+    def list_inbox_ids(self) -> list[tuple[int, str]]:
+        """Return the row id and id of every message in the inbox. Do not modify the result."""
+        return self._db.read_cached(f"SELECT n, id FROM item WHERE {IN_INBOX_SQL} ORDER BY n")
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""
@@ -267,6 +272,7 @@ class MessageStore:
 
     def mark_read(self, row_ids: list[int], now_ms: int) -> None:
         """Mark messages as read. Must be called inside a transaction."""
+        MessageEventStore(self._db).add_reads(row_ids, now_ms)
         self._db.write_many(
             "UPDATE item SET read_at = ? WHERE n = ? AND read_at IS NULL",
             [(now_ms, row_id) for row_id in row_ids],

@@ -10,7 +10,9 @@ from typing import Literal, NamedTuple
 
 from peer.storage.agent_sessions import TASK_CAUSE_SQL
 from peer.storage.database import Database
+from peer.storage.message_events import CONTINUED, WAKE_FAILED, WITHHELD, WOKEN, MessageEventStore
 
+END_OF_TURN = "end-of-turn"  # The mechanism that continues a turn instead of starting one.
 WakeState = Literal["pending", "confirmed", "failed"]
 
 
@@ -69,6 +71,7 @@ class WakeStore:
 
     def __init__(self, db: Database) -> None:
         self._db = db
+        self._events = MessageEventStore(db)
 
     def add(
         self, session_id: int, mechanism: str, wake_depth: int, now_ms: int, age_ms: int
@@ -106,14 +109,18 @@ class WakeStore:
 
     def settle(self, wake_id: int, state: WakeState, now_ms: int) -> bool:
         """Mark a wake-up as confirmed or failed, and return whether it was still pending."""
-        return bool(
-            self._db.write(
-                "UPDATE agent_wake SET state = ?, settled_at = ? WHERE n = ? AND state = 'pending'",
-                state,
-                now_ms,
-                wake_id,
-            )
+        wake = self.get(wake_id)
+        if wake is None or wake.state != "pending":
+            return False
+        self._db.write(
+            "UPDATE agent_wake SET state = ?, settled_at = ? WHERE n = ?", state, now_ms, wake_id
         )
+        event = WAKE_FAILED
+        if state == "confirmed":
+            event = CONTINUED if wake.mechanism == END_OF_TURN else WOKEN
+        for (cause,) in self._db.read("SELECT cause FROM agent_wake_cause WHERE wake = ?", wake_id):
+            self._events.add(cause, event, wake.session_id, now_ms)
+        return True
 
     def count_since(self, age_ms: int) -> int:
         """Count the wake-ups of all sessions since the home had the given age."""
@@ -145,6 +152,8 @@ class WakeStore:
             "INSERT OR REPLACE INTO agent_wake_cause VALUES (?, ?, NULL, ?, ?, 0)",
             [(cause, session_id, reason, now_ms) for cause, reason in reasons.items()],
         )
+        for cause, reason in reasons.items():
+            self._events.add(cause, WITHHELD, session_id, now_ms, reason)
 
     def list_decisions(self, cause: str) -> list[WakeDecision]:
         """Return the decision about a cause for each session that it reached, oldest first."""

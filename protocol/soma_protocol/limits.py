@@ -77,5 +77,7 @@ disowned_max = 1_024  # Documents that a root declares forged.
 heads_max = 64  # Signed document heads in a heartbeat.
 mail_flags_max = 500
 receipt_streams_max = 64
+progress_messages_max = 32  # Per receipt.
+progress_events_max = 8  # Per message.
 refused_max = 64
 damaged_max = 64

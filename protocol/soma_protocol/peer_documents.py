@@ -36,12 +36,14 @@ from soma_protocol.wire import (
     Epoch,
     Epochs,
     Hash,
+    ItemId,
     Key,
     Line,
     Millis,
     NetworkId,
     PeerName,
     Seq,
+    SessionName,
     Signature,
     Topics,
     Word,
@@ -317,6 +319,31 @@ class StreamReceipt:
 
 
 @record(kw_only=True)
+class ProgressEvent:
+    """A step in the handling of a message by its recipient's agent sessions.
+
+    Attributes:
+        event: The type, such as `woken` or `read`. A reader ignores types that it does not know.
+        at: The time on the recipient's clock.
+        session: The name of the session.
+        reason: For `withheld`, the code of the reason why the session was not woken.
+    """
+
+    event: Word
+    at: Millis
+    session: SessionName | None = None
+    reason: Word | None = None
+
+
+@record(kw_only=True)
+class MessageProgress:
+    """A receipt's entry for the latest events of one direct message, oldest first."""
+
+    item: ItemId
+    events: Annotated[tuple[ProgressEvent, ...], AtMost(limits.progress_events_max)]
+
+
+@record(kw_only=True)
 class Receipt:
     """A recipient's signed acknowledgement of the pages that it received from one author.
 
@@ -327,6 +354,7 @@ class Receipt:
         reader_epoch: The recipient's current epoch.
         earlier_epochs: The recipient's ended epochs.
         n: The sequence number of this receipt within `reader_epoch`.
+        progress: The author's messages that the recipient's sessions handled most recently.
     """
 
     type: Literal["soma/receipt/1"] = RECEIPT
@@ -339,6 +367,9 @@ class Receipt:
     at: Millis
     author: AddressText
     streams: Annotated[tuple[StreamReceipt, ...], AtMost(limits.receipt_streams_max)] = ()
+    progress: (
+        Annotated[tuple[MessageProgress, ...], AtMost(limits.progress_messages_max)] | None
+    ) = None
 
 
 @memoized

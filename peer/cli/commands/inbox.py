@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -11,8 +12,10 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_count
 from peer.formatting import output
+from peer.platform.terminal import is_output_closed
 
 if TYPE_CHECKING:
+    from peer.api.inbox import InboxApi
     from peer.mail.message import Message
 
 PREVIEW_LINES = 6
@@ -20,7 +23,7 @@ PREVIEW_LINES = 6
 
 @click.command(
     epilog=output.format_examples(
-        "peer inbox", "peer inbox --as librarian --json", "peer inbox --all"
+        "peer inbox", "peer inbox --as librarian --json", "peer inbox --all", "peer inbox --follow"
     )
 )
 @click.option("--all", "include_all", is_flag=True, help="Include messages that were already read")
@@ -33,17 +36,30 @@ PREVIEW_LINES = 6
 )
 @click.option("--mark-read", is_flag=True, help="Mark the listed messages as read")
 @click.option("--offline", is_flag=True, help="Do not check the shared folder for new messages")
+@click.option("--follow", is_flag=True, help="Keep printing messages as they arrive")
 @common_options
 def command(
-    invocation: Invocation, include_all: bool, limit: int, mark_read: bool, offline: bool
+    invocation: Invocation,
+    *,
+    include_all: bool,
+    limit: int,
+    mark_read: bool,
+    offline: bool,
+    follow: bool,
 ) -> None:
     """List unread direct and broadcast messages: urgent ones first, then the oldest.
 
     New messages are received first. Listing does not mark a message as read; `peer read`, `peer
     reply` and --mark-read do. Published items are in `peer feed`. With --json, the oldest comes
-    first.
+    first. With --follow, messages are printed in order of arrival until Ctrl-C is pressed, and
+    --json prints one object per line.
     """
     peer = invocation.open_inbox()
+    if follow:
+        batches = peer.follow_inbox(unread=not include_all, limit=limit, offline=offline)
+        with suppress(KeyboardInterrupt):
+            _print_batches(invocation, peer, batches, mark_read=mark_read)
+        return
     messages = peer.inbox(unread=not include_all, limit=limit, offline=offline)
     if peer.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
@@ -58,6 +74,33 @@ def command(
     if mark_read:
         output.ensure_output_written()
         peer.mark_read(messages)
+
+
+def _print_batches(
+    invocation: Invocation, peer: InboxApi, batches: Iterator[list[Message]], *, mark_read: bool
+) -> None:
+    """Print each message as it arrives, until the reader of stdout goes away."""
+    from peer.formatting.messages import format_message
+
+    warning = None
+    for index, messages in enumerate(batches):
+        if index == 0 and not invocation.json:
+            output.print_note(f"following the inbox of {peer.name}; press Ctrl-C to stop")
+        if peer.warning not in (None, warning):
+            output.print_note(f"peer: {output.sanitize_line(peer.warning or '')}")
+        warning = peer.warning
+        for message in messages:
+            lines = [] if invocation.json else [*format_message(message, PREVIEW_LINES), ""]
+            output.print_result(invocation, message, lines.copy)
+            stdout = output.get_failed_stdout()
+            if stdout is not None and isinstance(stdout.error, BrokenPipeError):
+                stdout.clear_error()
+                return
+            output.ensure_output_written()
+            if mark_read:
+                peer.mark_read([message])
+        if is_output_closed():
+            return
 
 
 def _format_inbox(

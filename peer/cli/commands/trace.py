@@ -13,7 +13,12 @@ from peer.formatting import output
 from peer.mail.trace import Event, Trace
 
 _FACT_LABELS = {"placed": "present", "waits": "unconfirmed"}
-_EVENT_LABELS = {"carried": "forwarded"}
+_EVENT_LABELS = {
+    "carried": "forwarded",
+    "woken": "session woken",
+    "withheld": "not woken",
+    "wake-failed": "wake failed",
+}
 
 
 @click.command(epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json"))
@@ -23,8 +28,9 @@ _EVENT_LABELS = {"carried": "forwarded"}
 def command(invocation: Invocation, id: str, offline: bool) -> None:
     """Show a message's delivery history and its current state in the shared folder.
 
-    If the recipient is in this home too, its side is shown as well. Only the recipient's own trace
-    shows whether the message has been read.
+    If an agent session received it, the history says whether the session was woken, or why not,
+    and whether the message was read. If the recipient is in this home too, its side is shown as
+    well.
     """
     trace = invocation.open_peer().trace(id, check_share=not offline)
     output.print_result(invocation, trace, lambda: _format_trace(trace))
@@ -36,6 +42,9 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     state = _EVENT_LABELS.get(trace.state, trace.state)
     yield f"{trace.id}  {route}  {output.bold(state)}"
     yield from _format_events(trace.events)
+    if trace.wake_problem:
+        problem = output.sanitize_line(trace.wake_problem)
+        yield f"The session cannot be woken while it is idle: {problem}"
     for side in trace.other_sides:
         yield f"{output.bold(side.peer)} reports" + ("" if side.events else ": not received yet")
         yield from _format_events(side.events)

@@ -95,3 +95,19 @@ CREATE TABLE agent_wake_cause (
     PRIMARY KEY (cause, session)
 ) WITHOUT ROWID;
 CREATE INDEX agent_wake_cause_withheld ON agent_wake_cause (session) WHERE withheld IS NOT NULL;
+
+-- The handling of messages by their recipient's sessions; see `peer.storage.message_events`.
+-- `session` is a name. `report_to`: the author of a received direct message. `unreported`: no
+-- receipt has been scheduled since the event.
+CREATE TABLE message_event (
+    item       TEXT NOT NULL,
+    event      TEXT NOT NULL,
+    session    TEXT NOT NULL,
+    reason     TEXT NOT NULL,
+    at         INTEGER NOT NULL,
+    report_to  TEXT,
+    unreported INTEGER NOT NULL,
+    PRIMARY KEY (item, event, session)
+) WITHOUT ROWID;
+CREATE INDEX message_event_author ON message_event (report_to) WHERE report_to IS NOT NULL;
+CREATE INDEX message_event_unreported ON message_event (report_to) WHERE unreported;
