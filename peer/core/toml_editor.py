@@ -127,11 +127,17 @@ def _assign_value(table: Any, key: str, value: Any) -> None:
         a=list(map(repr, current.unwrap())), b=list(map(repr, value)), autojunk=False
     )
     for action, old_start, old_end, new_start, new_end in reversed(matcher.get_opcodes()):
-        if action != "equal":
-            for index in reversed(range(old_start, old_end)):
-                del current[index]
-            for offset, element in enumerate(value[new_start:new_end]):
-                current.insert(old_start + offset, element)
+        if action == "equal":
+            continue
+        for index in reversed(range(old_start, old_end)):
+            del current[index]
+        for index, element in enumerate(value[new_start:new_end], old_start):
+            if index == len(current) and "\n" in current.as_string():
+                # `insert` could put the element into the comment that ends the last line.
+                indents = re.findall(r"\n([ \t]+)[^\s\]]", current.as_string())
+                current.add_line(element, indent=indents[-1] if indents else "    ")
+            else:
+                current.insert(index, element)
 
 
 def _remove_key(text: str, path: KeyPath) -> str:

@@ -299,6 +299,32 @@ def test_folder_scans_are_rate_limited_under_a_flood_of_file_notifications(
     assert 100 <= scans <= 2_000 / MIN_SCAN_INTERVAL_MS + 2
 
 
+def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SESS-57."""
+    set_local_time(network, "2026-11-21T07:00:00")
+    [item_id] = network.send("scout", "core", "one").ids
+    harness = LoopHarness(network)
+    version = [1]
+    monkeypatch.setattr("peer.storage.database.Database.get_data_version", lambda self: version[0])
+
+    def record(event: str) -> Callable[[], None]:
+        def act() -> None:
+            with harness.peer.home.transaction():
+                harness.peer.home.message_events.add(item_id, event, 0, network.clock.wall_ms())
+            version[0] += 1
+
+        return act
+
+    harness.actions |= {60_000: record("routed"), 60_500: record("woken")}
+    ticks = harness.run_for(10 * MINUTE_MS)
+    assert len(ticks) == 2
+    assert ticks[1][1] <= 63_000
+    [entry] = network.read_receipt("core", "scout")["progress"]
+    assert [event["event"] for event in entry["events"]] == ["routed", "woken"]
+
+
 def test_daemon_sends_message_that_another_process_failed_to_deliver(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -150,6 +150,18 @@ def test_every_copy_of_a_repeated_json_key_is_removed() -> None:
     assert update_json('{"a": 1, "b": 2, "a": 3}', {"b": 2}) == '{"b": 2}'
 
 
+@pytest.mark.parametrize(
+    "array", ['["a", "b", # x\n]', '["a", "b" # x\n]', '[\n  "a", # x\n  "b"\n]', "[ # x\n]"]
+)
+def test_appending_to_a_toml_array_and_undoing_it_keeps_its_comments(array: str) -> None:
+    text = f"allow = {array}\n"
+    elements = tomllib.loads(text)["allow"]
+    for wanted in ([*elements, "c", "d"], elements):
+        text = update_config(text, "config.toml", {"allow": wanted})
+        assert tomllib.loads(text) == {"allow": wanted}
+        assert "# x" in text
+
+
 @pytest.mark.parametrize("file", ["settings.json", "config.toml"])
 @given(st.data(), SETTINGS)
 def test_revert_keeps_later_changes_and_restores_the_other_values(
