@@ -231,7 +231,8 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
     assert "read" not in list_events("core", item)
     trace = peer("trace", "--as", "core", item[:7], "--json").json
     assert (trace["id"], trace["from"], trace["to"]) == (item, "core", "librarian")
-    assert all(event.keys() == {"at", "what", "where"} for event in trace["events"])
+    event_keys = {"at", "what", "where", "session", "reason"}
+    assert all(event.keys() == event_keys for event in trace["events"])
     assert "acknowledged" in peer("trace", "--as", "core", item).stdout
 
 
