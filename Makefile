@@ -129,10 +129,15 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
-agents: $(DEV)  ## Test with real Claude Code, Codex and A2A clients (needs npm)
+agents: $(DEV)  ## Test with real agent programs and A2A clients (needs npm and tmux)
+	@for program in npm tmux git bwrap socat rg; do command -v $$program >/dev/null || { echo >&2 \
+	  "$$program is missing (Debian: apt-get install npm tmux git bubblewrap socat ripgrep)"; \
+	  exit 1; }; done
 	npm install --silent --no-audit --no-fund --prefix build/agents \
-	  @anthropic-ai/claude-code@latest @openai/codex@latest $(SRT)
+	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
+	  opencode-ai@latest $(SRT)
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
+	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a.py -k official
 

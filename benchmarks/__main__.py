@@ -19,6 +19,7 @@ BENCHMARKS = (
     "halting",
     "commands",
     "mcp",
+    "wakeup",
     "web",
     "tasks",
     "sandbox",

@@ -1,0 +1,248 @@
+"""The adapter for Codex, against a fake daemon and hand-written transcripts."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.integrations.agents.adapters import codex_threads, select_hook_adapter
+from peer.integrations.agents.adapters.base import ProgramState, WakeError
+from peer.integrations.agents.adapters.codex import CodexAdapter
+from tests.support.codex_daemon import FakeDaemon, FakeThread, serve_daemon
+
+Json = dict[str, Any]
+SANDBOXED = {
+    "approval_policy": "on-request",
+    "approvals_reviewer": "user",
+    "permission_profile": {"type": "managed", "file_system": {"type": "restricted"}},
+}
+UNCONFINED = SANDBOXED | {"permission_profile": {"type": "disabled"}}
+TURN = {"type": "turn_context", "payload": SANDBOXED}
+FULL_ACCESS = {
+    "type": "event_msg",
+    "payload": {"type": "thread_settings_applied", "thread_settings": UNCONFINED},
+}
+
+
+@pytest.fixture
+def adapter(tmp_path: Path) -> CodexAdapter:
+    return CodexAdapter(str(tmp_path))
+
+
+@pytest.fixture
+def terminal() -> Iterator[socket.socket]:
+    """Return the port on which an open terminal listens."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener
+
+
+@pytest.fixture
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaemon]:
+    """Return a daemon that appears to have started this process."""
+    monkeypatch.setenv("CODEX_HOME", str(tmp_path))
+    monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "app-server"])
+    with serve_daemon(tmp_path) as daemon:
+        daemon.load_thread("other", FakeThread({"peer/process": {"pid": 1}}, terminal_port=1))
+        yield daemon
+
+
+@pytest.fixture
+def thread(daemon: FakeDaemon, adapter: CodexAdapter, terminal: socket.socket) -> FakeThread:
+    """Return the adapter's own thread, which was opened ten minutes ago and has had no prompt."""
+    thread = FakeThread(adapter.get_server_capabilities(), terminal.getsockname()[1])
+    daemon.load_thread("own", thread)
+    set_age(daemon.codex_home / "thread-writer-locks/own.lock", 600)
+    set_age(daemon.codex_home / "thread-writer-locks", 600)
+    return thread
+
+
+def set_age(path: Path, age_s: int) -> None:
+    os.utime(path, (time.time() - age_s,) * 2)
+
+
+def write_transcript(directory: Path, thread_id: str, *records: Json, **header: object) -> Path:
+    path = directory / f"sessions/2026/01/02/rollout-2026-01-02T03-04-05-{thread_id}.jsonl"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    payload = {"originator": "codex-tui", "source": "cli", "thread_source": "user"} | header
+    lines = [{"type": "session_meta", "payload": payload}, *records]
+    path.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+    return path
+
+
+def test_server_wakes_only_its_own_thread_before_the_first_prompt(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+) -> None:
+    """SESS-40."""
+    assert adapter.identify() == ProgramState(session_id="own", is_unattended=False, is_busy=False)
+    adapter.list_wakers()[0].wake("notice")
+    assert (thread.queue, daemon.threads["other"].queue) == (["notice"], [])
+
+
+@pytest.mark.parametrize(
+    "fields", [{"parentThreadId": "other"}, {"threadSource": "thread_title"}, {"originator": "sdk"}]
+)
+def test_thread_that_no_user_opened_is_no_session(
+    adapter: CodexAdapter, thread: FakeThread, fields: Json
+) -> None:
+    """SESS-40."""
+    thread.fields = fields
+    assert adapter.identify() is None
+
+
+def test_idle_thread_sends_no_requests(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+) -> None:
+    state = adapter.identify()
+    daemon.methods.clear()
+    assert adapter.inspect() == state
+    assert daemon.methods == []
+
+
+def test_thread_is_closed_once_its_terminal_has_gone(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, terminal: socket.socket
+) -> None:
+    """SESS-41."""
+    adapter.identify()
+    [waker] = adapter.list_wakers()
+    terminal.close()
+    daemon.methods.clear()
+    assert adapter.inspect() is None
+    with pytest.raises(WakeError):
+        waker.wake("notice")
+    assert thread.queue == []
+    assert "thread/resume" not in daemon.methods, "that would keep the thread loaded"
+
+
+@pytest.mark.parametrize(("age_s", "is_open"), [(0, False), (120, True)])
+def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, age_s: int, is_open: bool
+) -> None:
+    """SESS-41."""
+    adapter.identify()
+    daemon.load_thread("new", FakeThread({}, thread.terminal_port))
+    set_age(daemon.codex_home / "thread-writer-locks/new.lock", age_s)
+    assert (adapter.inspect() is not None) == is_open
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"approvalPolicy": "never"},
+        {"approvalPolicy": {"granular": {}}},
+        {"approvalsReviewer": "auto_review"},
+        {"sandbox": {"type": "dangerFullAccess"}},
+        {"sandbox": {"type": "somethingNew"}},
+    ],
+)
+def test_change_to_a_mode_without_prompts_stops_a_wake_that_was_already_allowed(
+    adapter: CodexAdapter, thread: FakeThread, settings: Json
+) -> None:
+    """SESS-42."""
+    adapter.identify()
+    thread.settings = settings
+    with pytest.raises(WakeError):
+        adapter.list_wakers()[0].wake("notice")
+    assert thread.queue == []
+    assert adapter.inspect() == ProgramState(session_id="own", is_unattended=True, is_busy=False)
+
+
+@pytest.mark.parametrize(
+    "change", [{"trustStatus": "modified"}, {"enabled": False}, {"command": "another hook"}]
+)
+def test_thread_has_no_waker_until_the_halt_hook_runs(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, change: Json
+) -> None:
+    """SESS-42."""
+    trusted_hook = daemon.hooks["PreToolUse"]
+    daemon.hooks["PreToolUse"] = trusted_hook | change
+    assert adapter.identify() is not None
+    with pytest.raises(WakeError):
+        adapter.list_wakers()
+
+    daemon.hooks["PreToolUse"] = trusted_hook
+    (daemon.codex_home / "config.toml").touch()
+    adapter.inspect()
+    assert adapter.list_wakers()
+
+
+@pytest.mark.parametrize("method", ["hooks/list", "thread/resume"])
+@pytest.mark.parametrize("result", [None, {}, {"data": [7]}])
+def test_changed_protocol_leaves_a_session_without_a_waker(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread, method: str, result: object
+) -> None:
+    daemon.overrides[method] = result
+    state = adapter.identify()
+    assert state is not None
+    assert state.is_unattended is None
+    with pytest.raises(WakeError):
+        adapter.list_wakers()
+
+
+def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
+    adapter: CodexAdapter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program = tmp_path / "codex"
+    program.write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/arguments\n')
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(codex_threads, "find_host_pid", os.getpid)
+    monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "--no-daemon"])
+    with serve_daemon(tmp_path) as daemon:
+        monkeypatch.setattr(codex_threads, "query_codex_hooks", lambda _: daemon.hooks.values())
+    with (tmp_path / "thread-writer-locks/own.lock").open("w"):
+        assert adapter.identify() == ProgramState(session_id="own")
+        with pytest.raises(WakeError):
+            adapter.list_wakers()
+
+        write_transcript(tmp_path, "own", TURN)
+        assert adapter.inspect() == ProgramState(session_id="own"), "only a hook reports safety"
+        adapter.list_wakers()[0].wake("notice")
+        assert (tmp_path / "arguments").read_text() == "queue --thread own --message notice\n"
+
+        write_transcript(tmp_path, "own", TURN, FULL_ACCESS)
+        assert adapter.inspect() == ProgramState(session_id="own", is_unattended=True)
+
+        monkeypatch.setattr(codex_threads, "read_command_line", lambda pid: ["codex", "exec", "x"])
+        assert CodexAdapter(str(tmp_path)).identify() is None
+
+
+@pytest.mark.parametrize(
+    ("header", "is_scripted"),
+    [({}, False), ({"originator": "codex_exec"}, True), ({"source": "exec"}, True)],
+)
+def test_hook_tells_a_script_from_a_terminal_by_its_transcript(
+    tmp_path: Path, header: Json, is_scripted: bool
+) -> None:
+    payload = {"transcript_path": str(write_transcript(tmp_path, "own", **header))}
+    adapter = select_hook_adapter("SessionStart", payload, str(tmp_path))
+    assert adapter.name == "codex"
+    assert adapter.is_scripted_hook(payload) == is_scripted
+    assert adapter.is_scripted_hook({"transcript_path": None})
+
+
+@pytest.mark.parametrize(
+    ("mode", "records", "is_unattended"),
+    [
+        ("default", [FULL_ACCESS, TURN], False),
+        ("bypassPermissions", [TURN], True),
+        ("default", [TURN, FULL_ACCESS], True),
+        # A tool's output can contain anything, including the text of a record.
+        ("default", [FULL_ACCESS, {"type": "response_item", "payload": TURN}], True),
+        ("default", [{"type": "turn_context", "payload": {}}], None),
+        ("default", [], None),
+    ],
+)
+def test_hook_mode_includes_the_latest_sandbox_setting(
+    adapter: CodexAdapter, tmp_path: Path, mode: str, records: list[Json], is_unattended: object
+) -> None:
+    """SESS-42."""
+    path = write_transcript(tmp_path, "own", *records)
+    payload = {"permission_mode": mode, "transcript_path": str(path)}
+    assert adapter.read_hook_mode(payload) is is_unattended
