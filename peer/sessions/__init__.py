@@ -6,7 +6,7 @@ agent program.
 
 - `repository` finds the repository of a directory.
 - `registry` records the sessions of a home and detects their end.
-- `sender` describes the sending session in a message, and `internal` posts notifications.
+- `sender` describes the sending session in a message.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages and finished tasks of one session.
 - `waking` decides whether those start or continue a turn.

@@ -11,7 +11,6 @@ that text.
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable
-from functools import cache
 
 from peer.core.caller import UNREGISTERED
 from peer.core.context import Context
@@ -53,17 +52,23 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
     ]
 
 
-def find_trusted_ids(peer: Context, messages: Iterable[RoutedMessage]) -> set[str]:
+def find_hidden_ids(peer: Context) -> set[str]:
+    """Return the ids of the unread messages that are not for the caller, or not for it yet."""
+    session_id = peer.caller.session_id
+    if session_id is None:
+        return set()
+    visible_ids = {message.id for message in list_unread_messages(peer, session_id)}
+    return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
+
+
+def find_trusted_ids(peer: Context, messages: Collection[RoutedMessage]) -> set[str]:
     """Return the ids of the messages that were sent within this home or by a trusted peer."""
-
-    @cache
-    def is_trusted(author: str, key: str | None) -> bool:
-        return is_trusted_peer(peer, author, key)
-
+    signers = {(message.author, message.key) for message in messages}
+    trusted_signers = {signer for signer in signers if is_trusted_peer(peer, *signer)}
     return {
         message.id
         for message in messages
-        if message.state == INTERNAL or is_trusted(message.author, message.key)
+        if message.state == INTERNAL or (message.author, message.key) in trusted_signers
     }
 
 

@@ -86,8 +86,6 @@ class RoutedMessage(NamedTuple):
         wake_depth: Its wake depth, according to its author.
         session_id: The session that it is assigned to, or None.
         shown_to: The session that has been shown its text, or None.
-        reserved_for: The session that it concerns, if it is a notification.
-        wakes: 0 if it is a notification that must not wake the session.
         sender_id: The local session that sent it, if it is internal.
         parent_audience: The audience of the item `re`, if the local peer wrote that item.
         asker_id: The session that wrote that item, if an agent did.
@@ -110,8 +108,6 @@ class RoutedMessage(NamedTuple):
     wake_depth: int
     session_id: int | None
     shown_to: int | None
-    reserved_for: int | None
-    wakes: int
     sender_id: int | None
     parent_audience: str | None
     asker_id: int | None
@@ -254,21 +250,12 @@ class AgentSessionStore:
             head.wake_depth or 0,
         )
 
-    def reserve_message(self, item_id: str, session_id: int, *, wakes: bool) -> None:
-        """Restrict a notification to a session and its successors, and say if it may wake them."""
-        self._db.write(
-            "UPDATE agent_inbox SET reserved_for = ?, wakes = ? WHERE item = ?",
-            session_id,
-            wakes,
-            item_id,
-        )
-
     def list_unread(self) -> list[RoutedMessage]:
         """Return the unread messages whose routing fields are stored, oldest first."""
         rows = self._db.read_cached(
             "SELECT item.id, item.n, item.author, stream.key, item.audience, item.auto, item.state,"
             " route.kind, route.re, route.to_session, route.from_session, route.repository,"
-            " route.wake_depth, route.session, route.shown_to, route.reserved_for, route.wakes,"
+            " route.wake_depth, route.session, route.shown_to,"
             " sender.session, parent.audience, asker.session, asker.is_question, asker.wake_depth"
             " FROM item CROSS JOIN agent_inbox AS route ON route.item = item.id"
             " LEFT JOIN stream ON stream.n = item.stream"
@@ -385,7 +372,6 @@ class AgentSessionStore:
             " ORDER BY ended_at DESC, n DESC LIMIT ?)"
             " AND n NOT IN (SELECT session FROM agent_sent)"
             " AND n NOT IN (SELECT session FROM agent_inbox WHERE session IS NOT NULL)"
-            " AND n NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
             " AND n NOT IN (SELECT session FROM agent_task)"
             " AND n NOT IN (SELECT session FROM agent_claim)",
             max_ended,

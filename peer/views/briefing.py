@@ -23,6 +23,7 @@ from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.sessions.claims import describe_released_task, list_released_tasks, mark_releases_seen
+from peer.sessions.inbox import find_hidden_ids
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
 from peer.storage.knowledge import KnowledgeNode
@@ -208,8 +209,10 @@ def build_briefing(
     collector = _EntryCollector(
         peer, 0 if start_cursor is None else decode_cursor(peer.home, start_cursor), newest_row_id
     )
+    hidden_ids = find_hidden_ids(peer)  # These messages belong to other sessions.
     entries_by_section = {
-        name: list(entries) for name, entries in collector.collect_sections().items()
+        name: [entry for entry in entries if entry.id not in hidden_ids]
+        for name, entries in collector.collect_sections().items()
     }
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
     counts["new"] = collector.count_new_insights()

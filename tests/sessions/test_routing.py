@@ -15,7 +15,6 @@ from peer import Peer
 from peer.core.caller import Caller
 from peer.mail.replies import send_reply
 from peer.mail.send import send_items
-from peer.sessions.internal import post_notification
 from peer.sessions.registry import record_activity, register_session
 from peer.sessions.waking import claim_wake
 from soma_protocol import canonical
@@ -143,22 +142,6 @@ def test_agent_cannot_consume_the_message_of_another_session(open_session: Sessi
     assert shop.list_texts() == []
 
 
-def test_notification_waits_for_a_session_in_the_same_repository(
-    open_session: SessionOpener,
-) -> None:
-    core = make_network().peers["core"]
-    shop = open_session(core)
-    api = open_session(core, "api")
-    shop.kill()
-    post_notification(core, shop.id, "quiet", wakes=False)
-    assert api.list_texts() == []
-    successor = open_session(core)
-    assert successor.list_texts() == ["quiet"]
-    assert not successor.wake()
-    post_notification(core, shop.id, "loud")
-    assert successor.wake()
-
-
 def test_session_fields_are_absent_by_default_and_hidden_by_encryption(
     network: FolderNetwork, open_session: SessionOpener
 ) -> None:
@@ -172,7 +155,7 @@ def test_session_fields_are_absent_by_default_and_hidden_by_encryption(
     assert shop.wake()
 
     def list_fields(item_id: str) -> set[str]:
-        return SESSION_FIELDS & canonical.decode(homes.get_message(core, item_id).data).keys()
+        return SESSION_FIELDS.intersection(canonical.decode(homes.get_message(core, item_id).data))
 
     assert list_fields(shop.send("scout/api", encrypt=True)) == set()
     network.tick("scout")

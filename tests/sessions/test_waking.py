@@ -8,7 +8,7 @@ from peer.core.settings import load_settings
 from peer.governance.muting import set_muted
 from peer.governance.trusted_peers import is_trusted_peer
 from peer.mail.replies import send_reply
-from peer.sessions.inbox import mark_shown
+from peer.sessions.inbox import mark_shown, mark_tasks_seen, record_submitted_task
 from peer.sessions.waking import (
     END_OF_TURN,
     claim_wake,
@@ -21,6 +21,7 @@ from peer.sessions.withheld import take_user_notice
 from peer.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
+from tests.support import homes
 from tests.support.links import queue_forged_item, revoke_key
 from tests.support.network import Network, make_insight, make_network
 from tests.support.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
@@ -330,3 +331,63 @@ def test_unregistered_agent_is_never_woken_and_not_prolonged_for_the_users_repli
     assert not agent.wake(unattended=False)
     assert agent.wake(END_OF_TURN, unattended=False)
     assert not agent.wake(END_OF_TURN, unattended=False)
+
+
+def submit_task(network: Network, agent: FakeAgent, task_id: str) -> None:
+    """Add a task on behalf of a session of core."""
+    homes.add_task(agent.context, task_id, "fix it", network.clock.wall_ms())
+    record_submitted_task(agent.context, task_id)
+
+
+def finish_task(network: Network) -> None:
+    """Run core's next task to its end."""
+    core = network.peers["core"]
+    task = homes.claim_task(core, 0, network.clock.wall_ms())
+    assert task is not None
+    homes.apply_task_event(core, task, "done", network.clock.wall_ms())
+
+
+def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
+    network: Network, shop: FakeAgent, open_session: SessionOpener
+) -> None:
+    """SESS-7."""
+    api = open_session(network.peers["core"], "api")
+    submit_task(network, shop, "a" * 26)
+    assert not shop.wake()
+    finish_task(network)
+    wake = claim_wake(shop.context, shop.id, "test")
+    assert wake is not None
+    assert contains_wake_notice(wake.notice)
+    confirm_wakes(shop.context, shop.id)
+    assert not shop.wake()
+    shop.kill()
+    assert not api.wake()
+    successor = open_session(network.peers["core"])
+    assert successor.wake()
+    mark_tasks_seen(successor.context, successor.id, ["a" * 26])
+    successor.kill()
+    assert not open_session(network.peers["core"]).wake()
+
+
+def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: FakeAgent) -> None:
+    """SESS-9."""
+    configure_sessions(network.peers["core"], max_wake_depth=1)
+    wake_ups = []
+    for letter in "abc":
+        submit_task(network, shop, letter * 26)
+        finish_task(network)
+        wake_ups.append(shop.wake())
+    assert wake_ups == [True, True, False]
+
+
+def test_unchanged_home_is_not_written_to(
+    network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Sessions watch the home for writes, so an idle write would keep them all busy."""
+    configure_sessions(network.peers["core"], wakes_per_hour=1)
+    for author in ("scout", "scout", "smith"):
+        deliver(network, author)
+        shop.wake()
+    monkeypatch.delattr("peer.storage.database.Database.transaction")
+    assert not shop.wake()
+    assert not shop.wake(END_OF_TURN)

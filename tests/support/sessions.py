@@ -97,7 +97,8 @@ class SessionOpener:
 
     def __call__(self, peer: Context, repository: str = "shop", **options: Any) -> FakeAgent:
         directory = make_repository(self.base / repository)
-        options = {"instance": str(len(self.agents)), "unattended": False} | options
+        options.setdefault("instance", str(len(self.agents)))
+        options.setdefault("unattended", False)
         lock = register_session(peer, "claude", str(directory), **options)
         assert lock is not None
         self.agents.append(FakeAgent(peer, lock))

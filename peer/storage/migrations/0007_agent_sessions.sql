@@ -32,9 +32,8 @@ CREATE TABLE agent_sent (
 
 -- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
 -- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
--- text but has not yet confirmed reading it. For a notification, `reserved_for` is the session that
--- it concerns, and `wakes` is 0 if it must wait for a turn. Notifications and other messages that
--- are sent within the home are received items with the state `internal`.
+-- text but has not yet confirmed reading it. A message that is sent within the home is stored as a
+-- received item with the state `internal`.
 CREATE TABLE agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -45,9 +44,7 @@ CREATE TABLE agent_inbox (
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session      INTEGER,
     routed_at    INTEGER,
-    shown_to     INTEGER,
-    reserved_for INTEGER,
-    wakes        INTEGER NOT NULL DEFAULT 1
+    shown_to     INTEGER
 ) WITHOUT ROWID;
 
 -- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
