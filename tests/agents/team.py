@@ -14,12 +14,16 @@ from typing import Any
 from tests.agents.account import AgentAccount
 from tests.agents.claude import open_claude
 from tests.agents.codex import open_codex
+from tests.agents.gemini import open_gemini
 from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.opencode import open_opencode
 from tests.agents.terminal import TIMEOUT_S, Terminal
 
 _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "claude": open_claude,
     "codex": open_codex,
+    "gemini": open_gemini,
+    "opencode": open_opencode,
 }
 _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)", re.MULTILINE)
 
@@ -66,7 +70,7 @@ class Responder:
     finished_turns: int = 0
 
     def __call__(self, request: ModelRequest) -> ModelResponse:
-        if not any(tool.endswith("__read_inbox") for tool in request.tools):
+        if not any(tool.endswith("_read_inbox") for tool in request.tools):
             return "Title"  # The program only wants a title for the conversation.
         results = request.tool_results
         if results:

@@ -22,6 +22,7 @@ from peer.integrations.agents.config_files import (
     SkillFile,
     VariablesEntry,
 )
+from peer.integrations.agents.generated_files import build_gemini_policy, build_opencode_plugin
 from peer.integrations.agents.hook_settings import HookEntry
 from peer.integrations.agents.locations import ConfigDirectory
 from peer.integrations.agents.permissions import (
@@ -170,6 +171,7 @@ AGENTS = (
         ),
         skill=SkillFile("~/.gemini/skills/peer/SKILL.md"),
         plugins=GEMINI_EXTENSIONS,
+        settings=(GeneratedFile("~/.gemini/policies/peer.toml", "#", build_gemini_policy),),
         obsolete=(InstructionsBlock("~/.gemini/GEMINI.md"),),
         notes=(
             "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
@@ -206,9 +208,17 @@ AGENTS = (
             },
         ),
         skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
+        script=GeneratedFile("~/.config/opencode/plugins/peer.js", "//", build_opencode_plugin),
         standalone_settings=(OpencodePrompts(_OPENCODE_CONFIG),),
         # While this file exists, opencode ignores the user's ~/.claude/CLAUDE.md.
         obsolete=(InstructionsBlock("~/.config/opencode/AGENTS.md"),),
+        notes=(
+            (
+                "by default, opencode runs commands and edits files without asking, also when a"
+                ' message wakes it; to be asked, set "permission": {{"bash": "ask", "edit": "ask"}}'
+                " in opencode.json"
+            ),
+        ),
     ),
 )
 

@@ -1,5 +1,4 @@
-// Connects opencode to a peer. `peer connect opencode` generates this file and overwrites any edit;
-// `peer connect opencode --remove` deletes it.
+// This plugin connects opencode to a peer. `peer connect opencode --remove` deletes it.
 //
 // The plugin decides nothing about messages. It adds the MCP server and the instructions to the
 // configuration in memory, translates opencode's events into calls of `peer hook`, and starts a
@@ -23,9 +22,9 @@ const AUTOMATIC_REPLY_MS = 250
 
 /** Run `peer hook` and return its parsed output. Rejects if the hook fails in any way. */
 function runHook(event, payload) {
-  const [program, ...options] = SETTINGS.hook
+  const [program, ...options] = SETTINGS.command
   return new Promise((resolve, reject) => {
-    const child = spawn(program, [...options, event, ...SETTINGS.identity], {
+    const child = spawn(program, [...options, "hook", event, ...SETTINGS.identity], {
       env: { ...process.env, ...SETTINGS.variables },
       timeout: HOOK_TIMEOUT_MS,
       killSignal: "SIGKILL",
@@ -83,6 +82,7 @@ class Window {
   target = {}
   /** For each conversation with a running turn, the hook to run when it ends. */
   turnEndEvents = new Map()
+  runningConversations = new Set()
   briefedConversations = new Set()
   warningsByCall = new Map()
   permissionRequestTimes = new Map()
@@ -98,6 +98,11 @@ class Window {
   attach(client) {
     this.client = client
     this.agents = undefined
+  }
+
+  /** Whether one of the user's conversations is running. A prompt does not always start a turn. */
+  get isBusy() {
+    return [...this.turnEndEvents.keys()].some((id) => this.runningConversations.has(id))
   }
 
   buildPayload(fields) {
@@ -124,10 +129,12 @@ class Window {
   }
 
   /** Throw if the tool call must not run, including when that cannot be determined. */
-  async checkToolCall({ tool, callID }, args) {
+  async checkToolCall({ tool, sessionID, callID }, args) {
+    const subagent = this.turnEndEvents.has(sessionID) ? {} : { agent_id: sessionID }
+    const payload = this.buildPayload({ ...subagent, tool_name: tool, tool_input: args })
     let output
     try {
-      output = await runHook("PreToolUse", this.buildPayload({ tool_name: tool, tool_input: args }))
+      output = await runHook("PreToolUse", payload)
     } catch (error) {
       throw new Error(
         "peer: cannot check whether this agent is halted, so the tool call is blocked. " +
@@ -173,7 +180,8 @@ class Window {
   /** Report the end of the window's last running turn. */
   async endTurn(id) {
     const event = this.turnEndEvents.get(id)
-    if (!this.turnEndEvents.delete(id) || this.turnEndEvents.size > 0) return
+    this.runningConversations.delete(id)
+    if (!this.turnEndEvents.delete(id) || this.isBusy) return
     this.warningsByCall.clear()
     // The agents are normally cached, so this hook stays ahead of the next prompt's.
     const bypasses = await this.bypassesPrompts().catch(() => true)
@@ -184,8 +192,9 @@ class Window {
 
   async handleEvent({ type, properties }) {
     switch (type) {
-      case "session.idle":
-        return this.endTurn(properties.sessionID)
+      case "session.status":
+        if (properties.status.type === "idle") return this.endTurn(properties.sessionID)
+        return this.runningConversations.add(properties.sessionID)
       case "session.error":
         if (!this.turnEndEvents.has(properties.sessionID)) return
         return this.turnEndEvents.set(properties.sessionID, "StopFailure")
@@ -260,7 +269,9 @@ async function serveRequests(window) {
     const request = JSON.parse(line)
     if (request.token !== token) throw new Error("the token is wrong")
     await window.applyStartOptions(request.options)
-    if (request.notice === undefined) return { bypasses: await window.bypassesPrompts() }
+    if (request.notice === undefined) {
+      return { bypasses: await window.bypassesPrompts(), busy: window.isBusy }
+    }
     await window.wake(request.notice)
     return {}
   }
@@ -284,9 +295,13 @@ async function serveRequests(window) {
 
 /** Add the MCP server, the instructions and the permission prompts to opencode's configuration. */
 function configure(config, variables) {
-  const environment = { ...SETTINGS.variables, ...variables }
-  const server = { type: "local", command: SETTINGS.server, environment }
-  config.mcp = { ...config.mcp, peer: { ...config.mcp?.peer, ...server } }
+  // An entry in opencode.json holds the user's own settings, such as `timeout` or `enabled`.
+  const entry = config.mcp?.peer
+  const isUnrelatedServer = entry?.type !== undefined && !entry.environment?.PEER_AGENT
+  if (isUnrelatedServer) return
+  const environment = { ...entry?.environment, ...SETTINGS.variables, ...variables }
+  const command = [...SETTINGS.command, "mcp"]
+  config.mcp = { ...config.mcp, peer: { ...entry, type: "local", command, environment } }
   config.instructions = [...new Set([...(config.instructions ?? []), SETTINGS.instructions])]
   // Without a rule, opencode runs any MCP tool. The last matching rule wins, so the user's win.
   const prompts = SETTINGS.promptedTools

@@ -57,13 +57,14 @@ class OpencodeAdapter(Adapter):
         return ProgramState(session_id=window_id) if window_id else None
 
     def inspect(self) -> ProgramState:
-        """Return whether the next turn would bypass permission prompts."""
+        """Return whether a turn is running, and whether the next would bypass prompts."""
         self._plugin_problem = ""
         try:
-            return ProgramState(is_unattended=self._decide_mode(self._call_plugin()))
+            report = self._call_plugin()
         except WakeError as error:
             self._plugin_problem = str(error)
             return ProgramState()
+        return ProgramState(is_unattended=self._decide_mode(report), is_busy=report.get("busy"))
 
     def list_wakers(self) -> Sequence[Waker]:
         """Return the plugin, which is the only mechanism, if it answered `inspect`."""
