@@ -25,6 +25,7 @@ _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "gemini": open_gemini,
     "opencode": open_opencode,
 }
+QUIET_PERIOD_S = 6  # A wake-up normally takes about a second.
 _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)", re.MULTILINE)
 
 
@@ -146,3 +147,15 @@ def ask(account: AgentAccount, address: str, question: str) -> str:
 def list_inbox_texts(account: AgentAccount) -> list[str]:
     """Return the sorted texts of the unread messages of the account's user."""
     return sorted(message["text"] for message in account("inbox", "--json").json)
+
+
+def assert_no_wake(
+    session: OpenAgent, team: tuple[AgentAccount, AgentAccount], question: str
+) -> None:
+    """Send a question, and check that it arrives but starts no turn."""
+    laptop, desktop = team
+    turn_count = len(session.script.prompts)
+    ask(laptop, "desktop", question)
+    session.terminal.wait_until(lambda: question in list_inbox_texts(desktop), "the question")
+    time.sleep(QUIET_PERIOD_S)
+    assert len(session.script.prompts) == turn_count

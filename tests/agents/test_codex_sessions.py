@@ -9,8 +9,9 @@ import pytest
 from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.team import (
-    OpenAgent,
+    QUIET_PERIOD_S,
     ask,
+    assert_no_wake,
     list_inbox_texts,
     list_sessions,
     open_agent,
@@ -19,17 +20,6 @@ from tests.agents.team import (
 from tests.agents.terminal import create_project
 
 Team = tuple[AgentAccount, AgentAccount]
-QUIET_PERIOD_S = 6  # A wake-up normally takes about a second.
-
-
-def assert_no_wake(session: OpenAgent, team: Team, question: str) -> None:
-    """Send a question, and check that it arrives but starts no turn."""
-    laptop, desktop = team
-    turn_count = len(session.script.prompts)
-    ask(laptop, "desktop", question)
-    session.terminal.wait_until(lambda: question in list_inbox_texts(desktop), "the question")
-    time.sleep(QUIET_PERIOD_S)
-    assert len(session.script.prompts) == turn_count
 
 
 def test_two_fresh_sessions_in_one_directory_are_woken_separately(team: Team) -> None:
