@@ -136,11 +136,12 @@ def _list_causes(
 ) -> _Plan:
     """Return the undecided causes of a session, and the messages of untrusted senders."""
     home = peer.home
+    used_causes = home.wakes.list_used_causes(session_id)
 
     def is_undecided(cause: str) -> bool:
         if cause in earlier_reasons:
             return earlier_reasons[cause] not in LIMIT_REASONS
-        return not home.wakes.has_woken(cause, session_id)
+        return cause not in used_causes
 
     tasks = list_finished_tasks(home, session_id)
     plan = _Plan({task.cause: task.wake_depth for task in tasks if is_undecided(task.cause)}, {})

@@ -152,7 +152,7 @@ TASK_CAUSE_SQL = (
     "task.id || ':' || task.attempt || CASE task.state WHEN 'review' THEN ':review' ELSE '' END"
 )
 _SELECT_SESSIONS = f"SELECT n, {', '.join(AgentSession._fields[1:])} FROM agent_session"
-_UNREAD = "item.mine = 0 AND item.read_at IS NULL"
+_UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
 
 
 class AgentSessionStore:
@@ -225,7 +225,7 @@ class AgentSessionStore:
     def list_unindexed(self, max_items: int) -> list[int]:
         """Return the row ids of the oldest unread inbox messages that `index_message` lacks."""
         rows = self._db.read_cached(
-            f"SELECT n FROM item WHERE {_UNREAD} AND {IN_INBOX_SQL}"
+            f"SELECT n FROM item WHERE {_UNREAD}"
             " AND NOT EXISTS (SELECT 1 FROM agent_inbox WHERE agent_inbox.item = item.id)"
             " ORDER BY n LIMIT ?",
             max_items,

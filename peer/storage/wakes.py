@@ -168,15 +168,14 @@ class WakeStore:
         )
         return [WakeDecision(*row) for row in rows]
 
-    def has_woken(self, cause: str, session_id: int) -> bool:
-        """Return whether a cause is part of a wake-up of a session that has not failed."""
-        row = self._db.read_one(
-            "SELECT 1 FROM agent_wake_cause AS decision JOIN agent_wake ON n = decision.wake"
-            " WHERE cause = ? AND decision.session = ? AND state <> 'failed'",
-            cause,
+    def list_used_causes(self, session_id: int) -> set[str]:
+        """Return the causes of a session's wake-ups, except those of failed ones."""
+        rows = self._db.read_cached(
+            "SELECT cause FROM agent_wake_cause AS decision JOIN agent_wake ON n = decision.wake"
+            " WHERE decision.session = ? AND state <> 'failed'",
             session_id,
         )
-        return row is not None
+        return {row[0] for row in rows}
 
     def list_answered_questions(self) -> set[tuple[str, str]]:
         """Return (replied-to item id, replier's address) for the replies that caused a wake-up."""

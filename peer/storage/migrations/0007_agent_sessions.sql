@@ -47,6 +47,12 @@ CREATE TABLE agent_inbox (
     shown_to     INTEGER
 ) WITHOUT ROWID;
 
+-- Sessions look for unread messages after every write. Published knowledge is never marked as read,
+-- so it is left out. The last term must match `peer.storage.messages.IN_INBOX_SQL`.
+DROP INDEX item_unread;
+CREATE INDEX item_unread ON item (n) WHERE mine = 0 AND read_at IS NULL
+    AND (audience <> 'all' OR (auto = 0 AND kind IN ('note', 'question', 'alert')));
+
 -- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
 CREATE TABLE agent_task (
     task         TEXT PRIMARY KEY,
