@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.views.models import Approval as Approval
     from peer.views.models import Goal as Goal
     from peer.views.models import Neighbour as Neighbour
+    from peer.views.models import Session as Session
     from peer.views.models import Status as Status
     from peer.views.models import Task as Task
     from peer.voting.proposals import ProposalStatus as ProposalStatus
@@ -69,7 +70,7 @@ _MODULES = {
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
     "peer.views.briefing": ("Briefing",),
-    "peer.views.models": ("Approval", "Goal", "Neighbour", "Status", "Task"),
+    "peer.views.models": ("Approval", "Goal", "Neighbour", "Session", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from peer.stewards.verify import SignatureProof
     from peer.views.activity import ActivityEntry
     from peer.views.briefing import Briefing
-    from peer.views.models import Approval, Goal, Neighbour, Status
+    from peer.views.models import Approval, Goal, Neighbour, Session, Status
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
@@ -191,6 +191,23 @@ class RuntimeApi(PeerBase):
         from peer.views.status import list_neighbours
 
         return list_neighbours(self.context)
+
+    def sessions(self) -> list[Session]:
+        """Return the live agent sessions of all machines in the cluster, sorted by address.
+
+        The latest heartbeats are read first, for at most two seconds. If that fails,
+        `self.warning` is set and the heartbeats that were read earlier are used.
+        """
+        from peer.tick.presence import fetch_presence
+        from peer.views.status import list_sessions
+
+        self.warning = None
+        if not fetch_presence(self.context):
+            self.warning = (
+                "could not read the latest heartbeats, so other machines' sessions may be out of"
+                " date; check with `peer status`"
+            )
+        return list_sessions(self.context)
 
     def liveness_history(self) -> dict[str, str]:
         """Return each neighbour's liveness over the last 28 days, by name.

@@ -88,6 +88,7 @@ COMMANDS = {
         "web": "Open the dashboard in a browser",
         "attention": "List the issues that need your attention",
         "peers": "List the other members and whether they are alive",
+        "sessions": "List the open agent sessions of all machines",
         "reputation": "Show other peers' reputation and the evidence for it",
         "vote": "Propose values and vote on them",
     },

@@ -251,7 +251,7 @@ def open_peer(
         entropy=entropy,
         folder=folder,
         settings=settings,
-        next_beat_ms=_load_announced_interval_ms(home),
+        next_beat_ms=load_announced_interval_ms(home),
         call_with_timeout=call_with_timeout,
     )
     if watchdog_share is not None:
@@ -259,7 +259,7 @@ def open_peer(
     return peer
 
 
-def _load_announced_interval_ms(home: Home) -> int:
+def load_announced_interval_ms(home: Home) -> int:
     """Return the tick interval that the last heartbeat announced.
 
     Heartbeats written outside a tick repeat it, so sending a message next to a running daemon or

@@ -18,6 +18,7 @@ from peer.delivery import remote_epochs
 from peer.delivery.verify_pages import freeze_stream, record_fork
 from peer.governance import quotas, refresh, withheld
 from peer.governance.authorization import Authorization
+from peer.sessions.announcements import store_remote_sessions
 from peer.storage.neighbours import Neighbour
 from peer.storage.quarantine import to_rule_violation
 from soma_protocol import canonical, wire
@@ -64,6 +65,7 @@ def read_member_heartbeats(
     changed: list[Neighbour] = []
     compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
     with peer.home.transaction(durable=False):
+        peers_with_sessions = peer.home.presence.list_remote_peers()
         for member, data, neighbour in updates:
             if isinstance(data, bytes):
                 heartbeat = _verify_heartbeat(peer, member, data, neighbour, report)
@@ -72,6 +74,8 @@ def read_member_heartbeats(
                     _apply_feed_head(peer, heartbeat, data)
                     if heartbeat.seen is not None:
                         _check_witnessed_page(peer, heartbeat.seen, compared)
+                    if heartbeat.sessions or member.name in peers_with_sessions:
+                        store_remote_sessions(peer, member.name, heartbeat, neighbour)
                     changed.append(
                         _build_neighbour(peer, member.name, heartbeat, data, neighbour, now)
                     )

@@ -9,8 +9,10 @@ from peer.core import version
 from peer.core.context import Context
 from peer.delivery import key_state
 from peer.governance.authorization import get_heartbeat_heads
+from peer.sessions import announcements
 from soma_protocol import canonical, limits, peer_documents
-from soma_protocol.peer_documents import Capacity, FeedHead, Heartbeat
+from soma_protocol.peer_documents import AnnouncedSession, Capacity, FeedHead, Heartbeat
+from soma_protocol.records import replace
 from soma_registry import peer_folder
 
 # A header takes about 600 bytes for one item and 2,000 for twenty.
@@ -34,10 +36,23 @@ def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) ->
     with peer.home.transaction():
         key_state.require_not_exported(peer)
         heartbeat = build_heartbeat(peer, lifecycle, state.get_int("beat_seq") + 1, halted)
-        data = peer_documents.sign_peer_document(heartbeat, peer.signer)
+        sessions = announcements.describe_local_sessions(peer)
+        data = _sign_with_sessions(peer, heartbeat, sessions)
         state.put_all({"beat_seq": heartbeat.seq, "beat": data})
     peer_folder.write_heartbeat(peer.share, peer.name, data)
+    announcements.record_announcement(peer, sessions)
     return heartbeat.seq
+
+
+def _sign_with_sessions(
+    peer: Context, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
+) -> bytes:
+    """Sign a heartbeat with as many sessions and edits as its size limit leaves room for."""
+    data = peer_documents.sign_peer_document(heartbeat, peer.signer)
+    free_bytes = limits.document_bytes_max - len(data) - len(',"sessions":[]')
+    if fitting := announcements.fit_sessions(sessions, free_bytes):
+        return peer_documents.sign_peer_document(replace(heartbeat, sessions=fitting), peer.signer)
+    return data
 
 
 def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
@@ -48,7 +63,7 @@ def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
 
 
 def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
-    """Build an unsigned heartbeat from the local peer's current state.
+    """Build an unsigned heartbeat from the local peer's current state, without its sessions.
 
     Args:
         peer: The local peer.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.core.text import format_count, format_duration, format_minute
+from peer.core.text import format_count, format_duration, format_minute, truncate
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.terminal import truncate_line, wrap_advice
@@ -14,12 +14,14 @@ from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
     from peer.core.notice import Notice
-    from peer.views.models import Neighbour, Status
+    from peer.views.models import Neighbour, Session, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
 FACT_INDENT = 13  # The width of the label column.
 MAX_NEIGHBOURS = 6
+MAX_SESSIONS = 3
+MAX_BRANCH_CHARS = 24
 OVERDUE_S = 300
 _WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
 
@@ -42,6 +44,7 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         "",
         *_format_neighbours(status.neighbours),
         "",
+        *_format_sessions(status.sessions),
     ]
     yield from summary
     if status.concerns or not [*_format_blockers(status)]:
@@ -192,6 +195,31 @@ def _format_neighbours(neighbours: Sequence[Neighbour]) -> list[str]:
     rows = [f"  {line}" for line in lines[: MAX_NEIGHBOURS + 1]]
     omitted = len(neighbours) - MAX_NEIGHBOURS
     return [*rows, f"  and {omitted} more: `peer peers`"] if omitted > 0 else rows
+
+
+def _format_sessions(sessions: Sequence[Session]) -> list[str]:
+    """Format a short table of the live sessions and an empty line, or nothing if there are none."""
+    if not sessions:
+        return []
+    lines = format_session_table(sessions[:MAX_SESSIONS])
+    if len(sessions) > MAX_SESSIONS:
+        lines.append(complete_hints(f"and {len(sessions) - MAX_SESSIONS} more: `peer sessions`"))
+    return [*(f"  {line}" for line in lines), ""]
+
+
+def format_session_table(sessions: Sequence[Session]) -> list[str]:
+    """Format a header and one row per session."""
+    rows = [
+        (
+            session.address,
+            session.program,
+            session.state,
+            session.repository or "",
+            truncate(session.branch or "", MAX_BRANCH_CHARS),
+        )
+        for session in sessions
+    ]
+    return output.format_table(("SESSION", "PROGRAM", "STATE", "REPOSITORY", "BRANCH"), rows)
 
 
 def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:

@@ -94,6 +94,10 @@ _TABLES = (
     "agent_wake",
     "agent_wake_cause",
     "message_event",
+    "agent_edit",
+    "agent_edit_warning",
+    "remote_session",
+    "remote_edit",
 )
 
 

@@ -10,4 +10,12 @@ agent program.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages and finished tasks of one session.
 - `waking` decides whether those start or continue a turn.
+- `announcements` puts sessions into heartbeats, and stores those of other peers.
+- `presence` lists the live sessions of the whole cluster.
+- `collisions` warns about files that another session has just edited.
+
+The constants are defined here because the fast hook cannot afford to import those modules.
 """
+
+EDIT_WINDOW_MS = 10 * 60_000  # For this long, an edit causes collision warnings.
+LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from peer.platform.locks import is_locked, try_lock
+from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.repository import find_repository, find_root_commit, to_wire_name
 from peer.storage import Home
 from peer.storage.agent_sessions import AgentSession, SessionState
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while a message or task refers to them.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.
-_LOCK_PREFIX = "session-"
 
 
 class SessionChanges(TypedDict, total=False):
@@ -82,7 +82,7 @@ def register_session(
     repository = find_repository(directory)
     root = repository.root if repository else os.path.realpath(directory)
     preferred_name = name or (repository.name if repository else os.path.basename(root))
-    lock_name = f"{_LOCK_PREFIX}{peer.entropy.random_bytes(8).hex()}.lock"
+    lock_name = f"{LOCK_PREFIX}{peer.entropy.random_bytes(8).hex()}.lock"
     now_ms = peer.clock.wall_ms()
     columns = {
         "lock": lock_name,
@@ -245,9 +245,11 @@ def prune_sessions(peer: Context) -> None:
     home.agent_sessions.prune(MAX_ENDED_SESSIONS)
     home.message_events.prune()
     home.wakes.prune(peer.age_ms - DAY_MS)
+    now_ms = peer.clock.wall_ms()
+    home.presence.prune(now_ms - EDIT_WINDOW_MS, now_ms)
     if peer.folder is None:
         return
     with suppress(OSError):
         for name in os.listdir(peer.folder):
-            if name.startswith(_LOCK_PREFIX) and name not in locks_in_use:
+            if name.startswith(LOCK_PREFIX) and name not in locks_in_use:
                 os.remove(os.path.join(peer.folder, name))

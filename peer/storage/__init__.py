@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from peer.storage.misbehaviour import MisbehaviourStore
     from peer.storage.neighbours import NeighbourStore
     from peer.storage.notices import NoticeStore
+    from peer.storage.presence import PresenceStore
     from peer.storage.quarantine import QuarantineStore
     from peer.storage.receipts import ReceiptStore
     from peer.storage.received import ReceivedStore
@@ -105,6 +106,7 @@ class Home:
     misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore("misbehaviour", "MisbehaviourStore")
     neighbours: _LazyStore[NeighbourStore] = _LazyStore("neighbours", "NeighbourStore")
     notices: _LazyStore[NoticeStore] = _LazyStore("notices", "NoticeStore")
+    presence: _LazyStore[PresenceStore] = _LazyStore("presence", "PresenceStore")
     quarantine: _LazyStore[QuarantineStore] = _LazyStore("quarantine", "QuarantineStore")
     receipts: _LazyStore[ReceiptStore] = _LazyStore("receipts", "ReceiptStore")
     received: _LazyStore[ReceivedStore] = _LazyStore("received", "ReceivedStore")

@@ -96,22 +96,25 @@ def receive_only(peer: Context) -> bool:
         folder failed or a stop was requested.
     """
     with lock.try_acquire_briefly(peer.folder) as acquired:
-        if not acquired:
-            return False
-        try:
-            key_state.require_not_paused(peer)
-            refresh.refresh_documents(peer)
-            key_state.reload_signing_key(peer)
-            # Under its old key the peer is no longer a member and could not receive.
-            if key_state.is_rotation_due(peer):
-                key_state.rotate_key(peer)
-            cache_roster_digest(peer)
-            cache_halt_status(peer)
-            if get_authorization(peer).member is not None:
-                _receive_items(peer, TickReport(peer.name))
-        except (HumanNeededError, ShareError):
-            return False  # The next tick reports the error.
-        return peer.should_continue()
+        return acquired and receive_while_locked(peer)
+
+
+def receive_while_locked(peer: Context) -> bool:
+    """Do the work of `receive_only` while the caller holds the tick lock."""
+    try:
+        key_state.require_not_paused(peer)
+        refresh.refresh_documents(peer)
+        key_state.reload_signing_key(peer)
+        # Under its old key the peer is no longer a member and could not receive.
+        if key_state.is_rotation_due(peer):
+            key_state.rotate_key(peer)
+        cache_roster_digest(peer)
+        cache_halt_status(peer)
+        if get_authorization(peer).member is not None:
+            _receive_items(peer, TickReport(peer.name))
+    except (HumanNeededError, ShareError):
+        return False  # The next tick reports the error.
+    return peer.should_continue()
 
 
 def _receive_items(

@@ -41,6 +41,27 @@ class Neighbour(JsonModel):
 
 
 @record
+class Session(JsonModel):
+    """A live session of an agent program, on any machine of the cluster.
+
+    The repository and branch of another peer's session are untrusted text.
+
+    Attributes:
+        address: `PEER/SESSION`, which can be used as the recipient of a message.
+        program: The agent program, such as `claude`.
+        repository: The repository's name, or None outside a repository.
+        branch: The checked-out branch, or None if there is none.
+        state: `busy` during a turn, otherwise `idle`.
+    """
+
+    address: str
+    program: str
+    repository: str | None
+    branch: str | None
+    state: str
+
+
+@record
 class Goal(JsonModel):
     """A goal that the stewards have set for all peers within a scope.
 
@@ -173,6 +194,7 @@ class Status(JsonModel):
         outbox: The number of unacknowledged messages.
         waiting: The same messages, counted by delivery state.
         peers: The number of neighbours in each liveness state.
+        sessions: The live agent sessions of the cluster.
         held: The number of items waiting for a steward's approval.
         questions: For a steward's own peer, the number of undecided approval requests.
         votes: The number of open proposals waiting for this peer's vote.
@@ -214,6 +236,7 @@ class Status(JsonModel):
     quarantined: int
     peers: dict[str, int]
     neighbours: tuple[Neighbour, ...]
+    sessions: tuple[Session, ...]
     held: int
     questions: int
     votes: int

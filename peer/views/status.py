@@ -25,6 +25,7 @@ from peer.health import liveness
 from peer.health.heartbeats import get_last_tick_ms, get_next_tick_ms
 from peer.knowledge.mentoring.relations import get_mentoring_status
 from peer.mail.mailbox import POLL_TIMEOUT_S
+from peer.sessions.presence import list_cluster_sessions
 from peer.stewards.applicants import Applicant, list_applicants
 from peer.stewards.catalog import build_catalog
 from peer.stewards.charters import list_charters
@@ -40,7 +41,7 @@ from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed
 from peer.storage import outages, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
 from peer.views import tasks
-from peer.views.models import Goal, Neighbour, Status
+from peer.views.models import Goal, Neighbour, Session, Status
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
@@ -110,6 +111,7 @@ def build_status(peer: Context) -> Status:
         quarantined=home.quarantine.count(),
         peers=Counter(row["state"] for row in neighbours),
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
+        sessions=tuple(list_sessions(peer)),
         held=len(home.approvals.list_open()),
         questions=len(requests),
         votes=_count_pending_votes(peer),
@@ -178,6 +180,20 @@ def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
 def list_neighbours(peer: Context) -> list[Neighbour]:
     """Return the other members and their liveness as of the last tick."""
     return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, _check_outage(peer))]
+
+
+def list_sessions(peer: Context) -> list[Session]:
+    """Return the cluster's live agent sessions, as of the last heartbeats that were read."""
+    return [
+        Session(
+            session.address,
+            session.program,
+            session.repository or None,
+            session.branch or None,
+            session.state,
+        )
+        for session in list_cluster_sessions(peer)
+    ]
 
 
 def _list_neighbour_rows(peer: Context, outage: Row) -> list[Row]:

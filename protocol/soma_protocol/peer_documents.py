@@ -39,9 +39,11 @@ from soma_protocol.wire import (
     ItemId,
     Key,
     Line,
+    Matches,
     Millis,
     NetworkId,
     PeerName,
+    RepositoryName,
     Seq,
     SessionName,
     Signature,
@@ -224,6 +226,43 @@ class Capacity:
 
 
 @record(kw_only=True)
+class AnnouncedEdit:
+    """A heartbeat's statement that a session has recently edited a file.
+
+    Attributes:
+        repository: The name of the file's repository.
+        root_commit: The id of that repository's first commit, if known.
+        path: The file's path within its working tree, with `/` as the separator.
+        age_ms: The time from the edit until the heartbeat was signed.
+    """
+
+    repository: RepositoryName
+    root_commit: Annotated[str, Matches(r"[0-9a-f]{40,64}", 64)] | None = None
+    path: Line
+    age_ms: Millis
+
+
+@record(kw_only=True)
+class AnnouncedSession:
+    """A heartbeat's description of one live session of an agent program.
+
+    Attributes:
+        program: The agent program, such as `claude`.
+        state: `busy` or `idle`. Newer versions may use other words.
+        repository: The name of the repository in which it runs.
+        branch: The checked-out branch.
+        edits: The files that it edited in the last few minutes.
+    """
+
+    name: SessionName
+    program: Word
+    state: Word
+    repository: RepositoryName | None = None
+    branch: Line | None = None
+    edits: Annotated[tuple[AnnouncedEdit, ...], AtMost(limits.session_edits_max)] = ()
+
+
+@record(kw_only=True)
 class Heartbeat:
     """A peer's signed status, which it rewrites after each tick.
 
@@ -239,6 +278,7 @@ class Heartbeat:
         seen: The signed header of another peer's feed page, which others compare with their copy to
             detect equivocation.
         work: The peer's capacity for tasks.
+        sessions: The peer's live agent sessions.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -259,6 +299,7 @@ class Heartbeat:
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
     seen: dict[str, Any] | None = None
     work: Capacity | None = None
+    sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
 
 
 @memoized

@@ -200,9 +200,11 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
         "peer",
         "peer.integrations",
         "peer.integrations.agents",
+        "peer.integrations.agents.edit_tools",
         "peer.integrations.agents.fast_hook",
         "peer.platform",
         "peer.platform.terminal",
+        "peer.sessions",
     }
     assert not loaded & {"click", "typing", "json", "subprocess"}
 

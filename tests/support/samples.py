@@ -59,6 +59,8 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import PageHeader, SignedPage, build_page
 from soma_protocol.peer_documents import (
+    AnnouncedEdit,
+    AnnouncedSession,
     Capacity,
     Card,
     FeedHead,
@@ -240,6 +242,16 @@ HEARTBEAT = Heartbeat(
     mail=("librarian",),
     heads=(canonical.decode(make_signed_head(CHARTER)),),
     work=Capacity(free=1, holds=(f"{SALT}:1",)),
+    sessions=(
+        AnnouncedSession(
+            name="shop",
+            program="claude",
+            state="busy",
+            repository="shop",
+            branch="main",
+            edits=(AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),),
+        ),
+    ),
 )
 RECEIPT = Receipt(
     network=NETWORK,

@@ -39,7 +39,8 @@ _CLEAR_SCREEN_END = "\x1b[J"
 def command(invocation: Invocation, watch: bool) -> None:
     """Show a peer's state on one screen; the first line names any problem.
 
-    The data is as of the last tick, except that the shared folder's availability is checked now.
+    The data is as of the last tick, except that the shared folder's availability is checked now,
+    and so are the heartbeats if another peer had open sessions.
     """
     peer = invocation.open_peer()
     if watch:
@@ -53,6 +54,8 @@ def command(invocation: Invocation, watch: bool) -> None:
 
 def _load_status(invocation: Invocation, peer: Peer) -> Status:
     """Return the peer's status, including the notices for this home's steward."""
+    if peer.home.presence.list_remote_peers():
+        peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
     status = peer.status()
     return replace(status, concerns=tuple(add_steward_notices(invocation, status.concerns)))
 

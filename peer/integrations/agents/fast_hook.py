@@ -1,74 +1,120 @@
-"""The fast path of the hook that runs before every tool call of a connected agent.
+"""The fast path of the hook that runs for every tool call of a connected agent.
 
-It runs thousands of times a day, so it imports only SQLite and the terminal check. It never blocks
-an agent. In any doubtful case, such as when a local steward has signed a document since the last
-tick, the full `peer hook` command decides.
+It runs thousands of times a day, so it imports little more than SQLite, which also parses its JSON
+input. It records a session's edits, but never blocks or warns an agent. In any doubtful case, such
+as a possible edit collision or a document that a local steward has signed since the last tick, the
+full `peer hook` command decides.
 """
 
 from __future__ import annotations
 
+import io
 import os
 import sqlite3
 import sys
 
+from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.platform.terminal import is_terminal
+from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
+_NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 
 # The hook can be skipped if a tick or a hook started a sync within the last minute,
 # `governance.authorization` has recorded that no halt applies until a future time, and either the
 # session was recorded as busy within five minutes or it belongs to a task, whose worker records
 # that.
-_CLEARANCE_QUERY = """
+_CLEARANCE_QUERY = f"""
 SELECT began,
     (SELECT max(value) FROM self WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
     AND (SELECT value FROM self WHERE name = 'free_until') > now
     AND (? OR NOT EXISTS (SELECT 1 FROM self WHERE name = 'session'
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
-FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
-             (SELECT value FROM self WHERE name = 'tick_began') AS began)
+FROM (SELECT {_NOW_MS} AS now, (SELECT value FROM self WHERE name = 'tick_began') AS began)
+"""
+# The caller's session, and whether the full hook has nothing to record about it.
+_SESSION_QUERY = f"""
+SELECT n, state = 'busy' AND abs({_NOW_MS} - active_at) < 60000
+    AND NOT EXISTS (SELECT 1 FROM agent_wake WHERE session = agent_session.n AND state = 'pending')
+FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
+"""
+_UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
+# A session's working trees are its own, and any other in which the full hook has recorded an edit.
+_REPOSITORY_QUERY = """
+SELECT repository, root_commit FROM agent_session WHERE n = ?1 AND root = ?2 AND repository <> ''
+UNION ALL SELECT repository, root_commit FROM agent_edit WHERE session = ?1 AND root = ?2 LIMIT 1
+"""
+_RECORD_EDIT = f"INSERT OR REPLACE INTO agent_edit VALUES (?, ?, ?, ?, ?, {_NOW_MS})"
+# This finds every collision that `peer.sessions.collisions` can find, and a few more. The
+# parameters are the session to ignore, the repository's name if known, its first commit, the
+# path, and whether to include the edits in heartbeats.
+_COLLISION_QUERY = f"""
+SELECT 1 FROM (
+    SELECT repository, root_commit, edited_at FROM remote_edit WHERE ?5 AND path = ?4
+    UNION ALL SELECT repository, root_commit, edited_at FROM agent_edit
+    WHERE path = ?4 AND session IN (SELECT n FROM agent_session WHERE ended_at IS NULL AND n <> ?1)
+) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
+    AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
 """
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
     """Return whether an agent's tool call can proceed without the slower, full `peer hook` check.
 
+    The hook's input can still be read from `sys.stdin` afterwards.
+
     Args:
         argv: The arguments. Only `hook EVENT --home DIR --as ADDRESS`, as written by `peer
             connect`, can take the fast path.
     """
-    if len(argv) != 6 or argv[1] not in BEFORE_TOOL_EVENTS:
+    if len(argv) != 6 or argv[1] not in (*BEFORE_TOOL_EVENTS, *EDIT_EVENTS):
         return False
     if (argv[2], argv[4]) != ("--home", "--as"):
         return False
-    peers = os.path.join(argv[3], "peers")
-    identity = argv[5].replace("@", ".")
-    try:  # An identity's directory is named NAME.CLUSTER.NETWORK.
-        [folder] = [
-            name
-            for name in os.listdir(peers)
-            if identity in (name.partition(".")[0], name.rpartition(".")[0])
-        ]
-        path = os.path.join(peers, folder, "home.db")
-        if not os.path.exists(path):
-            return False
-        database = sqlite3.connect(path, timeout=1)
-        tick_started_ms, is_clear = database.execute(
-            _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
-        ).fetchone()
-        database.close()
-        is_clear = is_clear and not _has_signed_since(
-            tick_started_ms, argv[3], folder.rpartition(".")[2]
-        )
+    try:
+        folder = _find_peer_folder(argv[3], argv[5])
+        database = _open_database(folder)
+        try:
+            if not _is_cleared(database, argv[3], folder):
+                return False
+            payload = _read_input()
+            return "PEER_TASK" in os.environ or _handle_call(database, folder, argv[1], payload)
+        finally:
+            database.close()
     except (OSError, ValueError, sqlite3.Error):
         return False
-    if is_clear:
-        _drain_stdin()
-    return bool(is_clear)
+
+
+def _find_peer_folder(home: str, address: str) -> str:
+    """Return the directory of a peer, or raise ValueError unless exactly one matches."""
+    peers = os.path.join(home, "peers")
+    identity = address.replace("@", ".")
+    # An identity's directory is named NAME.CLUSTER.NETWORK.
+    [name] = [
+        name
+        for name in os.listdir(peers)
+        if identity in (name.partition(".")[0], name.rpartition(".")[0])
+    ]
+    return os.path.join(peers, name)
+
+
+def _open_database(folder: str) -> sqlite3.Connection:
+    path = os.path.join(folder, "home.db")
+    os.stat(path)  # SQLite would create a missing file.
+    return sqlite3.connect(path, timeout=1, isolation_level=None)
+
+
+def _is_cleared(database: sqlite3.Connection, home: str, folder: str) -> bool:
+    """Return whether the peer has synced recently and is known not to be halted."""
+    tick_started_ms, is_clear = database.execute(
+        _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
+    ).fetchone()
+    network = folder.rpartition(".")[2]
+    return bool(is_clear) and not _has_signed_since(tick_started_ms, home, network)
 
 
 def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
@@ -86,10 +132,104 @@ def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
     )
 
 
-def _drain_stdin() -> None:
-    """Read stdin to its end, so that the caller does not get a broken pipe."""
+def _read_input() -> str:
+    """Read stdin to its end, and replace it with a copy for the full hook."""
+    chunks = []
     try:
-        while not is_terminal(sys.stdin) and os.read(0, 65_536):
-            pass
+        while not is_terminal(sys.stdin) and (chunk := os.read(0, 65_536)):
+            chunks.append(chunk)
     except OSError:  # There may be no stdin.
         pass
+    data = b"".join(chunks)
+    sys.stdin = io.TextIOWrapper(io.BytesIO(data), encoding="utf-8", errors="replace")
+    return data.decode(errors="replace")
+
+
+def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, object]:
+    """Parse one level of a JSON object. Nested objects remain JSON text."""
+    return dict(database.execute("SELECT key, value FROM json_each(?)", (text or "{}",)))
+
+
+def _handle_call(database: sqlite3.Connection, folder: str, event: str, payload: str) -> bool:
+    """Record a tool call's edits, and return False if the full hook has more to do."""
+    fields = _parse_object(database, payload)
+    session = database.execute(_SESSION_QUERY, (fields.get("session_id"),)).fetchone()
+    session_id, is_up_to_date = session or (0, True)
+    if not is_up_to_date:
+        return False
+    if event not in EDIT_EVENTS:
+        return True
+    arguments = _parse_object(database, fields.get("tool_input"))
+    files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
+    if not files:
+        return True
+    if session_id:
+        edits = _record_edits(database, session_id, files)
+        return edits is not None and not _may_collide(database, folder, session_id, edits)
+    # The full hook may recognise the caller as a session whose id is not stored yet.
+    if database.execute(_UNIDENTIFIED_SESSION_QUERY).fetchone():
+        return False
+    return not _may_collide(database, folder, 0, [("", "", path) for _, path in files])
+
+
+def _record_edits(
+    database: sqlite3.Connection, session_id: int, files: Sequence[tuple[str, str]]
+) -> list[tuple[str, str, str]] | None:
+    """Store a session's edits of files, each given as its working tree and its path there.
+
+    Returns:
+        The repository name, first commit and path of each edit, or None if a repository is unknown.
+    """
+    edits = []
+    database.execute("PRAGMA synchronous = NORMAL")
+    with database:
+        database.execute("BEGIN IMMEDIATE")
+        for root, path in files:
+            repository = database.execute(_REPOSITORY_QUERY, (session_id, root)).fetchone()
+            if repository is None:
+                return None
+            edit = (repository[0], repository[1], path)
+            database.execute(_RECORD_EDIT, (session_id, root, *edit))
+            edits.append(edit)
+    return edits
+
+
+def _may_collide(
+    database: sqlite3.Connection,
+    folder: str,
+    session_id: int,
+    edits: Sequence[tuple[str, str, str]],
+) -> bool:
+    """Return whether this home knows of a similar recent edit by any other session."""
+    if _has_similar_edit(database, session_id, edits):
+        return True
+    peers, own_name = os.path.split(folder)
+    for name in os.listdir(peers):
+        if name == own_name or name.partition(".")[2] != own_name.partition(".")[2]:
+            continue
+        other_folder = os.path.join(peers, name)
+        if any(entry.startswith(LOCK_PREFIX) for entry in os.listdir(other_folder)):
+            other_database = _open_database(other_folder)
+            try:
+                if _has_similar_edit(other_database, 0, edits, is_remote_included=False):
+                    return True
+            finally:
+                other_database.close()
+    return False
+
+
+def _has_similar_edit(
+    database: sqlite3.Connection,
+    session_id: int,
+    edits: Sequence[tuple[str, str, str]],
+    *,
+    is_remote_included: bool = True,
+) -> bool:
+    """Return whether one peer's database has a matching edit by another than the given session.
+
+    The remote edits of another peer in this home include the caller's own, so they must be ignored.
+    """
+    return any(
+        database.execute(_COLLISION_QUERY, (session_id, *edit, is_remote_included)).fetchone()
+        for edit in edits
+    )

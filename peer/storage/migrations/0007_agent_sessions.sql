@@ -114,3 +114,46 @@ CREATE TABLE message_event (
 ) WITHOUT ROWID;
 CREATE INDEX message_event_author ON message_event (report_to) WHERE report_to IS NOT NULL;
 CREATE INDEX message_event_unreported ON message_event (report_to) WHERE unreported;
+
+-- The files that local sessions edited recently. `path` is relative to the working tree `root`.
+CREATE TABLE agent_edit (
+    session     INTEGER NOT NULL,
+    root        TEXT NOT NULL,
+    repository  TEXT NOT NULL,
+    root_commit TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    edited_at   INTEGER NOT NULL,
+    PRIMARY KEY (session, root, path)
+) WITHOUT ROWID;
+
+-- The recent collision warnings. `reader` identifies the warned agent, and `editor` is the address
+-- of the session that edited the file.
+CREATE TABLE agent_edit_warning (
+    reader    TEXT NOT NULL,
+    editor    TEXT NOT NULL,
+    file      TEXT NOT NULL,
+    warned_at INTEGER NOT NULL,
+    PRIMARY KEY (reader, editor, file)
+) WITHOUT ROWID;
+
+-- The sessions and edits in each neighbour's latest heartbeat. Times are on the local clock.
+CREATE TABLE remote_session (
+    peer         TEXT NOT NULL,
+    name         TEXT NOT NULL,
+    program      TEXT NOT NULL,
+    repository   TEXT NOT NULL,
+    branch       TEXT NOT NULL,
+    state        TEXT NOT NULL,
+    announced_at INTEGER NOT NULL,
+    PRIMARY KEY (peer, name)
+) WITHOUT ROWID;
+
+CREATE TABLE remote_edit (
+    peer        TEXT NOT NULL,
+    session     TEXT NOT NULL,
+    repository  TEXT NOT NULL,
+    root_commit TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    edited_at   INTEGER NOT NULL
+);
+CREATE INDEX remote_edit_path ON remote_edit (path);

@@ -1,0 +1,32 @@
+"""`peer sessions`: list the live agent sessions of all machines."""
+
+from __future__ import annotations
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.formatting import output
+from peer.formatting.status import format_session_table
+
+_NO_SESSIONS = "No live sessions; open an agent program that `peer connect` has connected"
+
+
+@click.command(epilog=output.format_examples("peer sessions", "peer sessions --json"))
+@common_options
+def command(invocation: Invocation) -> None:
+    """List the open agent sessions of all machines in the cluster.
+
+    Use an address to message one session: `peer send desktop/shop TEXT`. The latest heartbeats are
+    read first, for at most two seconds. If a machine goes offline, its sessions disappear within
+    six minutes.
+    """
+    peer = invocation.open_peer()
+    sessions = peer.sessions()
+    if peer.warning is not None:
+        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
+    output.print_result(
+        invocation,
+        sessions,
+        lambda: format_session_table(sessions) if sessions else [_NO_SESSIONS],
+    )

@@ -1,0 +1,144 @@
+"""List the live sessions of the cluster and their recent edits, from the home alone.
+
+The sessions of the local peer, and of other peers in the same home, are read from their databases
+and are live while their locks are held. Those of other machines come from stored heartbeats, and
+count as live for `SESSION_TIMEOUT_MS` after the latest one (SESS-23).
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from contextlib import closing, suppress
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.sessions.announcements import SESSION_TIMEOUT_MS
+from peer.sessions.registry import list_live_sessions
+from peer.storage import Home, open_home_in
+from peer.storage.presence import FileEdit
+from soma_protocol.errors import HomeError
+from soma_protocol.records import record
+
+
+@record
+class Presence:
+    """A live session of any peer in the cluster.
+
+    Attributes:
+        peer: The short name of its peer.
+        name: Its name within that peer.
+        program: The agent program, such as `claude`.
+        repository: The repository's name, or "" outside a repository.
+        branch: The checked-out branch, or "" if there is none.
+        state: `busy` or `idle`.
+        edits: Its recent edits of the paths that the caller asked about.
+    """
+
+    peer: str
+    name: str
+    program: str
+    repository: str
+    branch: str
+    state: str
+    edits: tuple[FileEdit, ...]
+
+    @property
+    def address(self) -> str:
+        """The address that messages to the session use, `PEER/SESSION`."""
+        return f"{self.peer}/{self.name}"
+
+
+def list_cluster_sessions(peer: Context, paths: Collection[str] = ()) -> list[Presence]:
+    """Return the live sessions of the local peer and of the other members, sorted by address.
+
+    Args:
+        peer: The local peer.
+        paths: The paths, relative to a working tree, whose recent edits to include.
+    """
+    now_ms = peer.clock.wall_ms()
+    members = get_authorization(peer).active_members
+    sessions_by_peer = _read_heartbeat_sessions(peer.home, paths, now_ms)
+    for name, folder in _find_other_peers_in_home(peer).items():
+        if name in sessions_by_peer or _has_session_locks(folder):
+            with suppress(HomeError), closing(open_home_in(folder)) as home:
+                if home.state.get_text("moved") is None:
+                    sessions_by_peer[name] = _read_home_sessions(home, name, paths, now_ms)
+    sessions = _read_home_sessions(peer.home, peer.name, paths, now_ms)
+    for name in sessions_by_peer.keys() & members:
+        sessions += sessions_by_peer[name]
+    return sorted(sessions, key=lambda session: (session.peer, session.name))
+
+
+def _read_home_sessions(
+    home: Home, peer_name: str, paths: Collection[str], now_ms: int
+) -> list[Presence]:
+    return [
+        Presence(
+            peer_name,
+            session.name,
+            session.program,
+            session.repository,
+            session.branch,
+            session.state,
+            tuple(
+                edit
+                for edit in home.presence.list_edits(session.id, now_ms - EDIT_WINDOW_MS, now_ms)
+                if edit.path in paths
+            ),
+        )
+        for session in list_live_sessions(home)
+    ]
+
+
+def _read_heartbeat_sessions(
+    home: Home, paths: Collection[str], now_ms: int
+) -> dict[str, list[Presence]]:
+    """Return the sessions that have not timed out, by peer name."""
+    edits: dict[tuple[str, str], list[FileEdit]] = {}
+    for path in paths:
+        for peer_name, session_name, edit in home.presence.list_remote_edits(path):
+            if now_ms - edit.edited_at <= EDIT_WINDOW_MS:
+                edits.setdefault((peer_name, session_name), []).append(edit)
+    sessions: dict[str, list[Presence]] = {}
+    for row in home.presence.list_remote_sessions():
+        # The difference is negative if the local clock was set back.
+        if abs(now_ms - row.announced_at) < SESSION_TIMEOUT_MS:
+            session_edits = tuple(edits.get((row.peer, row.name), ()))
+            session = Presence(
+                row.peer,
+                row.name,
+                row.program,
+                row.repository,
+                row.branch,
+                row.state,
+                session_edits,
+            )
+            sessions.setdefault(row.peer, []).append(session)
+    return sessions
+
+
+def _find_other_peers_in_home(peer: Context) -> dict[str, str]:
+    """Return the directories of the home's other peers in the same cluster, by name."""
+    if peer.folder is None:
+        return {}
+    # A peer's directory is named NAME.CLUSTER.NETWORK.
+    parent, own_entry = os.path.split(os.path.abspath(peer.folder))
+    try:
+        entries = os.listdir(parent)
+    except OSError:
+        return {}
+    return {
+        entry.partition(".")[0]: os.path.join(parent, entry)
+        for entry in entries
+        if entry != own_entry and entry.partition(".")[2] == own_entry.partition(".")[2]
+    }
+
+
+def _has_session_locks(folder: str) -> bool:
+    """Return whether a peer may have a live session, without opening its database."""
+    try:
+        return any(name.startswith(LOCK_PREFIX) for name in os.listdir(folder))
+    except OSError:
+        return False

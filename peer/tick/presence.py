@@ -1,0 +1,116 @@
+"""Exchange heartbeats between ticks, so that sessions and their edits are known within seconds.
+
+The watcher of each session calls `PresenceSync.step`. It writes a heartbeat when the sessions have
+changed, and reads the others' heartbeats only while a local session is busy, because only a busy
+session edits files. Every access to the shared folder has a deadline.
+"""
+
+from __future__ import annotations
+
+from peer.core import lock
+from peer.core.clock import sleep_ms
+from peer.core.context import Context, load_announced_interval_ms
+from peer.delivery import key_state
+from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.governance import refresh
+from peer.governance.authorization import get_authorization
+from peer.sessions.announcements import REFRESH_INTERVAL_MS, is_announcement_due
+from peer.sessions.registry import list_live_sessions
+from peer.storage import statistics
+from peer.tick.phases import receive_only, receive_while_locked
+from soma_protocol.errors import HumanNeededError, ShareError
+
+SHARE_TIMEOUT_MS = 2_000
+MIN_EXCHANGE_INTERVAL_MS = 2_000
+IDLE_CHECK_INTERVAL_MS = 30_000
+# Each millisecond of an exchange delays the next by this much, to spare a slow or hung drive.
+_WAIT_PER_EXCHANGE_MS = 20
+_LOCK_RETRY_MS = 50
+
+
+class PresenceSync:
+    """Paces the heartbeat exchanges of one watcher."""
+
+    def __init__(self) -> None:
+        self._next_exchange_ms = 0
+
+    def step(self, peer: Context) -> int:
+        """Write and read heartbeats if that is due. Call this also after each change in the home.
+
+        Returns:
+            The milliseconds until the next call is due.
+
+        Raises:
+            HomeError: The home cannot be used.
+        """
+        started_ms = peer.clock.monotonic_ms()
+        if started_ms < self._next_exchange_ms:
+            return self._next_exchange_ms - started_ms
+        is_busy = any(session.state == "busy" for session in list_live_sessions(peer.home))
+        is_due = is_announcement_due(peer)
+        if not is_busy and not is_due:
+            return IDLE_CHECK_INTERVAL_MS
+        if is_due:
+            publish_presence(peer)
+        if is_busy:
+            receive_only(peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS))
+        finished_ms = peer.clock.monotonic_ms()
+        wait_ms = min(_WAIT_PER_EXCHANGE_MS * (finished_ms - started_ms), REFRESH_INTERVAL_MS // 2)
+        wait_ms = max(wait_ms, MIN_EXCHANGE_INTERVAL_MS)
+        self._next_exchange_ms = finished_ms + wait_ms
+        return wait_ms
+
+
+def publish_presence(peer: Context) -> bool:
+    """Write a heartbeat now if the sessions in the last one are out of date.
+
+    The checks that keep a tick from writing a heartbeat apply here too (SESS-21).
+
+    Returns:
+        Whether the heartbeat is up to date. It is not if a tick is running, the peer is paused, or
+        the shared folder failed or did not respond within `SHARE_TIMEOUT_MS`.
+    """
+    if not is_announcement_due(peer):
+        return True
+    with lock.try_acquire_briefly(peer.folder) as acquired:
+        if not acquired:
+            return False
+        try:
+            key_state.require_not_paused(peer)
+            bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
+            return _publish_if_permitted(bounded_peer)
+        except (HumanNeededError, ShareError):
+            return False  # The next tick reports the error.
+
+
+def _publish_if_permitted(peer: Context) -> bool:
+    refresh.verify_marker(peer)
+    refresh.refresh_documents(peer)
+    authorization = get_authorization(peer)
+    if authorization.member is None or authorization.withheld_orders:
+        return False
+    # The new heartbeat would overwrite the evidence of a second copy of this peer.
+    key_state.detect_invitation_reuse(peer)
+    key_state.detect_clone_in_heartbeat(peer)
+    peer.next_beat_ms = load_announced_interval_ms(peer.home)
+    lifecycle = statistics.get_busiest_lifecycle(
+        peer.home.db, peer.home.state, peer.clock.wall_ms()
+    )
+    publish_heartbeat(
+        peer, "paused" if authorization.halted else lifecycle, halted=authorization.halted
+    )
+    return True
+
+
+def fetch_presence(peer: Context) -> bool:
+    """Read the latest heartbeats within `SHARE_TIMEOUT_MS`, and return whether that succeeded.
+
+    Waiting messages are received too, because a heartbeat may announce them.
+    """
+    bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
+    for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):
+        with lock.try_acquire_briefly(peer.folder) as acquired:
+            if acquired:
+                return receive_while_locked(bounded_peer)
+        sleep_ms(_LOCK_RETRY_MS)
+    return False
