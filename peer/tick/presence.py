@@ -7,6 +7,8 @@ session edits files. Every access to the shared folder has a deadline.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context, load_announced_interval_ms
@@ -26,6 +28,7 @@ IDLE_CHECK_INTERVAL_MS = 30_000
 # Each millisecond of an exchange delays the next by this much, to spare a slow or hung drive.
 _WAIT_PER_EXCHANGE_MS = 20
 _LOCK_RETRY_MS = 50
+_MAX_SILENT_TURN_MS = 15 * 60_000  # Some programs do not report that a turn was interrupted.
 
 
 class PresenceSync:
@@ -46,7 +49,7 @@ class PresenceSync:
         started_ms = peer.clock.monotonic_ms()
         if started_ms < self._next_exchange_ms:
             return self._next_exchange_ms - started_ms
-        is_busy = any(session.state == "busy" for session in list_live_sessions(peer.home))
+        is_busy = _has_busy_session(peer)
         is_due = is_announcement_due(peer)
         if not is_busy and not is_due:
             return IDLE_CHECK_INTERVAL_MS
@@ -61,29 +64,33 @@ class PresenceSync:
         return wait_ms
 
 
+def _has_busy_session(peer: Context) -> bool:
+    now_ms = peer.clock.wall_ms()
+    return any(
+        session.state == "busy" and abs(now_ms - session.active_at) < _MAX_SILENT_TURN_MS
+        for session in list_live_sessions(peer.home)
+    )
+
+
 def publish_presence(peer: Context) -> bool:
     """Write a heartbeat now if the sessions in the last one are out of date.
 
     The checks that keep a tick from writing a heartbeat apply here too (SESS-21).
 
     Returns:
-        Whether the heartbeat is up to date. It is not if a tick is running, the peer is paused, or
-        the shared folder failed or did not respond within `SHARE_TIMEOUT_MS`.
+        Whether the heartbeat is up to date. It is not if the peer is paused, the shared folder
+        failed, or a running tick or the folder took longer than `SHARE_TIMEOUT_MS`.
     """
     if not is_announcement_due(peer):
         return True
-    with lock.try_acquire_briefly(peer.folder) as acquired:
-        if not acquired:
-            return False
-        try:
-            key_state.require_not_paused(peer)
-            bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
-            return _publish_if_permitted(bounded_peer)
-        except (HumanNeededError, ShareError):
-            return False  # The next tick reports the error.
+    try:
+        return _run_with_tick_lock(peer, _publish_if_permitted)
+    except (HumanNeededError, ShareError):
+        return False  # The next tick reports the error.
 
 
 def _publish_if_permitted(peer: Context) -> bool:
+    key_state.require_not_paused(peer)
     refresh.verify_marker(peer)
     refresh.refresh_documents(peer)
     authorization = get_authorization(peer)
@@ -107,10 +114,15 @@ def fetch_presence(peer: Context) -> bool:
 
     Waiting messages are received too, because a heartbeat may announce them.
     """
+    return _run_with_tick_lock(peer, receive_while_locked)
+
+
+def _run_with_tick_lock(peer: Context, action: Callable[[Context], bool]) -> bool:
+    """Wait for a running tick and run an action, all within `SHARE_TIMEOUT_MS`."""
     bounded_peer = peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)
     for _ in range(SHARE_TIMEOUT_MS // _LOCK_RETRY_MS):
         with lock.try_acquire_briefly(peer.folder) as acquired:
             if acquired:
-                return receive_while_locked(bounded_peer)
+                return action(bounded_peer)
         sleep_ms(_LOCK_RETRY_MS)
     return False

@@ -36,10 +36,10 @@ SELECT began,
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
 FROM (SELECT {_NOW_MS} AS now, (SELECT value FROM self WHERE name = 'tick_began') AS began)
 """
-# The caller's session, and whether the full hook has nothing to record about it.
+# The caller's session, and whether the full hook has nothing to record about it. A subagent, which
+# has an `agent_id`, may run while its session is idle.
 _SESSION_QUERY = f"""
-SELECT n, state = 'busy' AND abs({_NOW_MS} - active_at) < 60000
-    AND NOT EXISTS (SELECT 1 FROM agent_wake WHERE session = agent_session.n AND state = 'pending')
+SELECT n, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000
 FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
 """
 _UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
@@ -153,7 +153,8 @@ def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, objec
 def _handle_call(database: sqlite3.Connection, folder: str, event: str, payload: str) -> bool:
     """Record a tool call's edits, and return False if the full hook has more to do."""
     fields = _parse_object(database, payload)
-    session = database.execute(_SESSION_QUERY, (fields.get("session_id"),)).fetchone()
+    is_subagent = bool(fields.get("agent_id"))
+    session = database.execute(_SESSION_QUERY, (is_subagent, fields.get("session_id"))).fetchone()
     session_id, is_up_to_date = session or (0, True)
     if not is_up_to_date:
         return False

@@ -3,6 +3,7 @@
 - At the start of a session, the agent receives a briefing.
 - At a user's prompt, the agent is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
+- With an edit, the agent is warned if another session has just edited the same file.
 - At the end of a turn, new mail extends the turn if `peer.sessions.waking` allows it.
 
 Reminders and extensions are fixed notices; the agent reads the mail with its tools. The hooks also
@@ -27,9 +28,11 @@ from peer.core.version import PEER_COMMAND
 from peer.integrations.agents.adapters import select_hook_adapter
 from peer.integrations.agents.adapters.base import Adapter, HookPayload
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
+from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.integrations.agents.receiver import is_receiving
 from peer.platform.processes import find_host_pid, get_detached_options
 from peer.sessions import registry, waking
+from peer.sessions.collisions import check_edits
 from peer.sessions.inbox import mark_shown_as_read
 from peer.sessions.withheld import take_user_notice
 from peer.storage.agent_sessions import AgentSession, SessionState
@@ -207,7 +210,7 @@ def _handle_before_tool(call: HookCall) -> HookResponse:
     if halt_message is None:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
-        return HookResponse(None)
+        return _handle_edit(call)
     if call.event == "BeforeTool":
         return HookResponse({"decision": "deny", "reason": halt_message})
     return HookResponse(
@@ -215,6 +218,20 @@ def _handle_before_tool(call: HookCall) -> HookResponse:
             call.event, permissionDecision="deny", permissionDecisionReason=halt_message
         )
     )
+
+
+def _handle_edit(call: HookCall) -> HookResponse:
+    """Record a tool call's edits, and add a warning about collisions to its result (SESS-24)."""
+    payload = call.payload
+    arguments = payload.get("tool_input")
+    if call.event in EDIT_EVENTS and isinstance(arguments, dict) and "PEER_TASK" not in os.environ:
+        # A subagent does not see the warnings that its parent received.
+        conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
+        with _best_effort(call.peer, "check for edit collisions"):
+            files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
+            if warning := check_edits(call.peer.context, call.session_id, conversation, files):
+                return HookResponse(_build_event_output(call.event, additionalContext=warning))
+    return HookResponse(None)
 
 
 def _handle_turn_end(call: HookCall) -> HookResponse:
@@ -276,6 +293,7 @@ EVENTS: dict[str, Callable[[HookCall], HookResponse]] = {
     "BeforeAgent": _handle_prompt,
     "PreToolUse": _handle_before_tool,
     "BeforeTool": _handle_before_tool,
+    "AfterTool": _handle_edit,
     "Stop": _handle_turn_end,
     "AfterAgent": _handle_turn_end,
     "StopFailure": _handle_aborted_turn,

@@ -8,6 +8,7 @@ change to the home, and every few seconds, it takes one step:
 2. It checks the outcome of the previous wake-up. A mechanism that began no turn counts as broken,
    and the next one is used. With none left, the hooks deliver mail at the end of a turn.
 3. If the session is idle, it asks `peer.sessions.waking` for a wake-up and delivers the notice.
+4. It exchanges heartbeats, which list the sessions and their edits (`peer.tick.presence`).
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from peer.platform.processes import describe_process, find_host_pid
 from peer.sessions import registry, waking
 from peer.sessions.routing import route_messages
 from peer.storage.agent_sessions import AgentSession
+from peer.tick.presence import PresenceSync, publish_presence
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
@@ -232,6 +234,7 @@ class SessionWatcher:
         self._locator = locator
         self._clock = SystemClock()
         self._keeper = SessionKeeper(adapter, self._clock)
+        self._presence = PresenceSync()
         self._waiter = EventWaiter()
         self._has_started = threading.Event()
         self._is_stopping = False
@@ -291,6 +294,7 @@ class SessionWatcher:
                 self._waiter.wait(HOME_POLL_INTERVAL_MS)
             if self._keeper.session_id != UNREGISTERED:
                 self._keeper.end(peer)
+                publish_presence(peer)
         finally:
             receiver.stop()
             peer.home.close()
@@ -303,9 +307,11 @@ class SessionWatcher:
         self._last_error = ""
         if self._keeper.session_id == UNREGISTERED:
             receiver.stop()
+            self._presence.step(peer)  # The session may just have ended.
             return 0 if uptime_ms < _EAGER_IDENTIFY_MS else STEP_INTERVAL_MS
         receiver.update()
-        return 0 if uptime_ms < STARTUP_GRACE_MS else STEP_INTERVAL_MS
+        wait_ms = min(self._presence.step(peer), STEP_INTERVAL_MS)
+        return 0 if uptime_ms < STARTUP_GRACE_MS else wait_ms
 
     def _report_error(self, error: Exception) -> None:
         """Write an error to the program's log of the MCP server, unless it is a repetition."""
