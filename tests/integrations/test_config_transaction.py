@@ -18,8 +18,8 @@ from peer.integrations.agents.config_documents import ConfigFileError, parse_con
 from peer.integrations.agents.config_files import (
     ConfigEntry,
     ElementsEntry,
-    InstructionsBlock,
     ServerEntry,
+    SkillFile,
     ValueEntry,
     VariablesEntry,
 )
@@ -43,7 +43,7 @@ ENTRIES: list[ConfigEntry] = [
     ValueEntry("settings.json", ("theme",), "light"),
     ElementsEntry("settings.json", ("allow",), ["ours", "also ours"]),
 ]
-# Like the real programs, this one reformats the settings and leaves empty objects behind.
+# Like the real programs, this one replaces and reformats files, and leaves empty objects behind.
 PLUGIN_PROGRAM = """
 import json, pathlib, sys
 folder = pathlib.Path(sys.argv[1])
@@ -55,6 +55,7 @@ for name, default in (("settings.json", {}), ("plugins/index.json", {"version": 
     if sys.argv[2] != "uninstall":
         plugins["peer"] = True
         (folder / "plugins/cache/peer/1.0").mkdir(parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)
     path.write_text(json.dumps(values, indent=4))
     if sys.argv[2] == "fail":
         sys.exit(1)
@@ -62,7 +63,7 @@ for name, default in (("settings.json", {}), ("plugins/index.json", {"version": 
 # This script kills itself before the Nth operation that makes a change durable.
 KILLED_CONNECTION = """
 import os, sys
-from peer.integrations.agents.config_files import InstructionsBlock, ValueEntry
+from peer.integrations.agents.config_files import SkillFile, ValueEntry
 from peer.integrations.agents.config_transaction import open_transaction
 home, folder, remaining = sys.argv[1], sys.argv[2], int(sys.argv[3])
 def count_down(descriptor):
@@ -74,7 +75,7 @@ os.fsync = count_down
 with open_transaction(home, "agent") as transaction:
     entry = ValueEntry("settings.json", ("theme",), "light")
     transaction.add_entries(f"{folder}/settings.json", [entry], {}, [])
-    transaction.add_entries(f"{folder}/new/AGENTS.md", [InstructionsBlock("AGENTS.md")], {}, [])
+    transaction.add_entries(f"{folder}/new/SKILL.md", [SkillFile("SKILL.md")], {}, [])
 """
 
 
@@ -348,24 +349,27 @@ def test_entries_without_a_record_are_not_restored(account: Account) -> None:
     assert "PEER_AGENT" not in account.settings.read_text()
 
 
-def test_instructions_shared_by_two_programs_stay_until_both_are_disconnected(
-    account: Account,
-) -> None:
-    rules = account.folder / "rules.md"
-    rules.write_bytes(b"Caf\xe9\r\nBe kind.")
-    paths = {name: account.folder / f"{name}.md" for name in ("first", "second")}
-    for path in paths.values():
-        path.symlink_to(rules)
+def test_skill_shared_by_two_programs_stays_until_both_are_disconnected(account: Account) -> None:
+    (account.folder / "skills").mkdir()
+    programs = ("first", "second")
+    for program in programs:
+        (account.folder / program).symlink_to("skills")
     before = snapshot_tree(account.folder)
-    for name, path in paths.items():
-        with open_transaction(account.home, name) as transaction:
-            transaction.add_entries(str(path), [InstructionsBlock(path.name)], {}, [])
-    for name in paths:
-        assert b"peer connect" in rules.read_bytes()
-        assert b"\n" not in rules.read_bytes().replace(b"\r\n", b"")
-        with open_transaction(account.home, name) as transaction:
+    for program in programs:
+        with open_transaction(account.home, program) as transaction:
+            path = str(account.folder / program / "peer/SKILL.md")
+            transaction.add_entries(path, [SkillFile("SKILL.md")], {}, [])
+    for program in programs:
+        assert (account.folder / "skills/peer/SKILL.md").exists()
+        with open_transaction(account.home, program) as transaction:
             transaction.restore_files({}, {})
     assert snapshot_tree(account.folder) == before
+
+
+def test_bytes_that_are_not_utf_8_survive_an_edit(account: Account) -> None:
+    account.settings.write_bytes(b'{"name": "Caf\xe9"}')
+    account.connect()
+    assert account.settings.read_bytes().startswith(b'{"name": "Caf\xe9", ')
 
 
 def test_syntax_that_the_program_rejects_aborts_the_transaction(account: Account) -> None:
@@ -374,7 +378,7 @@ def test_syntax_that_the_program_rejects_aborts_the_transaction(account: Account
         account.connect()
 
 
-@pytest.mark.parametrize("layout", ["missing", "link"])
+@pytest.mark.parametrize("layout", ["missing", "link", "hard link", "group-readable"])
 def test_disconnecting_undoes_the_reformatting_and_leftovers_of_external_commands(
     account: Account, layout: str
 ) -> None:
@@ -385,6 +389,8 @@ def test_disconnecting_undoes_the_reformatting_and_leftovers_of_external_command
         with open_transaction(account.home, "agent") as transaction:
             transaction.run_command(account.build_command("install"))
             account.add_entries(transaction)
+    if "link" in layout:
+        assert account.settings.samefile(account.folder / "dotfiles/agent/config")
     account.disconnect(account.build_command("uninstall"))
     assert snapshot_tree(account.folder) == before
 

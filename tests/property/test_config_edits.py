@@ -22,7 +22,6 @@ from peer.integrations.agents.config_documents import (
 from peer.integrations.agents.config_files import (
     ConfigEntry,
     ElementsEntry,
-    InstructionsBlock,
     ServerEntry,
     ValueEntry,
 )
@@ -197,16 +196,13 @@ def test_revert_keeps_later_changes_and_restores_the_other_values(
 
 
 @given(st.text("a \n").flatmap(encodings), st.text("b\n", min_size=1))
-def test_revert_of_instructions_keeps_the_text_before_and_after_them(
+def test_revert_of_appended_lines_keeps_the_text_before_and_after_them(
     before: str, later: str
 ) -> None:
     """SESS-56."""
-    entry = InstructionsBlock("AGENTS.md")
-    after = entry.add_to(before, {}, [])
-    for stripped in (after + later, entry.remove_from(after + later, {})):
-        reverted = revert_change(
-            entry.file, before=before, after=after, current=after + later, stripped=stripped
-        )
-        assert reverted.startswith(before)
-        assert reverted.endswith(later)
-        assert len(reverted) <= len(before + later) + len("\r\n")
+    after = before + "ours\n"
+    current = after + later
+    reverted = revert_change(
+        "SKILL.md", before=before, after=after, current=current, stripped=current
+    )
+    assert reverted == before + later

@@ -171,9 +171,51 @@ def remove_temporary_file(target: str) -> None:
         os.unlink(_get_temporary_path(target))
 
 
-def _get_temporary_path(target: str) -> str:
+def pin_file(target: str) -> None:
+    """Keep a second name for a file, because another program is about to replace it.
+
+    Nothing is kept for a missing file, or where links are impossible, as for a bind mount.
+    """
+    with suppress(OSError):
+        os.link(target, _get_temporary_path(target, "pin"))
+
+
+def reattach_file(path: str, target: str, link: str | None) -> None:
+    """Move the text that another program wrote into the file that `pin_file` kept.
+
+    The file thereby has its previous mode, owner and hard links again. This can be repeated after
+    an interruption.
+
+    Args:
+        path: The path by which the program knows the file.
+        target: The path without symbolic links, when the file was pinned.
+        link: The content of the symbolic link that was at `path`, or None if there was none.
+
+    Raises:
+        HomeError: The file cannot be written.
+    """
+    pin = _get_temporary_path(target, "pin")
+    try:
+        text = read_optional_file(path)
+        if os.path.exists(pin):
+            if text is None or os.path.samefile(pin, path):
+                os.unlink(pin)
+            else:
+                _overwrite_in_place(pin, read_optional_file(pin), text)
+                os.replace(pin, target)
+                with suppress(FileNotFoundError):  # A rename onto the same file removes no name.
+                    os.unlink(pin)
+        if link is not None and not os.path.islink(path) and read_optional_file(target) == text:
+            remove_temporary_file(path)
+            os.symlink(link, _get_temporary_path(path))
+            os.replace(_get_temporary_path(path), path)
+    except OSError as error:
+        raise make_write_error(target, error) from error
+
+
+def _get_temporary_path(target: str, purpose: str = "new") -> str:
     directory, name = os.path.split(target)
-    return os.path.join(directory, f".{name}.peer-new")
+    return os.path.join(directory, f".{name}.peer-{purpose}")
 
 
 def _encode_text(text: str) -> bytes:

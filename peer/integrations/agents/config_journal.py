@@ -32,7 +32,9 @@ from peer.integrations.agents.config_documents import (
 )
 from peer.integrations.agents.config_io import (
     is_partial_write,
+    pin_file,
     read_optional_file,
+    reattach_file,
     remove_temporary_file,
     replace_file,
 )
@@ -126,6 +128,8 @@ class CommandStep:
         environment: Additional environment variables for that command.
         keys: Our keys in each file that the command edits, by path.
         texts: The previous text of each of these files, or None if it did not exist.
+        targets: The path of each of these files without symbolic links.
+        links: The content of those of their paths that are symbolic links.
         new_directories: The parent directories that the command may create, outermost first.
         owned_directories: The directories of ours that the command may create.
     """
@@ -134,14 +138,36 @@ class CommandStep:
     environment: Mapping[str, str]
     keys: Mapping[str, Sequence[KeyPath]]
     texts: Mapping[str, str | None]
+    targets: Mapping[str, str]
+    links: Mapping[str, str]
     new_directories: Sequence[str]
     owned_directories: Sequence[str]
 
+    def run_command(self, argv: Sequence[str]) -> str:
+        """Run the command or its reverse, and return its standard output.
+
+        Programs replace a file by a rename, which would lose its mode and its links.
+
+        Raises:
+            CommandError: The command could not be started, failed or timed out.
+        """
+        for target in self.targets.values():
+            pin_file(target)
+        try:
+            return _run_program(argv, self.environment)
+        finally:
+            self._reattach_files()
+
+    def _reattach_files(self) -> None:
+        for path, target in self.targets.items():
+            reattach_file(path, target, self.links.get(path))
+
     def undo(self) -> None:
         """Run the reverse command, then restore whatever it did not."""
+        self._reattach_files()
         if self.undo_argv:
             with suppress(CommandError):  # It fails if the original command had no effect.
-                run_program(self.undo_argv, self.environment)
+                self.run_command(self.undo_argv)
         for path in self.keys:
             _rewrite_file(os.path.realpath(path), partial(self._revert_text, path), PRIVATE_MODE)
         for directory in self.owned_directories:
@@ -245,7 +271,7 @@ class Journal:
         write_private(self._path, json.dumps(fields).encode())
 
 
-def run_program(argv: Sequence[str], environment: Mapping[str, str]) -> str:
+def _run_program(argv: Sequence[str], environment: Mapping[str, str]) -> str:
     """Run a command without a terminal, and return its standard output.
 
     Args:

@@ -52,7 +52,6 @@ from peer.integrations.agents.config_journal import (
     WriteStep,
     make_busy_error,
     remove_empty_directories,
-    run_program,
 )
 from peer.storage.paths import make_private_folder
 from soma_protocol.records import record, replace
@@ -259,12 +258,15 @@ class Transaction:
             return None if is_unused and _can_delete(path, known) else stripped
 
         self._change_file(path, strip_text)
-        self._records[path] = replace(known, after=strip_text(known.after) or "")
+        self._records[path] = replace(
+            known, before=strip_text(known.before), after=strip_text(known.after) or ""
+        )
 
     def run_command(self, command: Command) -> str:
         """Run an external command and return its standard output. A dry run only checks its files.
 
-        Programs reformat the files that they edit, so their layout is restored afterwards.
+        Programs reformat the files that they edit, so their layout, mode and links are restored
+        afterwards.
 
         Raises:
             CommandError: The command could not be started, failed or timed out.
@@ -281,17 +283,18 @@ class Transaction:
             for directory in list_missing_directories(os.path.dirname(os.path.realpath(path)))
         ]
         owned_directories = [path for path in command.directories if not os.path.lexists(path)]
-        self._journal.add_step(
-            CommandStep(
-                undo_argv=command.undo,
-                environment=dict(command.environment),
-                keys=dict(command.keys),
-                texts=texts,
-                new_directories=new_directories,
-                owned_directories=owned_directories,
-            )
+        step = CommandStep(
+            undo_argv=command.undo,
+            environment=dict(command.environment),
+            keys=dict(command.keys),
+            texts=texts,
+            targets={path: os.path.realpath(path) for path in texts},
+            links={path: os.readlink(path) for path in texts if os.path.islink(path)},
+            new_directories=new_directories,
+            owned_directories=owned_directories,
         )
-        output = run_program(command.argv, command.environment)
+        self._journal.add_step(step)
+        output = step.run_command(command.argv)
         self._state.new_directories += new_directories
         # A directory that `restore_files` gave up is in use again.
         reused = [path for path in command.directories if path in self._obsolete_directories]
