@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
-from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
+from soma_protocol.errors import HomeError, SomaError, ShareError, UsageError, WrongShareError
 
 if TYPE_CHECKING:
     from peer.knowledge.digest import Digest
@@ -121,7 +121,7 @@ class InboxApi(PeerBase):
         from peer.sessions.routing import route_messages
 
         if session_id is None:
-            with suppress(HomeError):  # The messages can be listed without their sessions.
+            with suppress(SomaError):  # The messages can be listed without their sessions.
                 route_messages(self.context)
             return None
         row_ids = [message.row_id for message in list_unread_messages(self.context, session_id)]

@@ -164,6 +164,7 @@ def end_dead_sessions(peer: Context) -> list[AgentSession]:
             if _is_alive(home, session):
                 continue
             home.agent_sessions.update(session.id, {"ended_at": now_ms})
+            home.agent_sessions.unassign_unread(session.id)
             for wake in home.wakes.list_pending(session.id):
                 home.wakes.settle(wake.id, "failed", now_ms)
             with suppress(OSError):

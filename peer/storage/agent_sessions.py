@@ -287,6 +287,14 @@ class AgentSessionStore:
             if session_id is not None:
                 events.add(item_id, ROUTED, session_id, now_ms)
 
+    def unassign_unread(self, session_id: int) -> None:
+        """Take a session's unread messages away from it."""
+        self._db.write(
+            "UPDATE agent_inbox SET session = NULL, shown_to = NULL WHERE session = ?"
+            " AND EXISTS (SELECT 1 FROM item WHERE id = agent_inbox.item AND read_at IS NULL)",
+            session_id,
+        )
+
     def get_assignment(self, item_id: str) -> Assignment | None:
         """Return the session that a message is assigned to, or None."""
         row = self._db.read_one(

@@ -9,6 +9,7 @@ import pytest
 
 from peer import Peer
 from peer.core.caller import Caller
+from peer.sessions.registry import end_dead_sessions
 from soma_protocol.errors import TimedOutError, UsageError
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.sessions import SessionOpener, make_repository, open_session
@@ -142,3 +143,25 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     assert core.inbox() == []
     assert [message.id for message in api.read_all()] == [api_id]
     assert [message.id for message in core.inbox(unread=False)] == [shop_id]
+
+
+def test_inbox_does_not_show_a_message_as_belonging_to_an_ended_session(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-5."""
+    shop = open_session(core.context)
+    cli("send", "core/shop", "hello")
+    assert shop.wake()
+    shop.kill()
+    end_dead_sessions(core.context)
+    assert [row.get("session") for row in cli("inbox", "--json").json] == [None]
+
+
+def test_send_and_inbox_stay_free_of_pydantic_while_sessions_are_open(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    open_session(core.context)
+    cli.tick_all(2)
+    cli.warm = False
+    for command in (("send", "core/shop", "hello"), ("inbox",), ("send", "scout/api", "hello")):
+        assert "pydantic" not in cli(*command, env={"PYTHONPROFILEIMPORTTIME": "1"}).stderr
