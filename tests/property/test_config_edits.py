@@ -58,7 +58,7 @@ def json_layouts(draw: st.DrawFn, values: dict[str, Any]) -> str:
             brackets = "[]"
         else:
             return draw(GAPS) + json.dumps(value) + draw(GAPS)
-        comma = "," if members and draw(st.booleans()) else ""
+        comma = draw(st.sampled_from(["", ","])) if members else ""
         return draw(GAPS) + brackets[0] + ",".join(members) + comma + draw(GAPS) + brackets[1]
 
     return draw(encodings(format_value(values) + draw(GAPS)))
@@ -87,7 +87,7 @@ def toml_layouts(draw: st.DrawFn, values: dict[str, Any]) -> str:
 def format_toml(value: Any) -> str:
     if isinstance(value, dict):
         return "{" + ", ".join(f"{key} = {format_toml(value[key])}" for key in value) + "}"
-    return tomlkit.item(value).as_string()
+    return str(tomlkit.item(value).as_string())
 
 
 def encodings(text: str) -> st.SearchStrategy[str]:

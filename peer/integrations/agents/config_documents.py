@@ -201,7 +201,7 @@ def _revert_value(before: Any, after: Any, current: Any, stripped: Any) -> Any:
         return current
     if any(type(value) is not container_type for value in (before, after) if value is not _MISSING):
         return current
-    versions = [
+    versions: list[Any] = [
         value if type(value) is container_type else container_type()
         for value in (before, after, current, stripped)
     ]

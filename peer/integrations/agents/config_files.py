@@ -82,6 +82,15 @@ class ConfigEntry(Protocol):
         """Return the file's text without the entry, as far as its content identifies it."""
 
 
+def has_own_entries(text: str, entries: Sequence[ConfigEntry], placeholders: Placeholders) -> bool:
+    """Return whether a file's text has one of the entries that only `peer connect` writes."""
+    return any(
+        getattr(entry, "is_self_identifying", False)
+        and entry.remove_from(text, placeholders) != text
+        for entry in entries
+    )
+
+
 @record
 class ServerEntry:
     """The entry of the MCP server at a key path. Keys that the user added survive an update."""

@@ -35,7 +35,12 @@ from peer.integrations.agents.config_documents import (
     revert_change,
     update_config,
 )
-from peer.integrations.agents.config_files import ConfigEntry, Placeholders, diff_lines
+from peer.integrations.agents.config_files import (
+    ConfigEntry,
+    Placeholders,
+    diff_lines,
+    has_own_entries,
+)
 from peer.integrations.agents.config_io import (
     check_writable,
     list_missing_directories,
@@ -473,14 +478,9 @@ def _infer_original(
 
     That is its present text, unless an earlier installation has left its entries there.
     """
-    if text is None:
-        return None
-    is_installed = any(
-        getattr(entry, "is_self_identifying", False)
-        and entry.remove_from(text, placeholders) != text
-        for entry in entries
-    )
-    return _strip_file(path, entries, placeholders, text) if is_installed else text
+    if text is not None and has_own_entries(text, entries, placeholders):
+        return _strip_file(path, entries, placeholders, text)
+    return text
 
 
 def _revert_record(

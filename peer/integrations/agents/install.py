@@ -20,6 +20,7 @@ from peer.integrations.agents.config_files import (
     GeneratedFile,
     Placeholders,
     edit_object,
+    has_own_entries,
     read_config_file,
 )
 from peer.integrations.agents.config_journal import CommandError
@@ -30,7 +31,6 @@ from peer.integrations.agents.config_transaction import (
     open_transaction,
 )
 from peer.integrations.agents.connections import (
-    find_connection,
     find_plugin_folder,
     find_standalone_server,
     is_name_taken,
@@ -241,7 +241,7 @@ class _Installer:
         if self._installed_folder == plugin.folder:
             with suppress(PluginError):  # The listing can fail if the folder was deleted.
                 status = query_plugin(self._agent, system)
-        if status is None and (self._installed_folder or find_connection(self._agent)):
+        if status is None and (self._installed_folder or self._has_standalone_entries()):
             self.uninstall()
         for path, text in plugin.files.items():
             self._transaction.write_file(path, text)
@@ -282,6 +282,13 @@ class _Installer:
         entries = [*agent.list_entries(with_plugin=False), *agent.plugin_settings]
         self._remove_entries(leftovers)
         self._transaction.restore_files(group_by_path(agent, entries), self._placeholders)
+
+    def _has_standalone_entries(self) -> bool:
+        groups = group_by_path(self._agent, self._agent.list_entries(with_plugin=False))
+        return any(
+            has_own_entries(read_config_file(path), entries, self._placeholders)
+            for path, entries in groups.items()
+        )
 
     def _run_uninstall_commands(self, system: PluginSystem, folder: str) -> None:
         if find_program(self._agent.name) is None:
