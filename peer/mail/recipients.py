@@ -109,6 +109,8 @@ def _check_local_session(peer: Context, name: str) -> None:
 def _check_internal_reply(peer: Context, parent: StoredMessage) -> None:
     """Check that a message that was sent within this home has another sender to reply to."""
     short_id = parent.id[:8]
+    if parent.auto:
+        raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
     if peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id:
         raise UsageError(
             f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "

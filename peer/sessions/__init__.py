@@ -9,6 +9,7 @@ agent program.
 - `sender` describes the sending session in a message.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages and finished tasks of one session.
+- `claims` tracks the tasks that sessions have taken.
 - `waking` decides whether those start or continue a turn.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.

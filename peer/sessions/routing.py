@@ -94,6 +94,9 @@ def _select_session(
     if message.kind in _STEWARD_KINDS:
         return None
     candidates = [session for session in live_sessions if not _is_sender(session, message)]
+    if message.reserved_for is not None:
+        owner = home.agent_sessions.get(message.reserved_for)
+        return find_successor(owner, candidates) if owner else None
     if message.parent_audience is not None:
         asker = home.agent_sessions.get(message.asker_id) if message.asker_id else None
         if message.to_session is None or (asker and asker.name == message.to_session):

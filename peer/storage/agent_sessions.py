@@ -86,6 +86,7 @@ class RoutedMessage(NamedTuple):
         wake_depth: Its wake depth, according to its author.
         session_id: The session that it is assigned to, or None.
         shown_to: The session that has been shown its text, or None.
+        reserved_for: The session that it concerns, if it is a notification.
         sender_id: The local session that sent it, if it is internal.
         parent_audience: The audience of the item `re`, if the local peer wrote that item.
         asker_id: The session that wrote that item, if an agent did.
@@ -108,6 +109,7 @@ class RoutedMessage(NamedTuple):
     wake_depth: int
     session_id: int | None
     shown_to: int | None
+    reserved_for: int | None
     sender_id: int | None
     parent_audience: str | None
     asker_id: int | None
@@ -137,14 +139,6 @@ class FinishedTask(NamedTuple):
     cause: str
     session_id: int
     wake_depth: int
-
-
-class TaskClaim(NamedTuple):
-    """A task that a session took. `is_released` is 1 if the session ended without finishing it."""
-
-    task_id: str
-    session_id: int
-    is_released: int
 
 
 # `FinishedTask.cause` for a row of the table `task`.
@@ -250,12 +244,18 @@ class AgentSessionStore:
             head.wake_depth or 0,
         )
 
+    def reserve_message(self, item_id: str, session_id: int) -> None:
+        """Make a message a notification: only a session's successor gets it, and is not woken."""
+        self._db.write(
+            "UPDATE agent_inbox SET reserved_for = ? WHERE item = ?", session_id, item_id
+        )
+
     def list_unread(self) -> list[RoutedMessage]:
         """Return the unread messages whose routing fields are stored, oldest first."""
         rows = self._db.read_cached(
             "SELECT item.id, item.n, item.author, stream.key, item.audience, item.auto, item.state,"
             " route.kind, route.re, route.to_session, route.from_session, route.repository,"
-            " route.wake_depth, route.session, route.shown_to,"
+            " route.wake_depth, route.session, route.shown_to, route.reserved_for,"
             " sender.session, parent.audience, asker.session, asker.is_question, asker.wake_depth"
             " FROM item CROSS JOIN agent_inbox AS route ON route.item = item.id"
             " LEFT JOIN stream ON stream.n = item.stream"
@@ -351,14 +351,16 @@ class AgentSessionStore:
         row = self._db.read_one("SELECT session FROM agent_task WHERE task = ?", task_id)
         return None if row is None else int(row[0])
 
-    def list_claims(self) -> list[TaskClaim]:
-        """Return the tasks that sessions took. Some may have ended or been deleted since."""
-        rows = self._db.read_cached("SELECT task, session, released FROM agent_claim")
-        return [TaskClaim(*row) for row in rows]
+    def list_claims(self) -> dict[str, int]:
+        """Return the session that took each task, by task id. A task may have ended since."""
+        rows = self._db.read_cached(
+            "SELECT task, session FROM agent_claim WHERE task IN (SELECT id FROM task)"
+        )
+        return {row[0]: row[1] for row in rows}
 
-    def put_claim(self, claim: TaskClaim) -> None:
-        """Store a claim, replacing an earlier one on the same task."""
-        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?, ?)", *claim)
+    def put_claim(self, task_id: str, session_id: int) -> None:
+        """Record that a session took a task, replacing an earlier claim on it."""
+        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
 
     def delete_claim(self, task_id: str) -> None:
         """Delete the claim on a task, if there is one."""
@@ -380,6 +382,7 @@ class AgentSessionStore:
             " ORDER BY ended_at DESC, n DESC LIMIT ?)"
             " AND n NOT IN (SELECT session FROM agent_sent)"
             " AND n NOT IN (SELECT session FROM agent_inbox WHERE session IS NOT NULL)"
+            " AND n NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
             " AND n NOT IN (SELECT session FROM agent_task)"
             " AND n NOT IN (SELECT session FROM agent_claim)",
             max_ended,

@@ -16,7 +16,7 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.validation import validate_text
 from peer.governance.approval_requests import compose_automatic
-from peer.sessions.claims import list_orphaned_claims, record_claim
+from peer.sessions.claims import list_orphaned_tasks, record_claim, record_release
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import assignee, dispatch, permissions, queue, updates
@@ -154,20 +154,20 @@ def release_orphaned_tasks(peer: Context) -> list[Task]:
     Returns:
         The released tasks.
     """
-    if not list_orphaned_claims(peer):
+    if not list_orphaned_tasks(peer):
         return []
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()
     released = []
     with peer.home.transaction():
-        for claim, task in list_orphaned_claims(peer):
+        for task in list_orphaned_tasks(peer):
             if task.options.coordinator:
                 tasks.apply_event(task, "cancelled", now_ms, why=_SESSION_ENDED)
                 updates.report_to_coordinator(peer, task, "declined", _SESSION_ENDED)
             else:
                 queue.release_task(peer, task, _SESSION_ENDED)
             tasks.end_session(tasks.list_sessions(task)[-1].row_id, _SESSION_ENDED, now_ms)
-            peer.home.agent_sessions.put_claim(claim._replace(is_released=1))
+            record_release(peer, task)
             released.append(task)
         tasks.promote_due(now_ms)
     return released

@@ -22,7 +22,6 @@ from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
-from peer.sessions.claims import describe_released_task, list_released_tasks, mark_releases_seen
 from peer.sessions.inbox import find_hidden_ids
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
@@ -55,7 +54,6 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("me", "You are", "peer status"),
     ("needs", "Needs attention", "peer attention"),
     ("unread", "Unread", "peer inbox"),
-    ("released", "Tasks that were released because your previous session ended", "peer tasks"),
     ("asked", "Questions to you that you have not answered", "peer inbox --all"),
     ("undone", "Claims that you rely on and that have been challenged", "peer knowledge digest"),
     ("doing", "You are working on", "peer feed NAME"),
@@ -230,9 +228,6 @@ def build_briefing(
                 _PEER_STATES_KEY: canonical.encode(collector.get_peer_states()),
             }
         )
-        for section in briefing.parts:
-            if section.name == "released":
-                mark_releases_seen(peer, [entry.id for entry in section.entries])
     return briefing
 
 
@@ -291,7 +286,6 @@ class _EntryCollector:
             "me": self._describe_identity(),
             "needs": self._list_notices(),
             "unread": self._list_unread(),
-            "released": self._list_released_tasks(),
             "asked": self._list_incoming_questions(),
             "undone": self._list_challenged_claims(),
             "doing": self._list_announcements(),
@@ -353,12 +347,6 @@ class _EntryCollector:
         unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))
         for message in sorted(unread, key=lambda message: message.priority):
             yield self._make_message_entry(message)
-
-    def _list_released_tasks(self) -> Iterator[BriefingEntry]:
-        for task in list_released_tasks(self._peer):
-            line = f"{task.id[:8]} {describe_released_task(task)}"
-            author = self._short_name(task.options.coordinator or self._peer.address)
-            yield BriefingEntry(line, task.id, author, _to_single_line(task.text))
 
     def _make_message_entry(self, message: Message) -> BriefingEntry:
         route = f"{message.sender} to {message.to}"

@@ -8,7 +8,7 @@ import pytest
 from anyio import create_task_group, fail_after
 
 from peer import Peer, TaskOptions
-from peer.core.caller import Caller
+from peer.core.caller import UNREGISTERED, Caller
 from peer.tasks import queue, submit
 from peer.tasks.dispatch import dispatch_pending
 from peer.tasks.updates import flush_outbox
@@ -399,8 +399,11 @@ def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_on
             assert (released["state"], released["tries"]) == ("open", 0)
             assert task.id[:8] not in await other("read_inbox")
         async with connect_session(peer, "core", shop) as successor:
-            assert "  | Count the copper." in await successor("read_inbox")
-            assert task.id[:8] not in await successor("read_inbox")
+            assert successor.claim_wake_notice() is None
+            text = await successor("read_inbox")
+            assert text.count("Count the copper.") == 1
+            assert task.id[:8] in text
+            assert task.id[:8] not in await successor("read_inbox", cursor=text.split()[-1])
 
     run_async(scenario)
 
@@ -414,11 +417,10 @@ def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, s
         async with connect_session(peer, "core", shop) as holder:
             holder.peer.take_task(task.id)
         with Peer.open(home=str(peer.home), name="core") as unregistered:
-            unregistered.caller = Caller(0, str(shop))
+            unregistered.caller = Caller(UNREGISTERED)
             assert task.id[:8] in unregistered.briefing().as_text()
         async with connect_session(peer, "core", shop) as successor:
             assert task.id[:8] in successor.peer.briefing().as_text()
-            assert task.id[:8] not in await successor("read_inbox")
 
     run_async(scenario)
 

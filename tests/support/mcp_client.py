@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import click
 import pytest
@@ -16,7 +15,6 @@ from peer import Peer
 from peer.cli.invocation import Invocation
 from peer.core.caller import Caller
 from peer.integrations.mcp.main import build_server
-from peer.integrations.mcp.runner import ToolRunner
 from peer.sessions.registry import SessionLock, register_session
 from peer.sessions.waking import END_OF_TURN, claim_wake
 from tests.support.peer_cli import PeerCli
@@ -75,12 +73,6 @@ async def connect_session(
     """Register a session of the peer `name` in a directory, and yield a client of its server."""
     from mcp import Client
 
-    class SessionRunner(ToolRunner):
-        def get_peer(self) -> Peer:
-            thread_peer = super().get_peer()
-            thread_peer.caller = opened.caller
-            return thread_peer
-
     invocation = Invocation(home=str(peer.home), network=None, name=name, json=False)
     with Peer.open(home=str(peer.home), name=name) as opened:
         instance = f"run-{next(_RUN_NUMBERS)}"
@@ -89,11 +81,8 @@ async def connect_session(
         )
         assert lock is not None
         opened.caller = Caller(lock.session_id, str(directory))
-        with (
-            click.Context(click.Command("mcp")),
-            patch("peer.integrations.mcp.server.ToolRunner", SessionRunner),
-        ):
-            server = build_server(invocation)
+        with click.Context(click.Command("mcp")):
+            server = build_server(invocation, lambda: lock.session_id)
         try:
             async with Client(server) as client:
                 yield SessionClient(client, opened, lock)

@@ -1,8 +1,8 @@
 """The MCP tools with which a session sends messages and reads its inbox.
 
 A message that was shown in full counts as read only when the client returns the cursor of that
-result or the turn ends, which proves that the result arrived. A notification about a task is shown
-once; `read_result` can show the outcome again.
+result or the turn ends, which proves that the result arrived. The outcome of a task is shown once;
+`read_result` can show it again.
 """
 
 from __future__ import annotations
@@ -13,15 +13,13 @@ from typing import Literal
 
 from peer.api.peer import Peer
 from peer.core.caller import UNREGISTERED
-from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting import output
-from peer.formatting.messages import format_message, format_quoted_text, is_urgent
+from peer.formatting.messages import format_message, is_urgent
 from peer.formatting.tasks import format_task_outcome
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.mail.message import Message
 from peer.mail.send import Kind, Sent
-from peer.sessions.claims import describe_released_task, list_released_tasks, mark_releases_seen
 from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen
 from peer.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
@@ -31,7 +29,6 @@ from soma_protocol.tasks import FINISHED_STATES
 
 PREVIEW_CHARS = 2_000
 MAX_PART_CHARS = 20_000
-_MAX_TITLE_CHARS = 200
 _NO_IDS: frozenset[str] = frozenset()
 # A question mark that ends a sentence, unlike one in a URL, or a full-width or Arabic one.
 _QUESTION_MARK = re.compile(r"\?[\"')*_]*(\s|$)|[\uff1f\u061f]")
@@ -66,7 +63,6 @@ class InboxSession:
                 unseen
                 or halt_ids - self._reported_halts
                 or list_finished_tasks(peer.home, _get_session_id(peer))
-                or (peer.caller.session_id and list_released_tasks(peer.context))
             )
 
         def format_news(peer: Peer) -> Iterator[str]:
@@ -94,9 +90,9 @@ class InboxSession:
         """Yield up to `limit` messages after a cursor and as many tasks, then the next cursor."""
         unseen = self._select_unseen(peer, cursor, peer.inbox(offline=True))
         batch = sorted(unseen, key=lambda message: not is_urgent(message))[:limit]
-        notifications = list(_format_task_notifications(peer, limit))
-        yield from format_previews(batch) if batch or not notifications else [UNTRUSTED_NOTICE]
-        yield from notifications
+        outcomes = list(_format_finished_tasks(peer, limit))
+        yield from format_previews(batch) if batch or not outcomes else [UNTRUSTED_NOTICE]
+        yield from outcomes
         if batch:
             truncated = frozenset(
                 message.id for message in batch if len(message.text) > PREVIEW_CHARS
@@ -114,21 +110,13 @@ def _get_session_id(peer: Peer) -> int:
     return peer.caller.session_id or UNREGISTERED
 
 
-def _format_task_notifications(peer: Peer, limit: int) -> Iterator[str]:
-    """Yield the session's released and finished tasks, and mark them as seen."""
-    released = list_released_tasks(peer.context) if peer.caller.session_id else []
-    for task in released:
-        yield (
-            f"{task.id[: output.ID_CHARS]}  task that your previous session had taken "
-            f"{describe_released_task(task)}"
-        )
-        yield from format_quoted_text(one_line(task.text, _MAX_TITLE_CHARS))
+def _format_finished_tasks(peer: Peer, limit: int) -> Iterator[str]:
+    """Yield the session's finished tasks with their outcomes, and mark them as seen."""
     finished = list_finished_tasks(peer.home, _get_session_id(peer))
     for entry in finished[:limit]:
         yield from format_outcome(peer, entry.id, 0, PREVIEW_CHARS)
     if len(finished) > limit:
         yield f"{len(finished) - limit} more tasks have finished: call read_inbox again"
-    mark_releases_seen(peer.context, [task.id for task in released])
 
 
 def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.api.peer import Peer
+from peer.core.caller import Caller
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp.mail_tools import (
@@ -91,6 +92,7 @@ def _receive_task_updates(peer: Peer, task_id: str) -> None:
         return
     peer.inbox()
     if peer.home.tasks.list_dispatched() and peer.home.received.count_ready_items():
+        peer.caller = Caller()  # Items that a tick sends are not the session's.
         with suppress(ShareError):  # The shared folder may return before the wait is over.
             peer.tick()
 
@@ -100,11 +102,14 @@ def _select_answers(peer: Peer, sent: StoredMessage, unread: list[Message]) -> l
 
     The latter count because agents also answer, or ask back, with a new message.
     """
+    to_session = peer.message(sent.id).more.get("to_session")
 
     def is_from_recipient(message: Message) -> bool:
+        if message.re or message.auto or to_session not in (None, message.more.get("from_session")):
+            return False
         stored = peer.home.messages.get(message.id)
-        is_later = stored.row_id > sent.row_id and message.re is None
-        return is_later and stored.author == sent.audience and stored.audience != ALL
+        is_direct = stored.author == sent.audience and stored.audience != ALL
+        return is_direct and stored.row_id > sent.row_id
 
     return [message for message in unread if message.re == sent.id or is_from_recipient(message)]
 

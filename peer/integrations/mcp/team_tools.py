@@ -17,12 +17,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from peer.api.peer import Peer
+from peer.core.caller import UNREGISTERED
 from peer.core.context import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.formatting.output import ID_CHARS, sanitize_line
 from peer.formatting.tasks import describe_task_state, format_task_details
 from peer.governance.refresh import read_local_documents
-from peer.sessions.claims import is_continued_by_caller
+from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.tasks import confinement
@@ -108,10 +109,10 @@ class TaskSubmitter:
             HumanNeededError: The task belongs to the user, another session or another peer.
         """
         task_id = peer.home.tasks.get(prefix.lower()).id
-        submitter_id = peer.home.agent_sessions.get_submitter_id(task_id)
-        if task_id in self._added_ids or (
-            submitter_id and is_continued_by_caller(peer.context, submitter_id)
-        ):
+        sessions = peer.home.agent_sessions
+        submitter = sessions.get(sessions.get_submitter_id(task_id) or UNREGISTERED)
+        owner = submitter and find_successor(submitter, list_live_sessions(peer.home))
+        if task_id in self._added_ids or (owner and owner.id == peer.caller.session_id):
             return task_id
         raise HumanNeededError(
             f"this session did not submit task {task_id[:ID_CHARS]}, so the tools cannot use its "
@@ -125,7 +126,7 @@ class TaskSubmitter:
             UsageError: The path names something else, or tasks cannot run in that repository.
         """
         root = self._start_root
-        if session := peer.home.agent_sessions.get(peer.caller.session_id or 0):
+        if session := peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
             root = session.root if session.repository else ""
         remedy = "your user can choose a repository with `peer do --repo DIR TEXT`"
         if not root:

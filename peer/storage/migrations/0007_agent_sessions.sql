@@ -33,7 +33,7 @@ CREATE TABLE agent_sent (
 -- The routing of inbox messages. `kind` to `wake_depth` are copied from the decrypted head.
 -- `session`: the session that receives it, if any. `shown_to`: the session that has been shown its
 -- text but has not yet confirmed reading it. A message that is sent within the home is stored as a
--- received item with the state `internal`.
+-- received item with the state `internal`. `reserved_for`: the session that a notification is for.
 CREATE TABLE agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -44,6 +44,7 @@ CREATE TABLE agent_inbox (
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session      INTEGER,
     routed_at    INTEGER,
+    reserved_for INTEGER,
     shown_to     INTEGER
 ) WITHOUT ROWID;
 
@@ -62,12 +63,10 @@ CREATE TABLE agent_task (
 ) WITHOUT ROWID;
 CREATE INDEX agent_task_session ON agent_task (session);
 
--- The tasks that sessions took. `released`: the session ended first, and the row is kept until its
--- successor has been told.
+-- The tasks that sessions took to do themselves; see `peer.sessions.claims`.
 CREATE TABLE agent_claim (
-    task     TEXT PRIMARY KEY,
-    session  INTEGER NOT NULL,
-    released INTEGER NOT NULL DEFAULT 0
+    task    TEXT PRIMARY KEY,
+    session INTEGER NOT NULL
 ) WITHOUT ROWID;
 
 -- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
