@@ -1,0 +1,95 @@
+"""Interactive sessions that submit tasks, wait for answers and die while they hold a task."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.agents.account import AgentAccount
+from tests.agents.claude import open_claude
+from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
+from tests.agents.team import OpenAgent, open_agent, wait_for_sessions
+from tests.agents.terminal import create_project
+
+Machines = tuple[AgentAccount, AgentAccount]
+ADD_TASK = "mcp__plugin_peer_peer__add_task"
+
+
+def wait_for_tool_result(agent: OpenAgent, text: str) -> None:
+    agent.terminal.wait_until(lambda: agent.script.has_read(text), f"a tool result with {text!r}")
+
+
+@pytest.mark.parametrize(
+    ("tool", "arguments"),
+    [(ADD_TASK, {"text": "sleep 5 seconds"}), ("Bash", {"command": "peer do 'sleep 5 seconds'"})],
+    ids=["tool", "shell"],
+)
+def test_end_of_a_submitted_task_wakes_the_idle_session(
+    team: Machines, tool: str, arguments: dict[str, str]
+) -> None:
+    """SESS-48."""
+    _, desktop = team
+    project = create_project(desktop, "shop")
+    with open_agent("claude", desktop, project, f"--allowedTools={tool}") as agent:
+        wait_for_sessions(agent.terminal, desktop, "desktop/shop")
+        agent.script.calls_by_prompt["delegate it"] = (tool, arguments)
+        agent.terminal.submit("delegate it")
+        wait_for_tool_result(agent, "  | slept")
+    assert sum("slept" in result for result in agent.script.tool_results) == 1
+
+
+def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -> None:
+    """SESS-47."""
+    laptop, desktop = team
+    results: list[str] = []
+
+    def ask_and_wait(request: ModelRequest) -> ModelResponse:
+        tools = {name.rpartition("__")[2]: name for name in request.tools}
+        results[:] = request.tool_results or results
+        if "read_result" not in tools:
+            return "Title"
+        if not request.tool_results:
+            return ToolCall(tools["send_message"], {"to": "desktop/shop", "text": "Which port?"})
+        if "answers" in request.tool_results[-1]:
+            return "The answer has arrived."
+        question_id = re.findall(r"; id (\w+)", request.tool_results[0])[0]
+        return ToolCall(tools["read_result"], {"id": question_id})
+
+    with (
+        open_agent("codex", desktop, create_project(desktop, "shop")) as codex,
+        serve_model(ask_and_wait) as model,
+        open_claude(laptop, create_project(laptop, "blog"), model) as terminal,
+    ):
+        wait_for_sessions(codex.terminal, desktop, "desktop/shop", "claude/blog")
+        terminal.submit("ask the shop")
+        terminal.wait_for_text("The answer has arrived.")
+        assert laptop("inbox", "--as", "claude", "--json").json == []
+    assert "  | shop answers: Which port" in results[-1]
+
+
+def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team: Machines) -> None:
+    """SESS-49."""
+    _, desktop = team
+    project = create_project(desktop, "shop")
+    blocker = desktop("do", "sleep 1 hour", "--json").json["id"]
+    task_id = desktop("do", "noop", "--after", blocker, "--json").json["id"]
+    try:
+        with open_agent("claude", desktop, project, "--allowedTools=Bash") as agent:
+            wait_for_sessions(agent.terminal, desktop, "desktop/shop")
+            command = {"command": f"peer task take {task_id}"}
+            agent.script.calls_by_prompt["take it"] = ("Bash", command)
+            agent.terminal.submit("take it")
+            agent.wait_for_turns(1)
+            assert desktop("task", "show", task_id, "--json").json["state"] == "running"
+            agent.terminal.kill_program()
+            wait_for_sessions(agent.terminal, desktop)
+        desktop("tick")
+        task = desktop("task", "show", task_id, "--json").json
+        assert (task["state"], task["tries"]) == ("waiting", 0)
+        with open_agent("claude", desktop, project) as successor:
+            wait_for_sessions(successor.terminal, desktop, "desktop/shop")
+            successor.terminal.submit("hello")
+            wait_for_tool_result(successor, task_id[:8])
+    finally:
+        desktop("task", "stop", blocker)
