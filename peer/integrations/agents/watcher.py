@@ -233,6 +233,7 @@ class SessionWatcher:
     def __init__(self, locator: Locator, adapter: Adapter) -> None:
         self._locator = locator
         self._clock = SystemClock()
+        self._adapter = adapter
         self._keeper = SessionKeeper(adapter, self._clock)
         self._presence = PresenceSync()
         self._waiter = EventWaiter()
@@ -286,7 +287,8 @@ class SessionWatcher:
             while not self._is_stopping:
                 previous_version = version
                 version = peer.home.db.get_data_version()
-                if version != previous_version or self._clock.monotonic_ms() >= step_at_ms:
+                has_changed = version != previous_version or self._adapter.has_changed()
+                if has_changed or self._clock.monotonic_ms() >= step_at_ms:
                     if not self._should_run() or stat_identity_files(folder) != files:
                         return
                     wait_ms = self._step(peer, receiver)

@@ -18,9 +18,11 @@ from peer.core.caller import UNREGISTERED
 from peer.core.version import VERSION
 from peer.formatting import output
 from peer.integrations.agents.adapters import create_adapter
+from peer.integrations.agents.adapters.base import Adapter
 from peer.integrations.agents.current_session import PROGRAM_VARIABLE
 from peer.integrations.agents.watcher import SessionWatcher
 from peer.integrations.mcp import task_tools
+from peer.integrations.mcp.middleware import AdapterMiddleware
 from peer.integrations.mcp.server import build_session_server
 from peer.locator import Locator
 from peer.platform.terminal import is_terminal
@@ -36,8 +38,13 @@ SHUTDOWN_TIMEOUT_S = 2
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
-    with _watch_session(locator) as get_session_id:
+    adapter = None
+    if not os.environ.get(TASK_VARIABLE):
+        adapter = create_adapter(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
+    with _watch_session(locator, adapter) as get_session_id:
         server = build_server(locator, get_session_id)
+        if adapter is not None:
+            server.middleware.append(AdapterMiddleware(adapter))
         if is_terminal(sys.stdin):
             output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
         server.run("stdio")
@@ -49,11 +56,8 @@ def serve_stdio(locator: Locator) -> None:
 
 
 @contextmanager
-def _watch_session(locator: Locator) -> Iterator[Callable[[], int]]:
+def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[Callable[[], int]]:
     """Run the watcher if an agent program started the server, and yield the session's lookup."""
-    adapter = None
-    if not os.environ.get(TASK_VARIABLE):
-        adapter = create_adapter(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
     if adapter is None:
         yield lambda: UNREGISTERED
         return

@@ -22,6 +22,8 @@ from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting import output
 from peer.formatting.hints import complete_hints
 from peer.formatting.output import format_os_error
+from peer.integrations.agents.current_session import find_session_by_handle
+from peer.integrations.mcp.middleware import CALLING_SESSION
 from peer.locator import Locator
 from peer.sessions.waking import confirm_wakes
 from soma_protocol.errors import SomaError, UsageError
@@ -144,6 +146,10 @@ class ToolRunner:
             self._thread_state.files = files
         peer: Peer = self._thread_state.peer
         session_id = self._get_session_id()
+        # A subagent may have a server of its own, which acts for the session that it names.
+        if session_id == UNREGISTERED and (calling_session := CALLING_SESSION.get()):
+            session = find_session_by_handle(peer.home, *calling_session)
+            session_id = UNREGISTERED if session is None else session.id
         peer.caller = Caller(session_id)
         if session_id != UNREGISTERED:
             confirm_wakes(peer.context, session_id)  # A tool call shows that a turn has begun.

@@ -80,6 +80,14 @@ class Adapter:
         """Whether the program has any wake-up mechanism, even if none is available now."""
         return type(self).list_wakers is not Adapter.list_wakers
 
+    def read_calling_session(self, metadata: Mapping[str, Any]) -> str | None:
+        """Return the program's own session id from the `_meta` of an MCP request, or None."""
+        return None
+
+    def has_changed(self) -> bool:
+        """Return whether `inspect` is due early. This is called twice a second."""
+        return False
+
     def identify(self) -> ProgramState | None:
         """Return the initial state of this MCP server's session.
 

@@ -8,7 +8,7 @@ threads of many terminals. `codex_threads` finds the thread of this server and w
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from peer.integrations.agents.adapters import codex_transcript
@@ -26,6 +26,7 @@ class CodexAdapter(Adapter):
     prefers_waking = True  # Codex displays an extended turn as "Blocked by hook".
 
     _thread: CodexThread | None = None
+    _calling_thread_id = ""
 
     def get_server_capabilities(self) -> dict[str, Any]:
         """Return a marker by which the server recognises itself, and turn lazy start-up off."""
@@ -35,11 +36,21 @@ class CodexAdapter(Adapter):
             "codex/tool-catalog-cache": {"cacheable": False},
         }
 
+    def read_calling_session(self, metadata: Mapping[str, Any]) -> str | None:
+        """Return the id of the user's thread, also when one of its subagents makes the request."""
+        self._calling_thread_id = str(metadata.get("threadId") or self._calling_thread_id)
+        return str(metadata["sessionId"]) if metadata.get("sessionId") else None
+
+    def has_changed(self) -> bool:
+        """Notice a new thread at once, so that it can inherit the name of the one it replaces."""
+        return self._thread is not None and self._thread.has_changed()
+
     def identify(self) -> ProgramState | None:
         """Return the state of this server's thread, or None for a script or a subagent."""
         from peer.integrations.agents.adapters.codex_threads import find_thread
 
-        self._thread = self._thread or find_thread(self.get_server_capabilities())
+        if self._thread is None:
+            self._thread = find_thread(self.get_server_capabilities(), self._calling_thread_id)
         return self.inspect()
 
     def inspect(self) -> ProgramState | None:

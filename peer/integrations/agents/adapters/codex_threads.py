@@ -1,9 +1,9 @@
 """Find the Codex thread that started this MCP server, follow its state and wake it.
 
 Normally the thread runs in a daemon that all terminals share, and `DaemonThread` asks the daemon.
-With `--no-daemon`, `--profile` or `-c`, it runs in the terminal's own process, and `EmbeddedThread`
-reads that process's files. Both wake the thread through its message queue, and only if Codex runs
-the hooks that enforce halts.
+With `--no-daemon`, `--profile` or `-c`, it runs in the terminal's own process, and `FileThread`
+reads the thread's files. That is also the fallback if the daemon cannot be asked. Both wake the
+thread through its message queue, and only if Codex runs the hooks that enforce halts.
 
 Codex keeps a thread and its MCP server for a minute after the user has quit or typed `/new`. Such a
 thread counts as closed, or it would answer messages where nobody can see it.
@@ -35,28 +35,32 @@ _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
 _NON_TERMINAL_COMMANDS = frozenset({"exec", "e", "review", "exec-server", "mcp-server"})
 _REQUIRED_HOOKS = ("PreToolUse", "UserPromptSubmit", "Stop")
 _UNLOAD_DELAY_MS = 70_000  # Codex unloads an abandoned thread after 60 seconds.
-_EMBEDDED_WAKE_TIMEOUT_MS = 40_000  # Without the daemon, Codex reads its queue every 10 seconds.
+_COMMAND_WAKE_TIMEOUT_MS = 40_000  # Without the daemon, Codex reads its queue every 10 seconds.
 _COMMAND_TIMEOUT_S = 20
 
 
-def find_thread(capabilities: Mapping[str, Any]) -> CodexThread | None:
+def find_thread(capabilities: Mapping[str, Any], calling_thread_id: str) -> CodexThread | None:
     """Return the interactive thread of this MCP server, or None if it has none or not yet.
 
     Args:
         capabilities: The experimental capabilities of this server, which no other server shares.
+        calling_thread_id: The thread that has called this server's tools, or an empty string.
     """
     codex_home = os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
     host_pid = find_host_pid()
     arguments = read_command_line(host_pid)
     if "app-server" in arguments:
-        return _find_daemon_thread(codex_home, capabilities)
+        thread = _find_daemon_thread(codex_home, capabilities)
+        if thread is None and calling_thread_id:
+            return FileThread(_get_lock_path(codex_home, calling_thread_id), terminal_pid=None)
+        return thread
     if not arguments or _NON_TERMINAL_COMMANDS.intersection(arguments):
         return None
     # Codex locks a thread just before it starts the thread's servers.
     lock_paths = [path for path in list_open_files(host_pid) if _is_thread_lock(path)]
     if not lock_paths:
         return None
-    return EmbeddedThread(max(lock_paths, key=_read_modification_ms), host_pid)
+    return FileThread(max(lock_paths, key=_read_modification_ms), host_pid)
 
 
 def _find_daemon_thread(codex_home: str, capabilities: Mapping[str, Any]) -> DaemonThread | None:
@@ -86,23 +90,29 @@ class DaemonThread:
             os.path.join(codex_home, _LOCK_DIRECTORY),
         )
         self._modification_times: list[float] = []
+        self._has_query_failed = False
         self._terminal_url = ""
         self._replaced_until_ms = 0.0
         self._is_active = False
         self._is_unattended: bool | None = None
         self._problem = ""
 
+    def has_changed(self) -> bool:
+        """Return whether a thread has been loaded or unloaded since the last inspection."""
+        return [_read_modification_ms(self._watched_paths[-1])] != self._modification_times[-1:]
+
     def inspect(self) -> ProgramState | None:
         """Return the thread's state, or None if its terminal has closed or shows another thread."""
-        modification_times = [_read_modification_ms(path) for path in self._watched_paths]
-        if self._is_active or modification_times != self._modification_times:
+        previous_times = self._modification_times
+        self._modification_times = [_read_modification_ms(path) for path in self._watched_paths]
+        if self._is_active or self._has_query_failed or self._modification_times != previous_times:
             try:
                 with connect_daemon(self._codex_home) as daemon:
                     self._query(daemon)
-                self._modification_times = modification_times
+                self._has_query_failed = False
             except DaemonError as error:
                 self._problem = str(error)
-                self._modification_times = []
+                self._has_query_failed = True
         if not self._is_open():
             return None
         # A thread is still active during its Stop hook, so only hooks report that it is busy.
@@ -143,7 +153,7 @@ class DaemonThread:
 
     def _read_load_ms(self, thread: Mapping[str, Any]) -> float:
         """Return the time at which a thread was created or resumed."""
-        lock_path = os.path.join(self._codex_home, _LOCK_DIRECTORY, f"{thread['id']}.lock")
+        lock_path = _get_lock_path(self._codex_home, thread["id"])
         return _read_modification_ms(lock_path) or thread["createdAt"] * 1000
 
     def _is_open(self) -> bool:
@@ -166,12 +176,18 @@ class DaemonThread:
             raise WakeError(str(error)) from error
 
 
-class EmbeddedThread:
-    """A thread that runs in its terminal's process. It can be woken only after its first prompt."""
+class FileThread:
+    """A thread that is known only by its files. It can be woken only after its first prompt."""
 
-    def __init__(self, lock_path: str, host_pid: int) -> None:
+    def __init__(self, lock_path: str, terminal_pid: int | None) -> None:
+        """Follow the thread that has a lock file.
+
+        Args:
+            lock_path: The lock file, which is named after the thread.
+            terminal_pid: The process that runs the thread, or None if it serves several terminals.
+        """
         self._lock_path = lock_path
-        self._host_pid = host_pid
+        self._terminal_pid = terminal_pid
         self._id = _get_thread_id(lock_path)
         self._codex_home = os.path.dirname(os.path.dirname(lock_path))
         self._transcript_path = ""
@@ -180,8 +196,12 @@ class EmbeddedThread:
         self._settings_ms: float | None = None
         self._hook_problem = ""
 
+    def has_changed(self) -> bool:
+        """Return whether a thread has been loaded or unloaded since the last inspection."""
+        return _read_modification_ms(os.path.dirname(self._lock_path)) != self._locks_changed_ms
+
     def inspect(self) -> ProgramState | None:
-        """Return the thread's state, or None if it is a subagent's or has been replaced."""
+        """Return the thread's state, or None if no user opened it or it has been replaced."""
         locks_changed_ms = _read_modification_ms(os.path.dirname(self._lock_path))
         # A new subagent looks like a replacement until its transcript exists, so look again.
         if locks_changed_ms != self._locks_changed_ms or self._is_replaced():
@@ -215,7 +235,7 @@ class EmbeddedThread:
                 self._hook_problem = str(error)
         if self._hook_problem:
             raise WakeError(self._hook_problem)
-        return Waker("codex queue", self._wake, _EMBEDDED_WAKE_TIMEOUT_MS)
+        return Waker("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS)
 
     def _is_replaced(self) -> bool:
         return SystemClock().wall_ms() < self._replaced_until_ms
@@ -227,11 +247,13 @@ class EmbeddedThread:
 
     def _find_replacement_ms(self) -> float:
         """Return the time at which the user last opened a later thread in this terminal, or 0."""
+        if self._terminal_pid is None:
+            return 0
         own_ms = _read_modification_ms(self._lock_path)
         return max(
             (
                 load_ms
-                for path in filter(_is_thread_lock, list_open_files(self._host_pid))
+                for path in filter(_is_thread_lock, list_open_files(self._terminal_pid))
                 if (load_ms := _read_modification_ms(path)) > own_ms
                 and codex_transcript.is_interactive(self._find_transcript(_get_thread_id(path)))
                 is not False
@@ -253,7 +275,7 @@ class EmbeddedThread:
             raise WakeError("`codex queue` failed") from error
 
 
-CodexThread = DaemonThread | EmbeddedThread
+CodexThread = DaemonThread | FileThread
 
 
 def _describe_hook_problem(hooks: Iterable[Mapping[str, Any]]) -> str:
@@ -285,6 +307,10 @@ def _is_listening(url: str) -> bool:
 def _is_thread_lock(path: str) -> bool:
     directory, name = os.path.split(path)
     return os.path.basename(directory) == _LOCK_DIRECTORY and not name.startswith(".")
+
+
+def _get_lock_path(codex_home: str, thread_id: str) -> str:
+    return os.path.join(codex_home, _LOCK_DIRECTORY, f"{thread_id}.lock")
 
 
 def _get_thread_id(lock_path: str) -> str:
