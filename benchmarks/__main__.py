@@ -16,6 +16,7 @@ BENCHMARKS = (
     "attachments",
     "backlog",
     "daemon",
+    "sessions",
     "halting",
     "commands",
     "mcp",

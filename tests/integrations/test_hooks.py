@@ -6,15 +6,25 @@ import json
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.core import lock
 from peer.core.clock import sleep_ms
+from peer.core.context import Context, open_peer
+from peer.integrations.agents.hooks import EVENTS
+from peer.sessions.inbox import mark_shown
+from peer.sessions.registry import list_live_sessions, update_session
+from peer.sessions.waking import claim_wake
+from peer.storage.agent_sessions import AgentSession
+from peer.storage.paths import select_identity
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.sessions import FakeAgent, SessionOpener, open_session
+
+__all__ = ["open_session"]
 
 COMMON = {"session_id": "abc123", "transcript_path": "/t.jsonl", "cwd": "/work"}
 TOOL: dict[str, Any] = {
@@ -23,11 +33,30 @@ TOOL: dict[str, Any] = {
     "tool_use_id": "toolu_1",
 }
 NO_OUTPUT = ""
+NOTICE = "peer: 1 unread message; call read_inbox"
 
 
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
+
+
+@pytest.fixture
+def core(cli: PeerCli) -> Iterator[Context]:
+    peer = open_peer(*select_identity(str(cli.home), "peers", "core", None))
+    yield peer
+    peer.home.close()
+
+
+@pytest.fixture
+def session(core: Context, open_session: SessionOpener) -> FakeAgent:
+    """Return the session `core/shop`, to which the hook calls belong."""
+    return open_session(core, "shop", instance="0:0", handle=COMMON["session_id"])
+
+
+def get_row(core: Context) -> AgentSession:
+    [row] = list_live_sessions(core.home)
+    return row
 
 
 def run_hook(cli: PeerCli, event: str, name: str = "core", **fields: Any) -> Any:
@@ -56,69 +85,145 @@ def test_session_start_returns_briefing_without_marking_mail_read(cli: PeerCli) 
     assert list_unread(cli) == ["what now?"], "the briefing does not mark it as read"
 
 
-@pytest.mark.parametrize("event", ["Stop", "AfterAgent"])
-def test_unread_question_stops_the_agent_from_ending_its_turn_once(
-    cli: PeerCli, event: str
+def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
+    cli: PeerCli, session: FakeAgent, core: Context, open_session: SessionOpener
 ) -> None:
-    assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
-    message_id = send_message(cli, "first\nsecond")
-    send_message(cli, "by the way", "note")
-    answer = run_hook(cli, event, stop_hook_active=False)
-    assert answer["decision"] == "block"
-    assert (
-        f"- question from scout (admitted), {message_id}\n| first\n| second\n" in answer["reason"]
-    )
-    assert "| by the way" in answer["reason"]
-    assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
-    assert list_unread(cli) == []
+    open_session(core, "blog")
+    cli("squad", "add", "builders", "core")
+    cli("squad", "add", "builders", "scout")
+    cli("send", "--as", "scout", "core/shop", "about prices")
+    cli("send", "--as", "scout", "core/blog", "about posts")
+    cli("send", "--as", "librarian", "core/shop", "about secrets")
+    text = run_hook(cli, "SessionStart")["hookSpecificOutput"]["additionalContext"]
+    assert "core/shop" in text
+    assert "about prices" in text
+    assert "about posts" not in text
+    assert "about secrets" not in text
 
 
-def test_agent_is_not_kept_running_for_mere_notes_or_twice_in_a_row(cli: PeerCli) -> None:
+@pytest.mark.parametrize(
+    ("event", "expected"),
+    [
+        ("Stop", {"hookSpecificOutput": {"hookEventName": "Stop", "additionalContext": NOTICE}}),
+        ("AfterAgent", {"decision": "block", "reason": NOTICE}),
+    ],
+)
+def test_unread_message_extends_a_turn_once_with_a_fixed_notice(
+    cli: PeerCli, event: str, expected: dict[str, Any]
+) -> None:
     """AGENT-3."""
-    send_message(cli, "by the way", "note")
+    assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
+    send_message(cli, "well?")
+    assert run_hook(cli, event, stop_hook_active=False) == expected
+    assert run_hook(cli, event, stop_hook_active=True) == NO_OUTPUT
+    assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
+    assert list_unread(cli) == ["well?"]
+
+
+def test_extensions_count_towards_the_hourly_limit_and_the_user_is_told(cli: PeerCli) -> None:
+    """AGENT-3."""
+    cli("config", "set", "--as", "core", "sessions.wakes_per_hour", "2")
+    answers = []
+    for number in range(4):
+        send_message(cli, f"question {number}")
+        answers.append(list(run_hook(cli, "Stop", stop_hook_active=False)))
+    assert answers == [["hookSpecificOutput"]] * 2 + [["systemMessage"]] * 2
     assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
+
+
+def test_turn_in_bypass_mode_is_not_extended(cli: PeerCli) -> None:
+    send_message(cli, "well?")
+    assert list(run_hook(cli, "Stop", permission_mode="bypassPermissions")) == ["systemMessage"]
+
+
+def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resumes(
+    cli: PeerCli, session: FakeAgent, core: Context
+) -> None:
+    """SESS-35."""
+    send_message(cli, "well?")
+    cli.env["CLAUDE_CODE_ENTRYPOINT"] = "sdk-cli"
+    assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
+    assert run_hook(cli, "UserPromptSubmit", prompt="work") == NO_OUTPUT
+    assert get_row(core).state == "idle"
+    session.kill()
+    assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
+
+
+def test_turn_that_was_already_extended_is_left_to_a_working_waker(
+    cli: PeerCli, session: FakeAgent, core: Context
+) -> None:
+    update_session(core, session.id, waker="monitor")
     send_message(cli, "well?")
     assert run_hook(cli, "Stop", stop_hook_active=True) == NO_OUTPUT
-    assert run_hook(cli, "Stop") == NO_OUTPUT, (
-        "the client did not report whether the hook is active"
-    )
-    assert len(cli("inbox", "--as", "core", "--json").json) == 2
+    update_session(core, session.id, waker="")
+    assert run_hook(cli, "Stop", stop_hook_active=True) != NO_OUTPUT
 
 
-def test_unread_mail_keeps_an_agent_running_only_a_limited_number_of_times_per_hour(
-    cli: PeerCli,
+@pytest.mark.parametrize(
+    ("event", "unread"), [("Stop", []), ("StopFailure", ["well?"]), ("SessionEnd", ["well?"])]
+)
+def test_shown_message_becomes_read_only_if_the_turn_ends_normally(
+    cli: PeerCli, session: FakeAgent, core: Context, event: str, unread: list[str]
 ) -> None:
-    answers = []
-    for number in range(8):
-        send_message(cli, f"question {number}")
-        answers.append(run_hook(cli, "Stop", stop_hook_active=False))
-    assert [bool(answer) for answer in answers] == [True] * 6 + [False] * 2
-    assert list_unread(cli) == ["question 6", "question 7"]
+    """SESS-32."""
+    send_message(cli, "well?")
+    cli("tick", "--as", "core")
+    output = run_hook(cli, "UserPromptSubmit", prompt="work")
+    assert output["hookSpecificOutput"]["additionalContext"] == NOTICE
+    assert get_row(core).state == "busy"
+    mark_shown(core, session.id, [message.id for message in session.list_unread()])
+    assert run_hook(cli, event) == NO_OUTPUT
+    assert get_row(core).state == "idle"
+    assert list_unread(cli) == unread
 
 
-def test_truncated_message_stays_unread_and_is_shown_only_once(cli: PeerCli) -> None:
-    message_id = send_message(cli, "x" * 9_000)
-    send_message(cli, "short")
-    reason = run_hook(cli, "Stop", stop_hook_active=False)["reason"]
-    assert f"`peer read {message_id}`" in reason
-    assert len(reason) < 10_000
-    assert len(list_unread(cli)) == 2
-    assert "| short" in run_hook(cli, "Stop", stop_hook_active=False)["reason"]
-    assert [len(text) for text in list_unread(cli)] == [9_000]
-    assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
-
-
-def test_only_one_of_two_concurrent_stop_hooks_shows_unread_mail(
-    cli: PeerCli,
+def test_only_a_users_prompt_resets_the_wake_depth(
+    cli: PeerCli, session: FakeAgent, core: Context
 ) -> None:
     send_message(cli, "well?")
-    with lock.try_acquire(str(cli.get_peer_dir("core")), "hook.lock"):
-        assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
-        assert run_hook(cli, "SessionStart") != NO_OUTPUT
-    assert run_hook(cli, "Stop", stop_hook_active=False) != NO_OUTPUT
+    cli("tick", "--as", "core")
+    assert claim_wake(core, session.id, "monitor") is not None
+    run_hook(cli, "UserPromptSubmit", prompt=f"<event>{NOTICE}</event>")
+    run_hook(cli, "UserPromptSubmit", prompt="<task-notification>done</task-notification>")
+    run_hook(cli, "UserPromptSubmit", prompt="a subagent's task", agent_id="helper")
+    assert get_row(core).wake_depth == 1
+    run_hook(cli, "UserPromptSubmit", prompt="work")
+    assert get_row(core).wake_depth == 0
 
 
-def test_message_stays_unread_if_hook_output_cannot_be_written(cli: PeerCli) -> None:
+def test_wake_up_is_refused_if_the_session_has_switched_to_bypass_mode(
+    cli: PeerCli, session: FakeAgent, core: Context
+) -> None:
+    """SESS-33."""
+    send_message(cli, "well?")
+    cli("tick", "--as", "core")
+    assert claim_wake(core, session.id, "monitor") is not None
+    output = run_hook(cli, "UserPromptSubmit", prompt=NOTICE, permission_mode="bypassPermissions")
+    assert output["decision"] == "block"
+    assert claim_wake(core, session.id, "monitor") is None
+    run_hook(cli, "SessionStart", permission_mode="default")
+    assert claim_wake(core, session.id, "monitor") is not None
+
+
+def test_shell_command_belongs_to_the_session_of_its_own_program(
+    cli: PeerCli, core: Context, open_session: SessionOpener
+) -> None:
+    """SESS-34: a nested run has its own process id, or is another program."""
+    open_session(core, "shop", instance="100:1")
+    open_session(core, "shop", instance="1000:1")
+    cli("send", "--as", "scout", "core/shop", "first")
+    cli("send", "--as", "scout", "core/shop-2", "second")
+    for program, pid, expected in (
+        ("claude", "100", ["first"]),
+        ("claude", "1000", ["second"]),
+        ("claude", "10", []),
+        ("codex", "100", []),
+    ):
+        shell = {"PEER_AGENT": "core@lab", "PEER_PROGRAM": program, "CLAUDE_PID": pid}
+        assert [message["text"] for message in cli("inbox", "--json", env=shell).json] == expected
+
+
+def test_message_can_extend_another_turn_if_hook_output_cannot_be_written(cli: PeerCli) -> None:
     send_message(cli, "well?")
     with open("/dev/full", "wb") as full:
         process = subprocess.run(
@@ -129,7 +234,7 @@ def test_message_stays_unread_if_hook_output_cannot_be_written(cli: PeerCli) -> 
             stderr=subprocess.PIPE,
         )
     assert process.returncode == 1
-    assert list_unread(cli) == ["well?"]
+    assert run_hook(cli, "Stop", stop_hook_active=False) != NO_OUTPUT
 
 
 def test_halt_denies_the_next_tool_call(cli: PeerCli) -> None:
@@ -175,7 +280,7 @@ def test_tool_call_starts_background_sync_if_last_tick_is_old(cli: PeerCli) -> N
 
 @pytest.mark.parametrize("stdin", ["", "no JSON", "[]", '{"stop_hook_active": null}'])
 def test_hooks_accept_empty_or_malformed_input(cli: PeerCli, stdin: str) -> None:
-    for event in ("PreToolUse", "SessionStart", "Stop"):
+    for event in EVENTS:
         cli("hook", event, "--as", "core", stdin=stdin)
 
 
