@@ -44,6 +44,13 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
     session = peer.home.agent_sessions.get(session_id)
     if session is None or session.wake_depth == 0:
         return messages
+    return _exclude_untrusted(peer, messages, session_id)
+
+
+def _exclude_untrusted(
+    peer: Context, messages: list[RoutedMessage], session_id: int
+) -> list[RoutedMessage]:
+    """Return the messages that a trusted peer sent or that the session asked for."""
     trusted_ids = find_trusted_ids(peer, messages)
     return [
         message
@@ -53,11 +60,16 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
 
 
 def find_hidden_ids(peer: Context) -> set[str]:
-    """Return the ids of the unread messages that are not for the caller, or not for it yet."""
+    """Return the ids of the unread messages that a briefing must not show to the caller.
+
+    For an agent, these are the messages of other sessions, and those that wait for a user's prompt.
+    The briefing stays in the agent's context, and its first turn may be a wake-up.
+    """
     session_id = peer.caller.session_id
     if session_id is None:
         return set()
-    visible_ids = {message.id for message in list_unread_messages(peer, session_id)}
+    messages = _exclude_untrusted(peer, list_unread_messages(peer, session_id), session_id)
+    visible_ids = {message.id for message in messages}
     return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
 
 

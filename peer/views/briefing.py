@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from peer.core.caller import UNREGISTERED
 from peer.core.context import Context
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
@@ -207,7 +208,7 @@ def build_briefing(
     collector = _EntryCollector(
         peer, 0 if start_cursor is None else decode_cursor(peer.home, start_cursor), newest_row_id
     )
-    hidden_ids = find_hidden_ids(peer)  # These messages belong to other sessions.
+    hidden_ids = find_hidden_ids(peer)
     entries_by_section = {
         name: [entry for entry in entries if entry.id not in hidden_ids]
         for name, entries in collector.collect_sections().items()
@@ -313,6 +314,8 @@ class _EntryCollector:
         yield BriefingEntry(
             f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
         )
+        if session := self._home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
+            yield BriefingEntry(f"this session's address is {peer.name}/{session.name}")
         if (paused := self._home.state.get_text("paused")) is not None:
             yield BriefingEntry(
                 "you are paused and cannot send anything", quote=_to_single_line(paused)

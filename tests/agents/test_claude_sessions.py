@@ -9,13 +9,15 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.sessions.registry import list_live_sessions
+from peer.storage import open_home_in
 from tests.agents.account import AgentAccount
 from tests.agents.claude import open_claude
 from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ToolCall, serve_model
@@ -44,7 +46,7 @@ class Team:
             serve_model(lambda request: override(request) or script(request)) as model,
             open_claude(self.desktop, directory, model, *arguments) as terminal,
         ):
-            terminal.wait_until(lambda: self.find_check(project), "the session's registration")
+            terminal.wait_until(lambda: self.find_waker(project), "the session's registration")
             yield OpenAgent(terminal, script, model)
 
     def ask(self, text: str, session: str = "shop") -> str:
@@ -64,6 +66,12 @@ class Team:
         )
         time.sleep(QUIET_PERIOD_S)
         assert len(agent.script.prompts) == turns
+
+    def find_waker(self, name: str) -> str:
+        """Return a session's wake-up mechanism. This is much faster than `peer doctor`."""
+        with closing(open_home_in(str(self.desktop.get_peer_dir("desktop")))) as home:
+            sessions = list_live_sessions(home)
+        return next((session.waker for session in sessions if session.name == name), "")
 
     def find_check(self, session: str) -> dict[str, Any] | None:
         """Return the result of `peer doctor` for a session."""
@@ -183,7 +191,7 @@ def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn
 
     with team.open_session("shop", override=ignore_reminder) as agent:
         terminal = agent.terminal
-        terminal.wait_until(lambda: "monitor" in str(team.find_check("shop")), "the monitor")
+        terminal.wait_until(lambda: team.find_waker("shop") == "plugin monitor", "the monitor")
         for process in terminal.list_processes():
             if "Monitor" in process.cmdline():
                 process.send_signal(signal.SIGSTOP)  # It keeps its lock, but prints nothing.
