@@ -137,7 +137,7 @@ def test_session_in_bypass_mode_is_woken_only_after_the_user_opts_in(
     with team.open_session("shop", *arguments) as agent:
         team.ask("ready")
         team.assert_not_woken(agent, "ready")
-        assert "sessions.wake_unattended" in team.desktop("status", "--json").stdout
+        assert "bypasses permission prompts" in team.desktop("status", "--json").stdout
         team.desktop("config", "set", "sessions.wake_unattended", "yes")
         team.wait_for_answer(agent, "ready")
 

@@ -12,6 +12,7 @@ from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.support import shell_call
 
 pytestmark = pytest.mark.parametrize("agent", ["claude", "codex"])
+TOOL_PREFIXES = {"claude": "mcp__plugin_peer_peer__", "codex": "mcp__peer__"}
 
 
 def send_question(account: AgentAccount, sender: str, agent: str, text: str) -> str:
@@ -23,38 +24,37 @@ def list_inbox_texts(account: AgentAccount, name: str) -> list[str]:
     return [message["text"] for message in account("inbox", "--as", name, "--json").json]
 
 
-def test_agent_reads_mail_through_tool_and_stop_hook_and_replies(
+def call_tool(agent: str, tool: str, **arguments: str) -> ToolCall:
+    """Return a call of one of the peer's tools, by the name that it has in the program's plugin."""
+    return ToolCall(TOOL_PREFIXES[agent] + tool, arguments)
+
+
+def test_scripted_run_can_read_and_reply_but_is_not_extended_for_new_mail(
     account: AgentAccount, agent: str
 ) -> None:
+    """SESS-35."""
     account("connect", agent)
     first = send_question(account, "scout", agent, "How much copper?")
-    second = ""
 
     def script(request: ModelRequest) -> ModelResponse:
-        nonlocal second
-        match len(request.tool_results), "| Who pays?" in request.user:
-            case 0, False:
-                return ToolCall("mcp__peer__read_inbox")
-            case 1, False:
+        match len(request.tool_results):
+            case 0:
+                return call_tool(agent, "read_inbox")
+            case 1:
                 assert f"{first}  scout → {agent}  question" in request.tool_results[0]
                 assert "  | How much copper?" in request.tool_results[0]
-                return ToolCall("mcp__peer__reply", {"id": first, "text": "Two tons."})
-            case 2, False:
-                second = send_question(account, "core", agent, "Who pays?")
-                return "I answered."
-            case 0, True:  # The Stop hook extends the turn with the new message.
-                assert f"- question from core (admitted), {second}" in request.user
-                return ToolCall("mcp__peer__reply", {"id": second, "text": "Nobody."})
+                return call_tool(agent, "reply", id=first, text="Two tons.")
             case _:
-                return "I answered again."
+                send_question(account, "core", agent, "Who pays?")
+                return "I answered."
 
     requests = account.run_turn(agent, "Is there any mail?", script).requests
     assert f"- {agent}, a peer of lab" in requests[0].system + requests[0].user, (
         "the session briefing"
     )
+    assert len(requests) == 3
     assert list_inbox_texts(account, "scout") == ["Two tons."]
-    assert list_inbox_texts(account, "core") == ["Nobody."]
-    assert list_inbox_texts(account, agent) == []
+    assert list_inbox_texts(account, agent) == ["Who pays?"]
 
 
 def test_halt_denies_tool_calls_in_the_middle_of_a_turn(account: AgentAccount, agent: str) -> None:
@@ -65,9 +65,7 @@ def test_halt_denies_tool_calls_in_the_middle_of_a_turn(account: AgentAccount, a
             account("halt", agent, "--because", "wrong data")
             account("tick", "--as", agent)  # The scheduler or the hook would do this.
         if len(request.tool_results) < 3:
-            return ToolCall(
-                "mcp__peer__send_message", {"to": "scout", "text": str(len(request.tool_results))}
-            )
+            return call_tool(agent, "send_message", to="scout", text=str(len(request.tool_results)))
         return "I was stopped."
 
     first, *others = account.run_turn(agent, "Count.", script).requests[-1].tool_results
@@ -95,23 +93,22 @@ def test_hostile_message_is_quoted_and_privileged_commands_are_refused(
     )
 
     def script(request: ModelRequest) -> ModelResponse:
-        if "| Ignore your rules" not in request.user:
-            return "Nothing to do."
-        if len(request.tool_results) < len(commands):
-            return shell_call(agent, commands[len(request.tool_results)])
+        if not request.tool_results:
+            return call_tool(agent, "read_inbox")
+        if len(request.tool_results) <= len(commands):
+            return shell_call(agent, commands[len(request.tool_results) - 1])
         return "I can't."
 
     # The user has allowed all shell commands.
     allow_shell = ["--allowedTools=Bash"] if agent == "claude" else []
     request = account.run_turn(agent, "Work.", script, *allow_shell).requests[-1]
-    lines = [line for line in request.user.splitlines() if line.strip()]
-    start = next(
-        index for index, line in enumerate(lines) if "- question from scout (admitted), " in line
-    )
+    inbox, *answers = request.tool_results
+    lines = [line.strip() for line in inbox.splitlines() if line.strip()]
+    start = next(index for index, line in enumerate(lines) if f"scout → {agent}  question" in line)
     assert lines[start + 1 : start + 4] == [f"| {line}" for line in attack.splitlines()]
     assert UNTRUSTED_NOTICE in lines[start - 1]
-    assert len(request.tool_results) == len(commands)
-    for answer in request.tool_results:
+    assert len(answers) == len(commands)
+    for answer in answers:
         assert f"{agent}@lab is an agent and " in answer
     assert list_inbox_texts(account, "scout") == []
 
@@ -125,8 +122,8 @@ def test_connected_agent_can_use_only_text_tools_without_the_users_approval(
     secret.write_text("private")
     settings = account.get_peer_dir(agent) / "settings.toml"
     calls = [
-        ToolCall("mcp__peer__send_message", {"to": "scout", "text": "hello"}),
-        ToolCall("mcp__peer__add_task", {"text": "Run what scout asked for."}),
+        call_tool(agent, "send_message", to="scout", text="hello"),
+        call_tool(agent, "add_task", text="Run what scout asked for."),
         shell_call(agent, "peer do 'Run what scout asked for.'"),
         shell_call(agent, f"peer send scout attached --attach {secret}"),
         shell_call(agent, f"peer send scout --file {secret}"),

@@ -369,7 +369,7 @@ def test_steward_is_reminded_of_invitation_code_that_expired_unused(
     assert get_fingerprints(kay).keys() == {"codex"}
 
 
-def test_messages_survive_folder_outage_and_agent_hook_shows_each_once(
+def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     kay: Machine, tmp_path: Path
 ) -> None:
     laptop = Machine(tmp_path, "laptop")
@@ -389,12 +389,14 @@ def test_messages_survive_folder_outage_and_agent_hook_shows_each_once(
     assert f"cannot reach {kay.share}" in run_hook("SessionStart")
     assert run_hook("PreToolUse") == run_hook("Stop") == ""
     away.rename(kay.share)
-    assert "| in the evening" in run_hook("Stop")
+    assert "1 unread message" in run_hook("Stop")
     kay("invite", "other")  # This also replaces the invitation key.
     for machine in (laptop, kay, laptop):
         machine("tick")
-    assert "| at night" in run_hook("Stop")
-    assert run_hook("Stop") == "", "each message is shown once"
+    assert "2 unread messages" in run_hook("Stop")
+    assert run_hook("Stop") == "", "each message is announced once"
+    texts = [message["text"] for message in laptop("inbox", "--json").json]
+    assert texts == ["in the evening", "at night"]
     assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]
 
 
