@@ -76,6 +76,8 @@ class AgentAccount(PeerCli):
                 "NO_PROXY": "127.0.0.1",
                 "DISABLE_AUTOUPDATER": "1",
                 "ANTHROPIC_API_KEY": "any",
+                # Otherwise each plugin command waits 18 seconds for the organisation's policy.
+                "ANTHROPIC_BASE_URL": dead_proxy,
                 "MCP_CONNECT_TIMEOUT_MS": "60000",
                 "PEER_WORK_SANDBOX": "",
             },
