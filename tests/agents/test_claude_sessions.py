@@ -99,6 +99,21 @@ def test_fresh_session_answers_twenty_questions_without_a_key_press(team: Team) 
     assert len(list_inbox_texts(team.laptop)) == 20
 
 
+def test_trace_on_both_machines_shows_the_wake_up_and_the_answer(team: Team) -> None:
+    """SESS-57."""
+
+    def list_events(machine: AgentAccount) -> list[str]:
+        events = [event["what"] for event in machine("trace", item_id, "--json").json["events"]]
+        return [event for event in events if event in expected]
+
+    expected = ["routed", "woken", "read", "answered"]
+    with team.open_session("shop") as agent:
+        item_id = team.ask("traced")
+        team.wait_for_answer(agent, "traced")
+        agent.terminal.wait_until(lambda: list_events(team.laptop) == expected, "the receipt")
+    assert list_events(team.desktop) == expected
+
+
 def test_half_typed_prompt_survives_a_wake_up(team: Team) -> None:
     with team.open_session("shop") as agent:
         agent.terminal.type_text("the first half")

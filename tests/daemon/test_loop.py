@@ -311,8 +311,7 @@ def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
 
     def record(event: str) -> Callable[[], None]:
         def act() -> None:
-            with harness.peer.home.transaction():
-                harness.peer.home.message_events.add(item_id, event, 0, network.clock.wall_ms())
+            homes.add_message_event(harness.peer, item_id, event, network.clock.wall_ms())
             version[0] += 1
 
         return act

@@ -70,6 +70,13 @@ def get_message(owner: HomeOwner, item_id: str, *, cancelled: bool = False) -> S
     return _get_home(owner).messages.get(item_id, cancelled=cancelled)
 
 
+def add_message_event(owner: HomeOwner, item_id: str, event: str, now_ms: int) -> None:
+    """Record a session event of a received message, without naming a session."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.message_events.add(item_id, event, 0, now_ms)
+
+
 def list_inbox(owner: HomeOwner) -> list[StoredMessage]:
     """Return all inbox messages, read or not."""
     return _get_home(owner).messages.list_inbox(include_read=True)
