@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
@@ -13,7 +14,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
 from peer.cli.signing import open_signing, passphrase_option
-from peer.core import keys
+from peer.core import keys, settings
 from peer.formatting import output
 from peer.integrations.agents.catalog import AGENTS, AgentProgram, get_agent
 from peer.integrations.agents.connect import ConnectResult, connect_agent, disconnect_agent
@@ -30,6 +31,7 @@ from peer.platform.shell import join_command
 from peer.scheduling.install import describe_cron, install_default_schedule, remove_schedule
 from peer.stewards.signing import SigningSession
 from peer.storage import paths
+from peer.worker.engines import ENGINES
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
@@ -131,7 +133,13 @@ def _connect_program(
     name = parse_peer(choose_peer_name(invocation, agent))
     result = connect_agent(invocation, agent, name, get_signing, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
-    return _summarize_result(agent, result, dry_run=dry_run) | {
+    summary = _summarize_result(agent, result, dry_run=dry_run)
+    if not dry_run and agent.name in ENGINES:
+        folder = get_peer_folder(invocation, result.identity)
+        if not settings.load_settings(folder, os.environ).answer.with_:
+            enable_command = f"`peer config set answer.with {agent.name} --as {result.name}`"
+            summary["notes"].append(f"to answer while no session is open: {enable_command}")
+    return summary | {
         "every": cron,
         "created": result.is_created,
         "replaced": result.replaced,

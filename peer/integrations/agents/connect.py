@@ -10,7 +10,6 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 
-from peer.core import settings
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AgentProgram
 from peer.integrations.agents.connections import (
@@ -22,7 +21,6 @@ from peer.integrations.agents.identity import (
     ensure_member,
     find_peers,
     get_display_name,
-    get_peer_folder,
     select_identity,
 )
 from peer.integrations.agents.manual_steps import list_manual_steps
@@ -32,7 +30,6 @@ from peer.scheduling.install import remove_schedule
 from peer.stewards.signing import SigningSession
 from peer.storage import paths
 from peer.storage.paths import Identity
-from peer.worker.engines import ENGINES
 from soma_protocol.records import record
 
 
@@ -90,18 +87,14 @@ def connect_agent(
         ensure_member(locator, identity, get_signing, exists=exists)
         installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
 
-    display_name = get_display_name(locator, identity)
     notes = [*installation.notes, *(note.format_map(placeholders) for note in agent.notes)]
     replaced = None
     if previous is not None and not _is_same_peer(previous, locator.home, identity):
         replaced = previous.address
         notes.insert(0, f"this replaces {replaced}, which is still a member")
-    if not dry_run and agent.name in ENGINES and not _has_auto_answer(locator, identity):
-        enable_command = f"`peer config set answer.with {agent.name} --as {display_name}`"
-        notes.append(f"to answer questions while no session is open: {enable_command}")
     return ConnectResult(
         identity=identity,
-        name=display_name,
+        name=get_display_name(locator, identity),
         installation=installation,
         is_created=not exists,
         replaced=replaced,
@@ -163,12 +156,6 @@ def _has_other_uses(locator: Locator, agent: AgentProgram, identity: Identity) -
             {identity.name, identity.address}
         )
     )
-
-
-def _has_auto_answer(locator: Locator, identity: Identity) -> bool:
-    """Return whether an engine is configured to answer a peer's questions."""
-    folder = get_peer_folder(locator, identity)
-    return bool(settings.load_settings(folder, os.environ).answer.with_)
 
 
 def _describe_manual_steps(agent: AgentProgram, *, dry_run: bool) -> Iterator[str]:
