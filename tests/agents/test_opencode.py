@@ -89,8 +89,6 @@ def test_fresh_session_answers_questions_and_keeps_a_half_typed_prompt(
         assert list_inbox_texts(laptop) == [f"shop answers: question {n}" for n in (1, 2, 3)]
         assert "half typed" in shop.terminal.read_screen()
         assert not any("question 1" in prompt for prompt in shop.script.prompts)
-        assert "a peer of lab" in shop.script.prompts[0], "the briefing"
-        assert "a peer of lab" not in shop.script.prompts[1]
         shop.terminal.wait_until(
             lambda: (
                 [(session["program"], session["state"]) for session in list_sessions(laptop)]
@@ -117,6 +115,7 @@ def test_question_during_a_turn_is_answered_after_it_in_the_same_mode(team: Team
         shop.script.delay_until = lambda: True
         shop.wait_for_turns(2)
         assert list_inbox_texts(laptop) == ["shop answers: meanwhile"]
+        assert "a peer of lab" in shop.script.prompts[0], "the briefing"
         assert "Build ·" not in shop.terminal.read_screen()
 
 

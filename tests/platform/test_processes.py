@@ -6,13 +6,17 @@ import os
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from peer.platform.processes import (
     KILL,
     find_processes_by_variable,
     get_detached_options,
     is_process_running,
     signal_process_tree,
+    uses_terminal,
 )
+from peer.platform.programs import find_program
 from peer.platform.shell import build_shell_command
 
 
@@ -34,3 +38,25 @@ def test_killing_a_process_tree_also_kills_its_descendants(tmp_path: Path) -> No
         # The pipe closes only when the descendant, which inherited it, has exited too.
         assert shell.stdout.read() == b""
     assert not is_process_running(shell.pid)
+
+
+@pytest.mark.parametrize("has_proc", [True, False])
+@pytest.mark.parametrize("is_redirected", [True, False])
+def test_process_uses_a_terminal_only_if_its_output_is_not_redirected(
+    monkeypatch: pytest.MonkeyPatch, has_proc: bool, is_redirected: bool
+) -> None:
+    def refuse_link(path: str) -> str:
+        raise FileNotFoundError(path)
+
+    if not has_proc:
+        if find_program("lsof") is None:
+            pytest.skip("needs lsof")
+        monkeypatch.setattr(os, "readlink", refuse_link)
+    leader, follower = os.openpty()
+    output = subprocess.DEVNULL if is_redirected else follower
+    with subprocess.Popen(["cat"], stdin=follower, stdout=output) as process:
+        result = uses_terminal(process.pid)
+        process.kill()
+    os.close(leader)
+    os.close(follower)
+    assert result is not is_redirected

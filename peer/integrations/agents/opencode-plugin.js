@@ -160,13 +160,14 @@ class Window {
     const conversation = await unwrap(this.client.session.get({ path: { id } }))
     if (!isInteractive(conversation)) return
     this.target = { id, agent: message.agent, model: message.model }
+    const prompt = parts.find((part) => part.type === "text" && !part.synthetic)?.text ?? ""
     const outputs = []
-    if (!this.briefedConversations.has(id)) {
+    // The briefing quotes other peers, so a wake-up, which must be a fixed notice, goes without it.
+    if (!this.briefedConversations.has(id) && prompt !== this.latestNotice) {
       this.briefedConversations.add(id)
       outputs.push(await this.runTurnHook("SessionStart", { source: "startup" }))
     }
     this.turnEndEvents.set(id, "Stop")
-    const prompt = parts.find((part) => part.type === "text" && !part.synthetic)?.text ?? ""
     outputs.push(await this.runTurnHook("UserPromptSubmit", { prompt }))
     const text = outputs
       .flatMap((output) => output.hookSpecificOutput?.additionalContext ?? [])
@@ -248,6 +249,7 @@ class Window {
 
   /** Start a turn with a notice, and show it, because the turn may need the user's permission. */
   async wake(notice) {
+    this.latestNotice = notice
     const target = this.target
     const id = target.id ?? (await unwrap(this.client.session.create({ body: {} }))).id
     const selection = { type: "tui.session.select", properties: { sessionID: id } }
