@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from peer.core.context import Context
 from peer.governance.authorization import Authorization
@@ -55,6 +55,28 @@ def resolve_recipients(
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
     return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
+
+
+def describe_unknown_sessions(peer: Context, recipients: Iterable[Recipient]) -> tuple[str, ...]:
+    """Return a warning for each session of another peer in the cluster that is not listed.
+
+    This is no error, because heartbeats lag and a peer need not publish its sessions.
+    """
+    addresses = [
+        format_recipient(peer, recipient)
+        for recipient in recipients
+        if recipient.session and "@" not in peer.short_name(recipient.address)
+    ]
+    if not addresses:
+        return ()
+    from peer.sessions.presence import list_cluster_sessions
+
+    known_addresses = {session.address for session in list_cluster_sessions(peer)}
+    return tuple(
+        f"{address} is not known to be open, so another session may get the message"
+        for address in addresses
+        if address not in known_addresses
+    )
 
 
 def _resolve_text(

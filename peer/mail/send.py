@@ -41,7 +41,13 @@ from peer.delivery.send import (
 )
 from peer.governance import policy
 from peer.governance.authorization import Authorization, get_authorization, get_known_paths
-from peer.mail.recipients import Recipient, format_recipient, is_own_address, resolve_recipients
+from peer.mail.recipients import (
+    Recipient,
+    describe_unknown_sessions,
+    format_recipient,
+    is_own_address,
+    resolve_recipients,
+)
 from peer.sessions.sender import SenderFields, describe_sender, record_sent
 from peer.storage.messages import StoredMessage
 from peer.storage.paths import find_local_steward_documents
@@ -633,6 +639,8 @@ def _send_composed(
         _check_forbidden(peer, composed)
         full_windows = _list_full_windows(peer, audiences)
     warnings = _check_remote_addresses(peer, audiences, refresh=reachable)
+    if options.re is None:  # A reply waits for its session, and its writer did not type the name.
+        warnings += describe_unknown_sessions(peer, composed_by_recipient)
     scans: dict[str, _FolderScan | None] = dict.fromkeys(audiences)
     if reachable:
         for address in audiences:

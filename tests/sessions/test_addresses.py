@@ -165,3 +165,15 @@ def test_send_and_inbox_stay_free_of_pydantic_while_sessions_are_open(
     cli.warm = False
     for command in (("send", "core/shop", "hello"), ("inbox",), ("send", "scout/api", "hello")):
         assert "pydantic" not in cli(*command, env={"PYTHONPROFILEIMPORTTIME": "1"}).stderr
+
+
+def test_unknown_session_of_another_peer_is_only_a_warning(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    """SESS-1."""
+    with Peer.open(home=str(cli.home), name="scout") as scout:
+        open_session(scout.context)
+        assert core.send("scout/shop", "hello").warnings == ()
+        sent = core.send("scout/shpo", "hello")
+        assert (sent.state, len(sent.warnings)) == ("delivered", 1)
+        assert len(scout.inbox()) == 2
