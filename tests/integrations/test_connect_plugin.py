@@ -249,5 +249,6 @@ def test_manual_steps_are_printed_by_connect_and_checked_by_doctor(
     write_file(account / SETTINGS, '{"disableAllHooks": true}')
     assert any("disableAllHooks" in step for step in connect_claude(cli)["steps"])
     assert "bad" in list_doctor_levels(cli)
+    assert list_doctor_levels(cli, "connect PATH") == ["warn"]
     assert "/hooks" in cli("connect", "codex", "--as", "core").stdout
     assert "warn" in list_doctor_levels(cli, "connect codex")

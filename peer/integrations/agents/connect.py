@@ -7,8 +7,7 @@ and only then installs. A configuration file that cannot be edited therefore add
 from __future__ import annotations
 
 import os
-import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AgentProgram
@@ -23,9 +22,8 @@ from peer.integrations.agents.identity import (
     get_display_name,
     select_identity,
 )
-from peer.integrations.agents.manual_steps import list_manual_steps
+from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.locator import Locator
-from peer.platform.programs import find_program
 from peer.scheduling.install import remove_schedule
 from peer.stewards.signing import SigningSession
 from peer.storage import paths
@@ -88,6 +86,7 @@ def connect_agent(
         installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
 
     notes = [*installation.notes, *(note.format_map(placeholders) for note in agent.notes)]
+    steps = [*check_search_path(), *list_manual_steps(agent, may_start_program=not dry_run)]
     replaced = None
     if previous is not None and not _is_same_peer(previous, locator.home, identity):
         replaced = previous.address
@@ -98,7 +97,7 @@ def connect_agent(
         installation=installation,
         is_created=not exists,
         replaced=replaced,
-        steps=list(_describe_manual_steps(agent, dry_run=dry_run)),
+        steps=[f"{step.text}; {step.remedy}" for step in steps],
         notes=notes,
     )
 
@@ -156,11 +155,3 @@ def _has_other_uses(locator: Locator, agent: AgentProgram, identity: Identity) -
             {identity.name, identity.address}
         )
     )
-
-
-def _describe_manual_steps(agent: AgentProgram, *, dry_run: bool) -> Iterator[str]:
-    if find_program("peer") is None:
-        folder = os.path.dirname(sys.executable)
-        yield f"the agent's shell cannot find `peer`; add {folder} to the PATH of your login shell"
-    for step in list_manual_steps(agent, may_start_program=not dry_run):
-        yield f"{step.text}; {step.remedy}"

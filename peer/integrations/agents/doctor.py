@@ -21,7 +21,7 @@ from peer.integrations.agents.connections import (
 )
 from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
 from peer.integrations.agents.hook_settings import has_legacy_hook
-from peer.integrations.agents.manual_steps import list_manual_steps
+from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.integrations.agents.permissions import LegacyClaudeGrants, LegacyCodexGrants
 from peer.integrations.agents.plugin_folder import build_plugin
 from peer.integrations.agents.plugin_status import query_plugin
@@ -38,12 +38,16 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
     """
     if has_interrupted_transaction(home):
         yield finding_bad("connect", "`peer connect` was interrupted", "run `peer connect` again")
+    findings: list[Finding] = []
     for agent in AGENTS:
         try:
-            yield from _check_agent(agent, home, identities)
+            findings += _check_agent(agent, home, identities)
         except ConfigFileError as error:
             text = f"the connection of {agent.title} cannot be checked"
-            yield finding_warn(f"connect {agent.name}", text, str(error))
+            findings.append(finding_warn(f"connect {agent.name}", text, str(error)))
+    yield from findings
+    if findings:
+        yield from check_search_path()
 
 
 def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity]) -> Findings:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from contextlib import suppress
 
 from peer.health.doctor.findings import Findings, finding_bad, finding_warn
@@ -18,6 +20,16 @@ _HOOK_SWITCHES = {
     "gemini": ("~/.gemini/settings.json", ("hooksConfig", "enabled"), False),
 }
 _CONSEQUENCE = "so messages do not reach it and halts do not stop it"
+
+
+def check_search_path() -> Findings:
+    """Yield a finding if an agent's shell would not find the `peer` command."""
+    if find_program("peer") is None:
+        yield finding_warn(
+            "connect PATH",
+            "an agent's shell cannot find `peer`",
+            f"add {os.path.dirname(sys.executable)} to the PATH of your login shell",
+        )
 
 
 def list_manual_steps(agent: AgentProgram, *, may_start_program: bool = True) -> Findings:

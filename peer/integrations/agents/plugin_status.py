@@ -38,7 +38,10 @@ def query_plugin(
     Raises:
         PluginError: The program is not on PATH, or does not list its plugins.
     """
-    with _start_program(agent, system.list_arguments, variables or {}, subprocess.PIPE) as process:
+    directory = agent.directory.resolve(system.list_directory) if system.list_directory else ""
+    with _start_program(
+        agent, system.list_arguments, variables or {}, stderr=subprocess.PIPE, directory=directory
+    ) as process:
         listing = b"\n".join(process.communicate()).decode(errors="replace")
     # Gemini CLI prints the list on stderr, where warnings may surround it.
     for start in re.finditer(r"(?m)^[\[{]", listing):
@@ -78,7 +81,7 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
     )
     with (
         suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
-        _start_program(agent, ("app-server",), {}, subprocess.DEVNULL) as process,
+        _start_program(agent, ("app-server",), {}, stderr=subprocess.DEVNULL) as process,
     ):
         assert process.stdin is not None
         assert process.stdout is not None
@@ -94,7 +97,12 @@ def query_codex_hooks(agent: AgentProgram) -> list[Json]:
 
 @contextmanager
 def _start_program(
-    agent: AgentProgram, arguments: Sequence[str], variables: Mapping[str, str], stderr: int
+    agent: AgentProgram,
+    arguments: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    stderr: int,
+    directory: str = "",
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Start an agent program with pipes, and kill it on exit or after the time limit."""
     program = find_program(agent.name)
@@ -106,7 +114,8 @@ def _start_program(
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=stderr,
-            cwd=os.path.abspath(os.sep),  # A project's settings must not affect the answer.
+            # A project's settings must not affect the answer.
+            cwd=directory if os.path.isdir(directory) else os.path.abspath(os.sep),
             env=restrict_search_path(
                 {**os.environ, **agent.directory.read_variables(), **variables}
             ),

@@ -49,6 +49,7 @@ class PluginSystem:
         steps: The arguments of each installation command, with those of the command that undoes it.
         refresh_steps: The commands that enable an installed plugin and load its current version.
         list_arguments: The command that lists the installed plugins as JSON.
+        list_directory: The working directory for that command, if the answer depends on it.
         parse_listing: Returns the plugin's entry in that list, or None. Raises `LookupError` or
             `TypeError` if the JSON is not such a list.
         source: The file and the key in which the program records the plugin's folder.
@@ -63,6 +64,7 @@ class PluginSystem:
     steps: tuple[tuple[Arguments, Arguments], ...]
     refresh_steps: tuple[Arguments, ...]
     list_arguments: Arguments
+    list_directory: str = ""
     parse_listing: Callable[[Any], PluginStatus | None]
     source: tuple[str, KeyPath]
     namesakes: tuple[tuple[str, KeyPath], ...]
@@ -193,6 +195,8 @@ GEMINI_EXTENSIONS = PluginSystem(
     ),
     refresh_steps=(("extensions", "enable", PLUGIN_NAME),),
     list_arguments=("extensions", "list", "--output-format", "json"),
+    # `extensions disable` affects only the directories below the user's home.
+    list_directory="~/.gemini",
     parse_listing=_parse_gemini_listing,
     source=(_GEMINI_LINK_FILE, ("source",)),
     namesakes=(
