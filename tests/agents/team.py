@@ -31,19 +31,24 @@ _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)
 
 @contextmanager
 def set_up_team(programs: Path) -> Iterator[tuple[AgentAccount, AgentAccount]]:
-    """Yield the accounts of the steward kay and of the peer `desktop`, with all programs connected.
+    """Yield the accounts of the steward kay and the peer `desktop`, with both programs connected.
 
     Only the five documented commands run. The scheduler is fake, so no tick runs on schedule.
     """
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
-        laptop = AgentAccount.create_empty(Path(base, "laptop"), programs)
-        desktop = AgentAccount.create_empty(Path(base, "desktop"), programs)
+        installed = Path(base, "programs")
+        installed.mkdir()
+        for program in (*_OPENERS, "srt"):
+            (installed / program).symlink_to(programs / program)
+        laptop = AgentAccount.create_empty(Path(base, "laptop"), installed)
+        desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)
         share = str(Path(base, "share"))
         laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase")
         code = laptop("invite", "desktop", "--json").json["code"]
         desktop("join", share, "--code", code)
         laptop("connect")
         desktop("connect")
+        laptop.env["PEER_NAME"] = "kay"  # On a terminal, commands select the steward by themselves.
         yield laptop, desktop
 
 
