@@ -14,6 +14,7 @@ from tests.agents.terminal import create_project
 
 Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__plugin_peer_peer__add_task"
+MANUAL_MODE = "--permission-mode=default"  # The scripted model cannot approve commands.
 
 
 def wait_for_tool_result(agent: OpenAgent, text: str) -> None:
@@ -31,7 +32,7 @@ def test_end_of_a_submitted_task_wakes_the_idle_session(
     """SESS-48."""
     _, desktop = team
     project = create_project(desktop, "shop")
-    with open_agent("claude", desktop, project, f"--allowedTools={tool}") as agent:
+    with open_agent("claude", desktop, project, MANUAL_MODE, f"--allowedTools={tool}") as agent:
         wait_for_sessions(agent.terminal, desktop, "desktop/shop")
         agent.script.calls_by_prompt["delegate it"] = (tool, arguments)
         agent.terminal.submit("delegate it")
@@ -61,7 +62,9 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
         serve_model(ask_and_wait) as model,
         open_claude(laptop, create_project(laptop, "blog"), model) as terminal,
     ):
-        wait_for_sessions(codex.terminal, desktop, "desktop/shop", "claude/blog")
+        codex.terminal.wait_until(
+            lambda: "desktop/shop" in desktop("sessions", "--json").stdout, "the session of Codex"
+        )
         terminal.submit("ask the shop")
         terminal.wait_for_text("The answer has arrived.")
         assert laptop("inbox", "--as", "claude", "--json").json == []
@@ -75,7 +78,7 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
     blocker = desktop("do", "sleep 1 hour", "--json").json["id"]
     task_id = desktop("do", "noop", "--after", blocker, "--json").json["id"]
     try:
-        with open_agent("claude", desktop, project, "--allowedTools=Bash") as agent:
+        with open_agent("claude", desktop, project, MANUAL_MODE, "--allowedTools=Bash") as agent:
             wait_for_sessions(agent.terminal, desktop, "desktop/shop")
             command = {"command": f"peer task take {task_id}"}
             agent.script.calls_by_prompt["take it"] = ("Bash", command)
