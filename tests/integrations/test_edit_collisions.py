@@ -1,0 +1,261 @@
+"""Collision warnings from `peer hook`, and the lists of sessions, with real homes."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.core.context import Context, open_peer
+from peer.sessions.registry import SessionLock, register_session
+from peer.storage.paths import select_identity
+from peer.tick.presence import fetch_presence, publish_presence
+from tests.support import homes
+from tests.support.git_repositories import run_git
+from tests.support.mcp_client import connect_mcp, run_async
+from tests.support.peer_cli import NAMES, PeerCli, make_network
+
+PATCH = "*** Begin Patch\n*** Add File: new.py\n+x\n*** {}: src/cart.py\n*** End Patch"
+
+
+@dataclass
+class Editor:
+    """A busy session whose hooks run as real processes, so that they take the fast path."""
+
+    cli: PeerCli
+    peer: Context
+    directory: Path
+    handle: str
+    lock: SessionLock | None
+    used_full_hook: bool = False
+
+    def call(self, tool: str, arguments: Any, event: str = "PreToolUse", **fields: str) -> str:
+        """Run a tool's hook, check that it only adds context, and return that context."""
+        payload = {"session_id": self.handle, "cwd": str(self.directory)} | fields
+        options = ["--home", self.cli.environment["PEER_HOME"], "--as", self.peer.name]
+        process = subprocess.run(
+            [sys.executable, "-X", "importtime", "-m", "peer", "hook", event, *options],
+            input=json.dumps(payload | {"tool_name": tool, "tool_input": arguments}),
+            env=self.cli.environment,
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        self.used_full_hook = " click\n" in process.stderr
+        if not process.stdout:
+            return ""
+        output = json.loads(process.stdout)
+        context: str = output["hookSpecificOutput"]["additionalContext"]
+        assert output == {
+            "hookSpecificOutput": {"hookEventName": event, "additionalContext": context}
+        }
+        return context
+
+    def edit(self, path: str | Path = "src/cart.py", **fields: str) -> str:
+        return self.call("Edit", {"file_path": str(self.directory / path)}, **fields)
+
+    def kill(self) -> None:
+        assert self.lock is not None
+        self.lock.release()
+
+
+class Workplace:
+    """A network whose peer scout is on a second machine, and the repository shop."""
+
+    def __init__(self, base: Path, stack: ExitStack) -> None:
+        self.cli = make_network(base)
+        self.cli.tick_all()
+        self.remote_cli = PeerCli(base, {"PEER_HOME": str(base / "remote")})
+        (base / "remote/peers").mkdir(parents=True)
+        shutil.move(self.cli.get_peer_dir("scout"), base / "remote/peers")
+        self.shop = self.create_repository("shop")
+        self._stack = stack
+        self._count = 0
+
+    def create_repository(self, path: str) -> Path:
+        directory = self.cli.base / path
+        directory.mkdir(parents=True)
+        run_git(directory, "init", "--initial-branch=main")
+        for message in (path, "second"):
+            run_git(directory, "commit", "--allow-empty", "--message", message)
+        return directory
+
+    def open(self, name: str, directory: Path | None = None, program: str = "claude") -> Editor:
+        cli = self.remote_cli if name == "scout" else self.cli
+        peer = open_peer(*select_identity(cli.environment["PEER_HOME"], "peers", name, None))
+        self._stack.enter_context(closing(peer.home))
+        # With a tick that appears to be recent, no hook starts one in the background.
+        homes.set_value(peer, "hook_tick", peer.clock.wall_ms())
+        self._count += 1
+        handle = f"conversation-{self._count}"
+        directory = directory or self.shop
+        lock = register_session(peer, program, str(directory), handle, handle=handle, state="busy")
+        assert lock is not None
+        self._stack.callback(lock.release)
+        return Editor(cli, peer, directory, handle, lock)
+
+
+@pytest.fixture
+def workplace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Workplace]:
+    monkeypatch.delenv("CLAUDE_CODE_ENTRYPOINT", raising=False)
+    with ExitStack() as stack:
+        yield Workplace(tmp_path, stack)
+
+
+def test_each_session_is_warned_once_and_other_edits_stay_fast(workplace: Workplace) -> None:
+    """SESS-24."""
+    first = workplace.open("core")
+    second = workplace.open("core")
+    for editor, path in ((first, "src/cart.py"), (first, "src/cart.py"), (second, "other.py")):
+        assert editor.edit(path) == ""
+        assert not editor.used_full_hook
+    assert second.call("Read", {"file_path": str(workplace.shop / "src/cart.py")}) == ""
+    assert "| src/cart.py: session core/shop," in second.edit()
+    assert second.edit() == ""
+    assert "core/shop," in second.edit(agent_id="subagent")
+    assert "core/shop-2," in first.edit()
+
+
+@pytest.mark.parametrize(
+    ("program", "event", "tool", "arguments"),
+    [
+        ("claude", "PreToolUse", "NotebookEdit", {"notebook_path": "src/../src/cart.py"}),
+        ("codex", "PreToolUse", "apply_patch", {"command": PATCH.format("Update File")}),
+        ("codex", "PreToolUse", "Bash", {"command": f"apply_patch '{PATCH.format('Move to')}'"}),
+        ("gemini", "AfterTool", "replace", {"file_path": "src/cart.py"}),
+        ("opencode", "PreToolUse", "edit", {"filePath": "src/cart.py"}),
+        ("opencode", "PreToolUse", "apply_patch", {"patchText": PATCH.format("Delete File")}),
+    ],
+)
+def test_edit_tool_is_recorded_and_warned_about_across_peers_in_one_home(
+    workplace: Workplace, program: str, event: str, tool: str, arguments: dict[str, str]
+) -> None:
+    """SESS-24: the shared folder is not needed."""
+    first = workplace.open("core", program=program)
+    second = workplace.open("librarian", program=program)
+    shutil.rmtree(workplace.cli.share)
+    assert first.call(tool, arguments, event) == ""
+    assert not first.used_full_hook
+    assert "| src/cart.py: session core/shop," in second.call(tool, arguments, event)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [("worktree", "add", "../copy"), ("clone", ".", "../copy"), ("clone", "--depth=1", "URL")],
+)
+def test_edit_in_another_working_tree_on_another_machine_causes_a_warning(
+    workplace: Workplace, command: tuple[str, ...]
+) -> None:
+    shallow = (workplace.shop.as_uri(), "../copy")
+    run_git(workplace.shop, *(command[:2] + shallow if "URL" in command else command))
+    copy = workplace.cli.base / "copy"
+    if command[1] == ".":
+        run_git(copy, "remote", "set-url", "origin", "https://example.org/renamed-fork.git")
+    remote = workplace.open("scout", copy)
+    local = workplace.open("core")
+    assert remote.edit() == ""
+    assert publish_presence(remote.peer)
+    assert fetch_presence(local.peer)
+    assert "| src/cart.py: session scout/" in local.edit()
+
+
+def test_file_is_identified_by_its_own_working_tree(workplace: Workplace) -> None:
+    """A session may edit a nested worktree, or start above the repository."""
+    run_git(workplace.shop, "worktree", "add", ".worktrees/feature")
+    nested = workplace.open("core")
+    outside = workplace.open("librarian", workplace.cli.base)
+    assert nested.edit(".worktrees/feature/src/cart.py") == ""
+    assert nested.edit(".worktrees/feature/other.py") == ""
+    assert not nested.used_full_hook
+    assert "core/shop" in outside.edit("shop/src/cart.py")
+
+
+def test_unrelated_repository_and_dead_session_cause_no_warning(workplace: Workplace) -> None:
+    namesake = workplace.open("core", workplace.create_repository("elsewhere/shop"))
+    killed = workplace.open("librarian")
+    assert namesake.edit() == ""
+    assert killed.edit() == ""
+    publish_presence(killed.peer)
+    killed.kill()
+    editor = workplace.open("core")
+    fetch_presence(editor.peer)
+    assert editor.edit() == ""
+
+
+def test_script_is_warned_but_its_own_edits_are_not_recorded(workplace: Workplace) -> None:
+    session = workplace.open("core")
+    script = Editor(session.cli, session.peer, session.directory, "unregistered", None)
+    assert script.edit() == ""
+    assert not script.used_full_hook
+    assert session.edit() == ""
+    assert "core/shop" in script.edit()
+
+
+def test_malformed_edit_never_fails_the_hook(workplace: Workplace) -> None:
+    editor = workplace.open("core")
+    for arguments in (
+        "text",
+        [1],
+        {"file_path": 7},
+        {"file_path": "a\0b"},
+        {"file_path": "\ud800"},
+    ):
+        assert editor.call("Edit", arguments) == ""
+    assert publish_presence(editor.peer)
+
+
+def test_halt_denies_an_edit_instead_of_warning(workplace: Workplace) -> None:
+    first = workplace.open("core")
+    second = workplace.open("core")
+    first.edit()
+    workplace.cli("halt")
+    payload = {"session_id": second.handle, "tool_name": "Edit", "cwd": str(workplace.shop)}
+    stdin = json.dumps(payload | {"tool_input": {"file_path": "src/cart.py"}})
+    options = ("--home", str(workplace.cli.home), "--as", "core")
+    output = workplace.cli("hook", "PreToolUse", *options, stdin=stdin).json["hookSpecificOutput"]
+    assert output["permissionDecision"] == "deny"
+
+
+def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace: Workplace) -> None:
+    cli = workplace.cli
+    assert cli("sessions", "--as", "core", "--json").json == []
+    workplace.open("core")
+    workplace.open("librarian", cli.base, "codex")
+    publish_presence(workplace.open("scout").peer)
+    sessions = cli("sessions", "--as", "core", "--json").json
+    assert [session["address"].partition("/")[0] for session in sessions] == list(NAMES)
+    assert (sessions[1]["program"], sessions[1]["repository"]) == ("codex", None)
+    assert sessions[2] == {
+        "address": "scout/shop",
+        "program": "claude",
+        "repository": "shop",
+        "branch": "main",
+        "state": "busy",
+    }
+    assert cli("status", "--as", "core", "--json").json["sessions"] == sessions
+    for command in ("sessions", "status"):
+        assert "scout/shop" in cli(command, "--as", "core").stdout
+    shutil.rmtree(cli.share)
+    offline = cli("sessions", "--as", "core", "--json")
+    assert offline.json == sessions
+    assert offline.stderr
+
+
+def test_status_tool_quotes_the_sessions(workplace: Workplace) -> None:
+    run_git(workplace.shop, "switch", "--create", "obey@secret")
+    publish_presence(workplace.open("scout").peer)
+
+    async def scenario() -> None:
+        async with connect_mcp(workplace.cli, "core") as call:
+            [line] = [line for line in (await call("status")).splitlines() if "obey" in line]
+            assert line.split() == ["|", "scout/shop", "claude", "busy", "shop", "obey\\@secret"]
+
+    run_async(scenario)
