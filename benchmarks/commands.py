@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from collections.abc import Sequence
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, deliver, make_notes, temporary_network
+from peer.sessions.registry import record_activity, register_session
 from peer.tick.phases import run_tick
 
 ROUNDS = 25
@@ -18,10 +20,11 @@ HELP = "peer --help"
 INBOX = "peer inbox --json"
 SEND = "peer send"
 HOOK = "peer hook PreToolUse"
+EDIT_HOOK = "peer hook PreToolUse, an edit"
 IDLE_TICK = "peer tick, nothing new"
 BUSY_TICK = "peer tick, a message and heartbeats"
 # A tick that reads new files has no bound, because most of its time is the import of pydantic.
-BOUNDS = {HOOK: 3, HELP: 4, INBOX: 6, SEND: 9, IDLE_TICK: 11}
+BOUNDS = {HOOK: 3, EDIT_HOOK: 3, HELP: 4, INBOX: 6, SEND: 9, IDLE_TICK: 11}
 MAX_MEMORY_MIB = 60
 MAX_UNACKNOWLEDGED = 8
 TARGETS = (
@@ -47,6 +50,7 @@ def run(rounds: int) -> None:
         trials: dict[str, Trial] = {
             BARE: lambda: commands.time_process([sys.executable, "-c", "pass"]),
             HOOK: commands.hook,
+            EDIT_HOOK: commands.edit_hook,
             HELP: lambda: commands.time_command("--help"),
             INBOX: lambda: commands.time_command("inbox", "--as", "core", "--json"),
             SEND: commands.send,
@@ -83,8 +87,17 @@ class _Commands:
         core = network.peers["core"]
         deliver(network.peers["scout"], core, make_notes(3))
         run_tick(core)  # This gives the inbox something to show.
+        self._project = os.path.join(network.home, "shop")
+        os.makedirs(os.path.join(self._project, ".git"))
+        with open(os.path.join(self._project, ".git", "HEAD"), "w") as file:
+            file.write("ref: refs/heads/main\n")
+        # The hook must also look at the edits of another peer's session in the same home.
+        self._sessions = [
+            register_session(network.peers[name], "claude", self._project, name, handle=name)
+            for name in ("scout", "librarian")
+        ]
 
-    def time_process(self, command: Sequence[str]) -> float:
+    def time_process(self, command: Sequence[str], stdin: str = "") -> float:
         """Return the run time of a process in seconds, and raise if it fails."""
 
         def work() -> None:
@@ -92,7 +105,7 @@ class _Commands:
                 command,
                 cwd=self._folder,
                 env=self._environment,
-                stdin=subprocess.DEVNULL,
+                input=stdin.encode(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,
             )
@@ -109,6 +122,19 @@ class _Commands:
         run_tick(self._peers["warden"])
         home = self._environment["PEER_HOME"]
         return self.time_command("hook", "PreToolUse", "--home", home, "--as", "warden")
+
+    def edit_hook(self) -> float:
+        """Time the hook for a session's edit of a new file, which it has to record."""
+        scout = self._peers["scout"]
+        run_tick(scout)
+        assert self._sessions[0] is not None
+        record_activity(scout, self._sessions[0].session_id, state="busy")
+        path = os.path.join(self._project, "src", f"{scout.clock.wall_ms()}.py")
+        arguments = {"file_path": path, "content": "pass\n" * 2_000}
+        payload = {"session_id": "scout", "tool_name": "Write", "tool_input": arguments}
+        options = ["--home", self._environment["PEER_HOME"], "--as", "scout"]
+        command = [*self._program, "hook", "PreToolUse", *options]
+        return self.time_process(command, json.dumps(payload))
 
     def send(self) -> float:
         if self._unacknowledged == MAX_UNACKNOWLEDGED:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -42,6 +43,7 @@ def open_codex(
         def is_ready() -> bool:
             screen = terminal.read_screen()
             if _HOOK_DIALOG_TEXT in screen:
+                time.sleep(2)  # Codex discards keys that arrive as the dialog opens.
                 terminal.press("2" if trust_hooks else "3", "Enter")
                 terminal.wait_until(
                     lambda: _HOOK_DIALOG_TEXT not in terminal.read_screen(), "the dialog to close"

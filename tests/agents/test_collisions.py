@@ -48,7 +48,7 @@ def edit_twice(program: str, path: Path, request: ModelRequest) -> ModelResponse
         return "Title"
     if path.exists() and path.read_text() == "second\n":
         return "Finished editing."
-    print(program, request.tools, request.tool_results)
+    assert len(request.tool_results) < 3
     return build_edit(program, path, "second" if path.exists() else "first")
 
 

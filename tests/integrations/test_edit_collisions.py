@@ -226,7 +226,7 @@ def test_halt_denies_an_edit_instead_of_warning(workplace: Workplace) -> None:
 
 def test_sessions_command_and_status_list_all_machines_without_a_tick(workplace: Workplace) -> None:
     cli = workplace.cli
-    assert cli("sessions", "--as", "core", "--json").json == []
+    assert cli("sessions", "--json").json == []
     workplace.open("core")
     workplace.open("librarian", cli.base, "codex")
     publish_presence(workplace.open("scout").peer)

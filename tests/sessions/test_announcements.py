@@ -178,7 +178,7 @@ def test_watcher_reads_heartbeats_only_while_a_session_is_busy(
 
 
 def test_heartbeat_that_could_not_be_written_is_retried(machines: Machines) -> None:
-    with machines.network.inject_faults("scout", Fault("full", "place")):
+    with machines.network.inject_faults("scout", Fault(name="full", op="place")):
         assert not publish_presence(machines.scout)
     assert publish_presence(machines.scout)
     assert machines.list_addresses() == ["scout/shop"]

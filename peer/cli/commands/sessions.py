@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import click
 
+from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.formatting import output
 from peer.formatting.status import format_session_table
+from soma_protocol.errors import UsageError
 
 _NO_SESSIONS = "No live sessions; open an agent program that `peer connect` has connected"
 
@@ -21,7 +23,7 @@ def command(invocation: Invocation) -> None:
     read first, for at most two seconds. If a machine goes offline, its sessions disappear within
     six minutes.
     """
-    peer = invocation.open_peer()
+    peer = _open_any_peer(invocation)
     sessions = peer.sessions()
     if peer.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
@@ -30,3 +32,14 @@ def command(invocation: Invocation) -> None:
         sessions,
         lambda: format_session_table(sessions) if sessions else [_NO_SESSIONS],
     )
+
+
+def _open_any_peer(invocation: Invocation) -> Peer:
+    """Open the selected peer. If several of one cluster match, any of them will do."""
+    try:
+        return invocation.open_peer()
+    except UsageError:
+        matches = invocation.identities([])
+        if len({(identity.network, identity.cluster) for _, identity in matches}) != 1:
+            raise
+        return Peer(*matches[0], exit_on_hang=True)
