@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
-from soma_protocol.errors import HomeError, SomaError, ShareError, UsageError, WrongShareError
+from soma_protocol.errors import HomeError, ShareError, SomaError, UsageError, WrongShareError
 
 if TYPE_CHECKING:
     from peer.knowledge.digest import Digest

@@ -61,6 +61,8 @@ def test_message_goes_to_the_named_session_then_the_repository_then_the_last_act
         ("unknown name", "typo"),
     ]
     assert docs.list_texts() == ["no repository"]
+    network.clock.advance(1)
+    record_activity(core, api.id, state="busy")  # Assignments do not follow later activity.
     assert api.list_texts() == []
     assert FakeAgent(core).list_texts() == []
 
