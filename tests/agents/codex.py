@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 import tomllib
 from collections.abc import Iterator
@@ -49,7 +50,9 @@ def open_codex(
                     lambda: _HOOK_DIALOG_TEXT not in terminal.read_screen(), "the dialog to close"
                 )
             # The prompt appears before any dialog, but the model's name only after the last one.
-            return PROMPT_TEXT in screen and "scripted default" in screen
+            return (
+                PROMPT_TEXT in screen and re.search("scripted (default|medium)", screen) is not None
+            )
 
         terminal.wait_until(is_ready, "the prompt")
         yield terminal

@@ -40,11 +40,17 @@ class ModelRequest:
 
 @dataclass(frozen=True)
 class ToolCall:
-    """A tool call by the model. `tokens` is the conversation length that it reports."""
+    """A tool call by the model.
+
+    Attributes:
+        tokens: The conversation length that it reports.
+        text: The input of one of Codex's free-form tools, instead of `arguments`.
+    """
 
     tool: str
     arguments: Json = field(default_factory=dict)
     tokens: int = 1
+    text: str | None = None
 
 
 @dataclass(frozen=True)
@@ -210,6 +216,9 @@ def _build_openai_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
         item |= {"arguments": json.dumps(answer.arguments)} | (
             {"namespace": namespace} if namespace else {}
         )
+        if answer.text is not None:
+            del item["arguments"]
+            item |= {"type": "custom_tool_call", "input": answer.text}
     else:
         item |= {"content": [{"type": "output_text", "text": answer, "annotations": []}]}
     tokens = getattr(answer, "tokens", 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -26,6 +27,9 @@ PROMPT = "change the cart"
 OPENERS: dict[str, tuple[Callable[..., AbstractContextManager[Terminal]], tuple[str, ...]]] = {
     "claude": (open_claude, ("--permission-mode", "acceptEdits")),
     "codex": (open_codex, ("--sandbox", "workspace-write")),
+    # Codex selects its tools by the start of the model's name.
+    "codex:patch": (open_codex, ("--sandbox", "workspace-write", "-m", "gpt-5.5-scripted")),
+    "codex:code": (open_codex, ("--sandbox", "workspace-write", "-m", "gpt-6-sol-scripted")),
     "gemini": (open_gemini, ("--approval-mode", "auto_edit")),
     "opencode": (open_opencode, ()),
 }
@@ -37,6 +41,8 @@ def build_edit(program: str, path: Path, text: str) -> ToolCall:
     return {
         "claude": ToolCall("Write", {"file_path": str(path), "content": f"{text}\n"}),
         "codex": ToolCall("exec_command", {"cmd": f"apply_patch <<'EOF'\n{patch}\nEOF"}),
+        "codex:patch": ToolCall("apply_patch", text=patch),
+        "codex:code": ToolCall("exec", text=f"await tools.apply_patch({json.dumps(patch)})"),
         "gemini": ToolCall("write_file", {"file_path": str(path), "content": f"{text}\n"}),
         "opencode": ToolCall("write", {"filePath": str(path), "content": f"{text}\n"}),
     }[program]
@@ -44,7 +50,9 @@ def build_edit(program: str, path: Path, text: str) -> ToolCall:
 
 def edit_twice(program: str, path: Path, request: ModelRequest) -> ModelResponse:
     """Write one file twice, and then end the turn."""
-    if not request.tools:
+    if "Do not answer the request" in request.system + request.user:
+        return "Title"
+    if not request.tools and program != "codex:code":
         return "Title"
     if path.exists() and path.read_text() == "second\n":
         return "Finished editing."
@@ -53,17 +61,19 @@ def edit_twice(program: str, path: Path, request: ModelRequest) -> ModelResponse
 
 
 @contextmanager
-def run_editor(program: str, account: AgentAccount, project: Path) -> Iterator[FakeModel]:
-    """Open a session, let it edit `cart.py`, and keep it open."""
+def run_editor(
+    program: str, account: AgentAccount, project: Path, session_count: int
+) -> Iterator[FakeModel]:
+    """Open a session, let it edit `cart.py`, and keep it open.
+
+    The prompt is typed once the account lists `session_count` sessions.
+    """
     open_program, arguments = OPENERS[program]
     with (
         serve_model(partial(edit_twice, program, project / "cart.py")) as model,
         open_program(account, project, model, *arguments) as terminal,
     ):
-        terminal.wait_until(
-            lambda: program in [session["program"] for session in list_sessions(account)],
-            "the session",
-        )
+        terminal.wait_until(lambda: len(list_sessions(account)) == session_count, "the session")
         terminal.submit(PROMPT)
         terminal.wait_for_text("Finished editing.")
         yield model
@@ -79,7 +89,14 @@ def count_warnings(model: FakeModel) -> int:
 
 @pytest.mark.parametrize(
     ("first", "second"),
-    [("codex", "claude"), ("claude", "codex"), ("opencode", "gemini"), ("gemini", "opencode")],
+    [
+        ("codex:code", "codex:patch"),
+        ("codex", "codex:code"),
+        ("codex", "claude"),
+        ("claude", "codex"),
+        ("opencode", "gemini"),
+        ("gemini", "opencode"),
+    ],
 )
 def test_model_is_warned_once_about_an_edit_on_another_machine(
     team: Team, first: str, second: str
@@ -90,8 +107,8 @@ def test_model_is_warned_once_about_an_edit_on_another_machine(
     clone = laptop.base / "work" / "copy"
     subprocess.run(["git", "clone", "--quiet", str(original), str(clone)], check=True)
     with (
-        run_editor(first, desktop, original) as first_model,
-        run_editor(second, laptop, clone) as second_model,
+        run_editor(first, desktop, original, 1) as first_model,
+        run_editor(second, laptop, clone, 2) as second_model,
     ):
         assert count_warnings(first_model) == 0
         assert count_warnings(second_model) == 1
