@@ -86,9 +86,12 @@ def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
         listener = stack.enter_context(socket.create_server(socket_path, family=socket.AF_UNIX))
         listener.settimeout(WAIT_TIMEOUT_S)
         cli.env |= {"CLAUDE_CODE_MESSAGING_SOCKET": socket_path, "CLAUDE_CODE_MESSAGING_TOKEN": "t"}
+        abandoned_file = Path(folder, "monitor-99999999.lock")
+        abandoned_file.touch()
         server = stack.enter_context(start_child(cli, "mcp"))
         with start_child(cli, "hook", "Monitor") as monitor_process:
             wait_for_waker(cli, "plugin monitor")
+            assert not abandoned_file.exists()
             cli("send", "--as", "scout", "core/shop", "first")
             assert monitor_process.stdout is not None
             assert monitor_process.stdout.readline() == f"{NOTICE}\n"
@@ -133,10 +136,12 @@ def test_session_survives_a_missing_shared_folder_and_a_restart_of_its_server(cl
         wait_until(lambda: cli("inbox", "--as", "core", "--offline", "--json").json)
 
 
-@pytest.mark.parametrize("entry_point", ["sdk-cli", "sdk-py", "sdk-ts"])
+@pytest.mark.parametrize("entry_point", ["sdk-cli", "sdk-py", "sdk-ts", "claude-vscode"])
 def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_point: str) -> None:
     """SESS-35."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
+    arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
+    monkeypatch.setattr(claude, "read_command_line", lambda pid: arguments)
     assert claude.ClaudeAdapter("").identify() is None
 
 

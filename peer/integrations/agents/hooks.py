@@ -29,7 +29,6 @@ from peer.integrations.agents.adapters import select_hook_adapter
 from peer.integrations.agents.adapters.base import Adapter, HookPayload
 from peer.integrations.agents.current_session import find_session_by_handle, find_session_by_process
 from peer.integrations.agents.edit_tools import EDIT_EVENTS, list_edited_files
-from peer.integrations.agents.receiver import is_receiving
 from peer.platform.processes import find_host_pid, get_detached_options
 from peer.sessions import registry, waking
 from peer.sessions.collisions import check_edits
@@ -262,7 +261,7 @@ def _claim_extension(call: HookCall) -> waking.Wake | None:
         return None
     if describe_halt(call.peer.context) is not None:
         return None
-    if session is None or not is_receiving(call.peer.folder):
+    if not has_waker:  # This is the last chance to receive mail before the user's next prompt.
         call.peer.inbox()
     is_unattended = call.adapter.read_hook_mode(call.payload)
     if session is None and is_unattended is None:

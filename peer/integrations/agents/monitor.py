@@ -9,6 +9,7 @@ and exits when that process has ended, because a program that is killed does not
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -28,20 +29,29 @@ def run_monitor(folder: str, print_line: Callable[[str], None]) -> None:
         print_line: Writes a line to the program, without buffering it.
     """
     host_pid = find_host_pid()
-    lock_name = _get_lock_name(host_pid)
     notice_path = _get_notice_path(folder, host_pid)
+    _remove_abandoned_files(folder)
     with suppress(FileNotFoundError):  # An earlier process with this id may have left one.
         os.unlink(notice_path)
-    with lock.wait_for_lock(folder, lock_name, lambda: None):
-        try:
-            while is_process_running(host_pid):
-                for _ in range(_POLLS_PER_HOST_CHECK):
-                    if os.path.exists(notice_path):
-                        print_line(_take_notice(notice_path))
-                    sleep_ms(_POLL_INTERVAL_MS)
-        finally:
+    with lock.wait_for_lock(folder, _get_lock_name(host_pid), lambda: None):
+        while is_process_running(host_pid):
+            for _ in range(_POLLS_PER_HOST_CHECK):
+                if os.path.exists(notice_path):
+                    print_line(_take_notice(notice_path))
+                sleep_ms(_POLL_INTERVAL_MS)
+
+
+def _remove_abandoned_files(folder: str) -> None:
+    """Delete the files of monitors whose program has ended. Monitors are usually killed."""
+    for name in os.listdir(folder):
+        match = re.match(r"monitor-(\d+)\.", name)
+        if (
+            match
+            and not is_process_running(int(match[1]))
+            and not is_running(folder, int(match[1]))
+        ):
             with suppress(OSError):
-                os.unlink(os.path.join(folder, lock_name))
+                os.unlink(os.path.join(folder, name))
 
 
 def is_running(folder: str, host_pid: int) -> bool:

@@ -25,6 +25,7 @@ from peer.integrations.agents.adapters.base import (
     WakeError,
     Waker,
 )
+from peer.integrations.agents.adapters.command_line import parse_options
 from peer.platform.processes import find_host_pid, read_command_line
 
 _SOCKET_TIMEOUT_S = 2
@@ -46,9 +47,19 @@ class ClaudeAdapter(Adapter):
     def _host_pid(self) -> int:
         return find_host_pid()
 
+    def _is_scripted(self) -> bool:
+        """Return whether Claude Code runs without a user."""
+        entry_point = os.environ.get("CLAUDE_CODE_ENTRYPOINT", "cli")
+        if entry_point.startswith("sdk") or entry_point in ("mcp", "claude-code-github-action"):
+            return True
+        # `claude -p` replaces an inherited "cli", but may keep the entry point of an editor.
+        return entry_point != "cli" and not {"-p", "--print"}.isdisjoint(
+            read_command_line(self._host_pid)
+        )
+
     def identify(self) -> ProgramState | None:
         """Return the state at launch, or None for `claude -p` and the SDKs."""
-        if _is_scripted():
+        if self._is_scripted():
             return None
         return ProgramState(
             session_id=os.environ.get("CLAUDE_CODE_SESSION_ID"),
@@ -78,7 +89,7 @@ class ClaudeAdapter(Adapter):
 
     def is_scripted_hook(self, payload: HookPayload) -> bool:
         """Return whether the hook was started by `claude -p` or an SDK."""
-        return _is_scripted()
+        return self._is_scripted()
 
     def is_automatic_prompt(self, prompt: str) -> bool:
         """Return whether a prompt reports the end of a background command or subagent."""
@@ -87,12 +98,6 @@ class ClaudeAdapter(Adapter):
     def build_hook_continuation(self, event: str, notice: str) -> dict[str, Any]:
         """Add the notice as context, because `decision: block` is displayed as an error."""
         return {"hookSpecificOutput": {"hookEventName": event, "additionalContext": notice}}
-
-
-def _is_scripted() -> bool:
-    """Return whether Claude Code runs without a user. It also sets this variable when nested."""
-    entry_point = os.environ.get("CLAUDE_CODE_ENTRYPOINT", "")
-    return entry_point.startswith("sdk") or entry_point in ("mcp", "claude-code-github-action")
 
 
 def _send_to_socket(notice: str) -> None:
@@ -117,11 +122,12 @@ def _may_bypass_prompts(arguments: Sequence[str]) -> bool | None:
     """
     if not arguments:
         return None
-    if any(argument.endswith("dangerously-skip-permissions") for argument in arguments):
+    options = parse_options(arguments)
+    if any(option.endswith("dangerously-skip-permissions") for option in options):
         return True
-    if mode := _find_option(arguments, "--permission-mode"):
+    if mode := options.get("permission-mode"):
         return mode == _BYPASS_MODE
-    settings_option = _find_option(arguments, "--settings")
+    settings_option = options.get("settings", "")
     project = os.path.join(os.environ.get("CLAUDE_PROJECT_DIR", ""), ".claude")
     paths = (
         *_MANAGED_SETTINGS_FILES,
@@ -135,17 +141,6 @@ def _may_bypass_prompts(arguments: Sequence[str]) -> bool | None:
         and permissions.get("defaultMode") == _BYPASS_MODE
         for path in paths
     )
-
-
-def _find_option(arguments: Sequence[str], option: str) -> str:
-    """Return the last value of a command-line option, or an empty string."""
-    value = ""
-    for argument, following in zip(arguments, [*arguments[1:], ""], strict=True):
-        if argument == option:
-            value = following
-        elif argument.startswith(f"{option}="):
-            value = argument.partition("=")[2]
-    return value
 
 
 def _get_config_directory() -> str:

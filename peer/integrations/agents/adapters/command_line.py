@@ -1,4 +1,4 @@
-"""Read the options of opencode and Gemini CLI, which both parse their command line with yargs."""
+"""Read the options on the command line of an agent program, by the rules of yargs."""
 
 from __future__ import annotations
 
