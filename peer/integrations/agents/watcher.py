@@ -281,7 +281,7 @@ class SessionWatcher:
         files = stat_identity_files(folder)
         peer = open_peer(folder, identity, clock=self._clock)
         receiver = Receiver(DaemonSpec(identity.name, folder, identity.share), self._waiter.wake)
-        version = None
+        version: int | None = None
         step_at_ms = 0
         try:
             while not self._is_stopping:
