@@ -58,6 +58,13 @@ class Team:
         answer = f"{agent.script.name} answers: {text}"
         agent.terminal.wait_until(lambda: answer in list_inbox_texts(self.laptop), repr(answer))
 
+    def wait_until_idle(self, agent: OpenAgent) -> None:
+        """Wait until the first turn is over, and its last hook can no longer extend it."""
+        agent.wait_for_turns(1)
+        agent.terminal.wait_until(
+            lambda: list_sessions(self.desktop)[0]["state"] == "idle", "the end of the turn"
+        )
+
     def assert_not_woken(self, agent: OpenAgent, text: str) -> None:
         """Assert that a message reaches the home by itself, but begins no turn."""
         turns = len(agent.script.prompts)
@@ -160,12 +167,13 @@ def test_session_in_bypass_mode_is_woken_only_after_the_user_opts_in(
 def test_idle_session_that_switches_to_bypass_mode_is_not_woken(team: Team) -> None:
     """SESS-33."""
     settings = '--settings={"skipDangerousModePermissionPrompt": true}'
-    arguments = ("--allow-dangerously-skip-permissions", "--permission-mode=plan", settings)
+    arguments = ("--allow-dangerously-skip-permissions", "--permission-mode=default", settings)
     with team.open_session("shop", *arguments) as agent:
         agent.terminal.submit("hello")
-        agent.wait_for_turns(1)
-        agent.terminal.press("BTab")
-        agent.terminal.wait_for_text("bypass permissions on")
+        team.wait_until_idle(agent)
+        for mode in ("accept edits on", "plan mode on", "bypass permissions on"):
+            agent.terminal.press("BTab")
+            agent.terminal.wait_for_text(mode)
         team.ask("ready")
         team.assert_not_woken(agent, "ready")
         agent.terminal.wait_for_text("was not woken")
@@ -212,7 +220,7 @@ def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn
                 process.send_signal(signal.SIGSTOP)  # It keeps its lock, but prints nothing.
         team.ask("first")
         team.wait_for_answer(agent, "first")
-        agent.wait_for_turns(1)
+        team.wait_until_idle(agent)
         assert "Another Claude session" in agent.script.prompts[0]
         status_file = Path(team.desktop.env["HOME"], f".claude/sessions/{terminal.pid}.json")
         os.unlink(json.loads(status_file.read_text())["messagingSocketPath"])

@@ -171,6 +171,8 @@ def test_mode_before_the_first_prompt_comes_from_the_command_line_and_settings(
     monkeypatch.setenv("CLAUDE_PROJECT_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
     monkeypatch.setattr(claude, "read_command_line", lambda pid: arguments)
-    state = claude.ClaudeAdapter("").identify()
+    adapter = claude.ClaudeAdapter("")
+    state = adapter.identify()
     assert state is not None
     assert state.is_unattended is expected
+    assert adapter.read_hook_mode({"permission_mode": "plan"}) is (expected is not False)

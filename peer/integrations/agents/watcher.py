@@ -38,7 +38,8 @@ from soma_protocol.records import record
 
 HOME_POLL_INTERVAL_MS = 500
 STEP_INTERVAL_MS = 5_000
-# A program starts its wake-up mechanisms at the same time as the MCP server.
+# The time that a program is given to connect to a server that is ready, and to start its wake-up
+# mechanisms. An earlier wake-up would be wasted on a turn without the tools.
 STARTUP_GRACE_MS = 2_000
 BROKEN_WAKER_RETRY_MS = 15 * 60_000
 # No hook reports an interrupted turn. If the program does not report it either, a session that has
@@ -88,7 +89,7 @@ class SessionKeeper:
 
         Args:
             peer: The local peer, with current settings.
-            may_wake: Whether a wake-up may be delivered in this step.
+            may_wake: False while the session is starting.
         """
         if self._lock is None and not self._register(peer):
             return
@@ -102,8 +103,10 @@ class SessionKeeper:
         self._store_state(peer, session, state)
         is_busy = session.state == "busy" if state.is_busy is None else state.is_busy
         self._check_attempt(peer, is_busy=is_busy)
+        if not may_wake:
+            return
         waker = self._select_waker(peer)
-        if may_wake and self._is_idle(peer, state):
+        if self._is_idle(peer, state):
             while waker is not None and not self._try_wake(peer, waker):
                 waker = self._select_waker(peer)
 
@@ -241,11 +244,16 @@ class SessionWatcher:
         self._is_stopping = False
         self._thread = threading.Thread(target=self._run, name="session-watcher", daemon=True)
         self._started_ms = self._clock.monotonic_ms()
+        self._wake_from_ms: int | None = None
         self._last_error = ""
 
     def start(self) -> None:
         """Start the thread."""
         self._thread.start()
+
+    def allow_waking(self) -> None:
+        """Report that the MCP server is ready to serve its tools."""
+        self._wake_from_ms = self._clock.monotonic_ms() + STARTUP_GRACE_MS
 
     def stop(self) -> None:
         """End the session and its daemon, and wait for both. A signal handler may call this."""
@@ -304,7 +312,9 @@ class SessionWatcher:
     def _step(self, peer: Context, receiver: Receiver) -> int:
         """Take one step, and return the time until the next one in milliseconds."""
         uptime_ms = self._clock.monotonic_ms() - self._started_ms
-        self._keeper.step(peer, may_wake=uptime_ms >= STARTUP_GRACE_MS)
+        wake_from_ms = self._wake_from_ms
+        may_wake = wake_from_ms is not None and self._clock.monotonic_ms() >= wake_from_ms
+        self._keeper.step(peer, may_wake=may_wake)
         self._has_started.set()
         self._last_error = ""
         if self._keeper.session_id == UNREGISTERED:
@@ -313,7 +323,7 @@ class SessionWatcher:
             return 0 if uptime_ms < _EAGER_IDENTIFY_MS else STEP_INTERVAL_MS
         receiver.update()
         wait_ms = min(self._presence.step(peer), STEP_INTERVAL_MS)
-        return 0 if uptime_ms < STARTUP_GRACE_MS else wait_ms
+        return wait_ms if may_wake else 0
 
     def _report_error(self, error: Exception) -> None:
         """Write an error to the program's log of the MCP server, unless it is a repetition."""

@@ -41,12 +41,14 @@ def serve_stdio(locator: Locator) -> None:
     adapter = None
     if not os.environ.get(TASK_VARIABLE):
         adapter = create_adapter(os.environ.get(PROGRAM_VARIABLE, ""), locator.identity()[0])
-    with _watch_session(locator, adapter) as get_session_id:
-        server = build_server(locator, get_session_id)
+    with _watch_session(locator, adapter) as watcher:
+        server = build_server(locator, watcher.get_session_id) if watcher else build_server(locator)
         if adapter is not None:
             server.middleware.append(AdapterMiddleware(adapter))
         if is_terminal(sys.stdin):
             output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
+        if watcher is not None:
+            watcher.allow_waking()
         server.run("stdio")
     threads = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
     for thread in threads:
@@ -56,10 +58,10 @@ def serve_stdio(locator: Locator) -> None:
 
 
 @contextmanager
-def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[Callable[[], int]]:
-    """Run the watcher if an agent program started the server, and yield the session's lookup."""
+def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[SessionWatcher | None]:
+    """Run and yield the session's watcher, or yield None if no agent program started the server."""
     if adapter is None:
-        yield lambda: UNREGISTERED
+        yield None
         return
     watcher = SessionWatcher(locator, adapter)
 
@@ -74,7 +76,7 @@ def _watch_session(locator: Locator, adapter: Adapter | None) -> Iterator[Callab
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), end_session)
     try:
-        yield watcher.get_session_id
+        yield watcher
     finally:
         watcher.stop()
 

@@ -91,6 +91,12 @@ class ClaudeAdapter(Adapter):
         """Return whether the hook was started by `claude -p` or an SDK."""
         return self._is_scripted()
 
+    def read_hook_mode(self, payload: HookPayload) -> bool | None:
+        """Return whether prompts are bypassed. Plan mode does so if bypass mode is available."""
+        if payload.get("permission_mode") == "plan":
+            return _may_bypass_prompts(read_command_line(self._host_pid)) is not False
+        return super().read_hook_mode(payload)
+
     def is_automatic_prompt(self, prompt: str) -> bool:
         """Return whether a prompt reports the end of a background command or subagent."""
         return prompt.startswith("<task-notification>")
