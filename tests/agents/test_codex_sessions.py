@@ -45,17 +45,10 @@ def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) ->
     with open_agent("codex", desktop, project) as shop:
         ask(laptop, "desktop", "before?")
         shop.wait_for_turns(1)
-        [old_session] = list_sessions(desktop)
         shop.terminal.submit("/new")
         shop.terminal.wait_for_text("Use current Git worktree")
         shop.terminal.press("Enter")
-        shop.terminal.wait_until(
-            lambda: any(
-                session["started_at"] != old_session["started_at"]
-                for session in list_sessions(desktop)
-            ),
-            "the new thread's session",
-        )
+        time.sleep(QUIET_PERIOD_S)  # The new session has the same address as the old one.
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")
         ask(laptop, "desktop/shop", "after new?")
         shop.wait_for_turns(2)

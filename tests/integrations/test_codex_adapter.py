@@ -10,12 +10,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
+from peer import Peer
+from peer.cli.invocation import Invocation
 from peer.integrations.agents.adapters import codex_threads, select_hook_adapter
 from peer.integrations.agents.adapters.base import ProgramState, WakeError
 from peer.integrations.agents.adapters.codex import CodexAdapter
+from peer.integrations.agents.adapters.codex_daemon import describe_protocol_problem
+from peer.integrations.mcp.main import build_server
+from peer.integrations.mcp.middleware import AdapterMiddleware
+from peer.sessions.registry import register_session
 from tests.support.codex_daemon import FakeDaemon, FakeThread, serve_daemon
+from tests.support.mcp_client import run_async
+from tests.support.peer_cli import make_network
 
 Json = dict[str, Any]
 SANDBOXED = {
@@ -103,6 +112,7 @@ def test_idle_thread_sends_no_requests(
     daemon.methods.clear()
     assert adapter.inspect() == state
     assert daemon.methods == []
+    assert not adapter.has_changed()
 
 
 def test_thread_is_closed_once_its_terminal_has_gone(
@@ -128,6 +138,7 @@ def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
     adapter.identify()
     daemon.load_thread("new", FakeThread({}, thread.terminal_port))
     set_age(daemon.codex_home / "thread-writer-locks/new.lock", age_s)
+    assert adapter.has_changed()
     assert (adapter.inspect() is not None) == is_open
 
 
@@ -183,6 +194,18 @@ def test_changed_protocol_leaves_a_session_without_a_waker(
     assert state.is_unattended is None
     with pytest.raises(WakeError):
         adapter.list_wakers()
+
+
+def test_thread_is_identified_by_its_first_tool_call_if_the_daemon_has_changed(
+    adapter: CodexAdapter, daemon: FakeDaemon, thread: FakeThread
+) -> None:
+    """SESS-31."""
+    assert describe_protocol_problem(str(daemon.codex_home)) == ""
+    daemon.overrides["thread/loaded/list"] = {}
+    assert describe_protocol_problem(str(daemon.codex_home)) != ""
+    assert adapter.identify() is None
+    assert adapter.read_calling_session({"threadId": "own", "sessionId": "own"}) == "own"
+    assert adapter.identify() == ProgramState(session_id="own")
 
 
 def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
@@ -246,3 +269,33 @@ def test_hook_mode_includes_the_latest_sandbox_setting(
     path = write_transcript(tmp_path, "own", *records)
     payload = {"permission_mode": mode, "transcript_path": str(path)}
     assert adapter.read_hook_mode(payload) is is_unattended
+
+
+def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
+    adapter: CodexAdapter, tmp_path: Path
+) -> None:
+    """SESS-40."""
+    peer = make_network(tmp_path)
+    with click.Context(click.Command("mcp")):
+        server = build_server(
+            Invocation(home=str(peer.home), network=None, name="core", json=False)
+        )
+    server.middleware.append(AdapterMiddleware(adapter))
+
+    async def scenario() -> None:
+        async with pytest.importorskip("mcp").Client(server) as client:
+            assert client.server_capabilities.experimental == adapter.get_server_capabilities()
+            metadata = {"threadId": "subagent", "sessionId": "own"}
+            await client.call_tool("send_message", {"to": "scout", "text": "Hi."}, meta=metadata)
+
+    with Peer.open(home=str(peer.home), name="core") as core:
+        lock = register_session(
+            core.context, "codex", str(tmp_path), "own", name="shop", handle="own"
+        )
+        assert lock is not None
+        try:
+            run_async(scenario)
+        finally:
+            lock.release()
+    [message] = peer("inbox", "--as", "scout", "--json").json
+    assert message["from_session"] == "shop"

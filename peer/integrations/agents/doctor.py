@@ -6,10 +6,12 @@ changed hooks until the user trusts them again.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 
 from peer.health.doctor.findings import Finding, Findings, finding_bad, finding_ok, finding_warn
 from peer.integrations.agents import install
+from peer.integrations.agents.adapters.codex_daemon import describe_protocol_problem
 from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.integrations.agents.config_documents import ConfigFileError
 from peer.integrations.agents.config_files import ConfigEntry, Placeholders, read_config_file
@@ -75,6 +77,19 @@ def _check_agent(agent: AgentProgram, home: str, identities: Sequence[Identity])
     else:
         yield _check_standalone(agent, placeholders)
     yield from list_manual_steps(agent)
+    if agent.name == "codex":
+        yield from _check_codex_daemon(agent)
+
+
+def _check_codex_daemon(agent: AgentProgram) -> Findings:
+    """Report a changed daemon here, because its sessions may be unable to register (SESS-31)."""
+    codex_home = os.path.dirname(agent.directory.resolve("~/.codex/config.toml"))
+    if problem := describe_protocol_problem(codex_home):
+        yield finding_warn(
+            "connect codex",
+            f"until a session has used a tool, mail arrives only at the end of a turn: {problem}",
+            "upgrade soma-network and Codex, then run `codex app-server daemon restart`",
+        )
 
 
 def _check_plugin(agent: AgentProgram, system: PluginSystem, placeholders: Placeholders) -> Finding:

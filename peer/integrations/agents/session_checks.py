@@ -41,7 +41,9 @@ def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
 def _check_session(check: str, session: AgentSession, folder: str, settings: Settings) -> Finding:
     if settings.sessions.wake != "yes":
         return finding_ok(check, "wake-ups are turned off by the setting sessions.wake")
-    if session.unattended != 0 and settings.sessions.wake_unattended != "yes":
+    # Without a mechanism, an unknown mode is only a symptom, and opting in would not help.
+    may_bypass = session.unattended or (session.unattended is None and session.waker)
+    if may_bypass and settings.sessions.wake_unattended != "yes":
         mode = "bypasses" if session.unattended else "may bypass"
         return finding_warn(
             check,

@@ -23,18 +23,23 @@ from urllib.parse import urlsplit
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.integrations.agents.adapters import codex_transcript
 from peer.integrations.agents.adapters.base import ProgramState, WakeError, Waker
-from peer.integrations.agents.adapters.codex_daemon import DaemonClient, DaemonError, connect_daemon
+from peer.integrations.agents.adapters.codex_daemon import (
+    SERVER_NAME,
+    DaemonClient,
+    DaemonError,
+    connect_daemon,
+)
 from peer.integrations.agents.catalog import AGENTS
 from peer.integrations.agents.plugin_status import PluginError, query_codex_hooks
 from peer.platform.processes import find_host_pid, list_open_files, read_command_line
 from peer.platform.programs import require_program
 
-_SERVER_NAME = "peer"
 _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some tools on a local port.
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
 _NON_TERMINAL_COMMANDS = frozenset({"exec", "e", "review", "exec-server", "mcp-server"})
 _REQUIRED_HOOKS = ("PreToolUse", "UserPromptSubmit", "Stop")
 _UNLOAD_DELAY_MS = 70_000  # Codex unloads an abandoned thread after 60 seconds.
+_LOAD_DURATION_MS = 5_000  # The daemon describes a thread only some time after it has locked it.
 _COMMAND_WAKE_TIMEOUT_MS = 40_000  # Without the daemon, Codex reads its queue every 10 seconds.
 _COMMAND_TIMEOUT_S = 20
 
@@ -68,7 +73,7 @@ def _find_daemon_thread(codex_home: str, capabilities: Mapping[str, Any]) -> Dae
         for thread in daemon.list_threads():
             if thread["originator"] not in codex_transcript.INTERACTIVE_ORIGINATORS:
                 continue
-            status = daemon.read_server_status(thread["id"], _SERVER_NAME)
+            status = daemon.read_server_status(thread["id"], SERVER_NAME)
             if (status.get("serverCapabilities") or {}).get("experimental") == capabilities:
                 return DaemonThread(codex_home, thread["id"], thread["path"] or "")
     return None
@@ -98,14 +103,17 @@ class DaemonThread:
         self._problem = ""
 
     def has_changed(self) -> bool:
-        """Return whether a thread has been loaded or unloaded since the last inspection."""
-        return [_read_modification_ms(self._watched_paths[-1])] != self._modification_times[-1:]
+        """Return whether a thread has been loaded or unloaded just now, or since the last query."""
+        locks_changed_ms = _read_modification_ms(self._watched_paths[-1])
+        is_loading = abs(SystemClock().wall_ms() - locks_changed_ms) < _LOAD_DURATION_MS
+        return is_loading or [locks_changed_ms] != self._modification_times[-1:]
 
     def inspect(self) -> ProgramState | None:
         """Return the thread's state, or None if its terminal has closed or shows another thread."""
+        must_query = self._is_active or self._has_query_failed or self.has_changed()
         previous_times = self._modification_times
         self._modification_times = [_read_modification_ms(path) for path in self._watched_paths]
-        if self._is_active or self._has_query_failed or self._modification_times != previous_times:
+        if must_query or self._modification_times != previous_times:
             try:
                 with connect_daemon(self._codex_home) as daemon:
                     self._query(daemon)
