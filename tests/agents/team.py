@@ -38,7 +38,7 @@ def set_up_team(programs: Path) -> Iterator[tuple[AgentAccount, AgentAccount]]:
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         installed = Path(base, "programs")
         installed.mkdir()
-        for program in (*_OPENERS, "srt"):
+        for program in ("claude", "codex", "srt"):
             (installed / program).symlink_to(programs / program)
         laptop = AgentAccount.create_empty(Path(base, "laptop"), installed)
         desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)
