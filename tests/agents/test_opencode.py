@@ -146,7 +146,7 @@ def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
         shop.wait_for_turns(1)
 
 
-def test_task_tools_need_permission_and_a_halt_stops_tools_and_wake_ups(team: Team) -> None:
+def test_task_tools_need_permission_and_a_halt_stops_all_tools(team: Team) -> None:
     """AGENT-2, AGENT-6."""
     laptop, desktop = team
     with open_shop(team) as shop:
