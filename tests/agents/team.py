@@ -95,7 +95,9 @@ class Responder:
             ]
         if len(results) < len(calls):
             tool, arguments = calls[len(results)]
-            return ToolCall(next(name for name in request.tools if name.endswith(tool)), arguments)
+            # The shortest match is chosen, because opencode has both `write` and `todowrite`.
+            names = [name for name in request.tools if name.endswith(tool)]
+            return ToolCall(min(names, key=len), arguments)
         self.finished_turns += 1
         return f"Finished turn {self.finished_turns}."
 
