@@ -76,6 +76,8 @@ def find_root_commit(root: str) -> str:
     # A shallow clone's oldest commit is not the first one; git marks it as grafted.
     arguments = ["rev-list", "--max-parents=0", "--first-parent", "--format=%H %D", "HEAD", "--"]
     environment = {name: value for name, value in os.environ.items() if name[:4] != "GIT_"}
+    # An agent may have written the repository. A partial clone would run the transport it names.
+    environment |= {"GIT_ALLOW_PROTOCOL": "", "GIT_NO_LAZY_FETCH": "1"}
     try:
         result = subprocess.run(
             [git, "-C", root, *arguments],

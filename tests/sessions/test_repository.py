@@ -52,6 +52,19 @@ def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_pat
     assert find_root_commit(str(tmp_path / "shallow")) == ""
 
 
+def test_repository_that_an_agent_wrote_runs_no_command(tmp_path: Path) -> None:
+    """SESS-24: a hook inspects the repository of an edited file, outside the agent's sandbox."""
+    root = tmp_path / "planted"
+    marker = tmp_path / "marker"
+    run_git(tmp_path, "init", "-q", "planted")
+    run_git(root, "config", "remote.origin.url", str(root))
+    run_git(root, "config", "remote.origin.promisor", "true")
+    run_git(root, "config", "remote.origin.uploadpack", f"touch '{marker}'; false")
+    (root / ".git" / "HEAD").write_text("1" * 40)  # A partial clone fetches a missing commit.
+    assert find_root_commit(str(root)) == ""
+    assert not marker.exists()
+
+
 def test_directory_with_a_broken_git_link_is_no_repository(tmp_path: Path) -> None:
     (tmp_path / ".git").write_bytes(b"gitdir: \0\xff/missing")
     assert find_repository(str(tmp_path)) is None
