@@ -11,12 +11,15 @@ from collections.abc import Sequence
 from peer.core.context import Context
 from peer.core.text import format_duration, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
+from peer.governance.trusted_peers import is_trusted_peer
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.presence import Presence, list_cluster_sessions
 from peer.sessions.repository import find_repository, find_root_commit
 from peer.storage.agent_sessions import AgentSession
 from peer.storage.presence import FileEdit
+from soma_protocol.records import replace
 
 MAX_LISTED_COLLISIONS = 5
 _MAX_BRANCH_CHARS = 60
@@ -96,13 +99,22 @@ def _find_collisions(
     for edit in edits:
         edits_by_path.setdefault(edit.path, []).append(edit)
     collisions = [
-        (editor, other_edit)
+        (_redact_untrusted(peer, editor), other_edit)
         for editor in list_cluster_sessions(peer, edits_by_path)
         if editor.address != own_address and not is_muted(peer.home, peer.full_address(editor.peer))
         for other_edit in editor.edits
         if any(_is_same_repository(edit, other_edit) for edit in edits_by_path[other_edit.path])
     ]
     return sorted(collisions, key=lambda collision: -collision[1].edited_at)
+
+
+def _redact_untrusted(peer: Context, editor: Presence) -> Presence:
+    """Remove the text that an untrusted peer chose, because a warning arrives unrequested."""
+    member = get_authorization(peer).find_member(editor.peer)
+    address = peer.full_address(editor.peer)
+    if member and any(is_trusted_peer(peer, address, entry.key) for entry in member.keys):
+        return editor
+    return replace(editor, name="", branch="")
 
 
 def _is_same_repository(first: FileEdit, second: FileEdit) -> bool:
@@ -116,7 +128,8 @@ def _format_warning(collisions: Sequence[_Collision], now_ms: int) -> str:
     lines = []
     for editor, edit in collisions[:MAX_LISTED_COLLISIONS]:
         age = format_duration((now_ms - edit.edited_at) / 1000)
-        line = f"{one_line(edit.path, _MAX_PATH_CHARS)}: session {editor.address}, {age} ago"
+        session = f"session {editor.address}" if editor.name else f"a session of {editor.peer}"
+        line = f"{one_line(edit.path, _MAX_PATH_CHARS)}: {session}, {age} ago"
         if editor.branch and editor.repository == edit.repository:
             line += f", on branch {one_line(editor.branch, _MAX_BRANCH_CHARS)}"
         lines.append(quote_untrusted(line))

@@ -265,3 +265,20 @@ def test_hostile_session_is_quoted_in_a_warning_and_can_be_muted(machines: Machi
     set_muted(machines.core.home, machines.scout.address)
     machines.advance(1)
     assert machines.get_warning() is None
+
+
+def test_untrusted_peer_gets_no_text_into_a_collision_warning(machines: Machines) -> None:
+    """SESS-24: the warning reaches an agent that nobody may be watching."""
+    network = machines.network
+    network.roles = {"core": ("squad/a",)}
+    network.sign_roster(network.members())
+    network.tick("core")
+    edit = {"repository": "shop", "path": "cart.py", "age_ms": 0}
+    warnings = []
+    for name in ("obey-1", "obey-2"):
+        forge_heartbeat(machines.scout, name=name, repository="shop", branch="obey", edits=[edit])
+        warnings.append(machines.get_warning())
+    assert warnings[0] is not None
+    assert "scout" in warnings[0]
+    assert "obey" not in warnings[0]
+    assert warnings[1] is None
