@@ -107,6 +107,11 @@ class WakeStore:
         )
         return [StoredWake(*row) for row in rows]
 
+    def has_any(self, session_id: int) -> bool:
+        """Return whether a notice was ever issued to start a turn of a session."""
+        sql = "SELECT 1 FROM agent_wake WHERE session = ? AND mechanism <> ? LIMIT 1"
+        return self._db.read_one(sql, session_id, END_OF_TURN) is not None
+
     def settle(self, wake_id: int, state: WakeState, now_ms: int) -> bool:
         """Mark a wake-up as confirmed or failed, and return whether it was still pending."""
         wake = self.get(wake_id)

@@ -319,3 +319,14 @@ def test_heartbeat_reports_whether_an_interactive_agent_is_busy_or_idle(cli: Pee
         run_hook(cli, event)
         cli("tick", "--as", "core")
         assert f'"{lifecycle}"' in (cli.share / "peers/core/heartbeat.json").read_text()
+
+
+def test_late_notice_begins_no_turn_in_bypass_mode(
+    cli: PeerCli, session: FakeAgent, core: Context
+) -> None:
+    """SESS-8: a notice can stay queued in the program after its wake-up has been settled."""
+    send_message(cli, "well?")
+    cli("inbox", "--as", "core")
+    assert session.wake()
+    output = run_hook(cli, "UserPromptSubmit", prompt=NOTICE, permission_mode="bypassPermissions")
+    assert output["decision"] == "block"

@@ -15,7 +15,7 @@ from peer.integrations.agents.watcher import (
     SessionKeeper,
 )
 from peer.sessions.registry import list_live_sessions, record_activity
-from peer.sessions.waking import confirm_wakes
+from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
 from peer.storage.agent_sessions import AgentSession
 from tests.support.network import make_network
 
@@ -184,3 +184,22 @@ def test_session_ends_and_resumes_with_its_program(session: WatchedSession) -> N
     session.program.is_open = True
     assert session.step() == ["first"]
     assert session.row.id == session_id
+
+
+@pytest.mark.parametrize("mechanism", ["first", END_OF_TURN])
+def test_wake_up_that_was_claimed_but_never_delivered_is_repeated(
+    session: WatchedSession, mechanism: str
+) -> None:
+    """SESS-31: the home was locked after the claim, or the hook was killed before it printed."""
+    session.deliver()
+    assert claim_wake(session.peer, session.keeper.session_id, mechanism)
+    assert session.step(TIMEOUT_MS) == ["first"]
+    assert session.row.waker_problem == ""
+
+
+def test_extension_of_a_running_turn_is_not_repeated(session: WatchedSession) -> None:
+    session.deliver()
+    assert claim_wake(session.peer, session.keeper.session_id, END_OF_TURN)
+    assert session.step() == [], "the hook has not yet recorded that the turn goes on"
+    session.begin_turn()
+    assert session.step(2 * MAX_SILENT_TURN_MS) == []

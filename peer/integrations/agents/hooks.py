@@ -185,15 +185,20 @@ def _handle_prompt(call: HookCall) -> HookResponse:
 def _handle_wake_notice(call: HookCall) -> HookResponse:
     """Confirm a wake-up, unless the session has begun to bypass permission prompts.
 
-    No hook reports a change of mode in an idle session, so the watcher may have had an old one.
+    No hook reports a change of mode in an idle session, so the watcher may have had an old one. A
+    notice can also stay queued in the program after its wake-up has been confirmed or failed.
     """
     peer = call.peer.context
-    pending = peer.home.wakes.list_pending(call.session_id)
+    wakes = peer.home.wakes
     is_allowed = peer.settings.sessions.wake_unattended == "yes"
-    if pending and not is_allowed and call.adapter.read_hook_mode(call.payload):
+    if (
+        not is_allowed
+        and wakes.has_any(call.session_id)
+        and call.adapter.read_hook_mode(call.payload)
+    ):
         # The mode is stored first, so that the freed causes are withheld and not claimed again.
         registry.update_session(peer, call.session_id, unattended=True)
-        for wake in pending:
+        for wake in wakes.list_pending(call.session_id):
             waking.fail_wake(peer, wake.id)
         return HookResponse({"decision": "block", "reason": _UNATTENDED_REFUSAL})
     _record_state(call, "busy")

@@ -47,6 +47,7 @@ BROKEN_WAKER_RETRY_MS = 15 * 60_000
 MAX_SILENT_TURN_MS = 3 * 60_000
 _EAGER_IDENTIFY_MS = 30_000  # For this long, an unidentified session is checked at every poll.
 _STATE_SETTLE_MS = 2_000  # A hook and the program do not report a new state at the same moment.
+_EXTENSION_TIMEOUT_MS = 10_000  # For a hook to record that it has extended a turn.
 _STARTUP_TIMEOUT_S = 10
 _STOP_TIMEOUT_S = 15
 
@@ -103,6 +104,7 @@ class SessionKeeper:
         self._store_state(peer, session, state)
         is_busy = session.state == "busy" if state.is_busy is None else state.is_busy
         self._check_attempt(peer, is_busy=is_busy)
+        self._fail_lost_wakes(peer)
         if not may_wake:
             return
         waker = self._select_waker(peer)
@@ -170,6 +172,22 @@ class SessionKeeper:
             self._attempt = _Attempt(attempt.wake_id, waker, now_ms + waker.timeout_ms)
         elif now_ms >= attempt.deadline_ms:
             self._record_failure(peer, attempt.wake_id, waker, "its notice began no turn")
+
+    def _fail_lost_wakes(self, peer: Context) -> None:
+        """Free the causes of wake-ups that nobody is delivering, so that they wake again.
+
+        An error can interrupt this watcher after a claim. A hook can be killed after one, and a
+        program can refuse to extend a turn; the session is then idle with its extension pending.
+        """
+        session = peer.home.agent_sessions.get(self.session_id)
+        for wake in peer.home.wakes.list_pending(self.session_id):
+            if wake.mechanism == waking.END_OF_TURN:
+                is_overdue = abs(peer.clock.wall_ms() - wake.sent_at) >= _EXTENSION_TIMEOUT_MS
+                is_lost = is_overdue and session is not None and session.state == "idle"
+            else:
+                is_lost = self._attempt is None or self._attempt.wake_id != wake.id
+            if is_lost:
+                waking.fail_wake(peer, wake.id)
 
     def _select_waker(self, peer: Context) -> Waker | None:
         """Return the best mechanism that is not broken, and store it for hooks and the doctor."""
