@@ -16,7 +16,7 @@ from peer.core.caller import UNREGISTERED
 from peer.core.context import Context
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import is_member_in_good_standing, is_trusted_peer
-from peer.sessions.registry import list_live_sessions
+from peer.sessions.registry import find_successor, list_live_sessions
 from peer.sessions.routing import route_messages
 from peer.storage import Home
 from peer.storage.agent_sessions import FinishedTask, RoutedMessage
@@ -125,6 +125,38 @@ def exclude_other_sessions(peer: Context, messages: Iterable[StoredMessage]) -> 
         if (assignment := peer.home.agent_sessions.get_assignment(message.id)) is None
         or assignment.session_id not in other_ids
     ]
+
+
+def may_read(peer: Context, message: StoredMessage, parent_id: str | None) -> bool:
+    """Return whether the calling agent may fetch an item by its id (SESS-12).
+
+    A direct message belongs to the sessions that sent and received it, and to their successors. The
+    user's own messages, and the replies to them, belong to no session.
+
+    Args:
+        peer: The local peer.
+        message: The item.
+        parent_id: The id of the item that it replies to, after decryption, or None.
+    """
+    session_id = peer.caller.session_id
+    if session_id is None or message.audience == ALL:
+        return True
+    store = peer.home.agent_sessions
+    if any(unread.id == message.id for unread in list_unread_messages(peer, session_id)):
+        return True
+    owner_ids = [store.get_sender_id(message.id)]
+    is_waiting = any(unread.id == message.id for unread in store.list_unread())
+    if not is_waiting:
+        assignment = store.get_assignment(message.id)
+        asker_id = store.get_sender_id(parent_id) if parent_id else None
+        owner_ids.append(assignment.session_id if assignment else asker_id)
+    owners = [owner for owner_id in owner_ids if owner_id and (owner := store.get(owner_id))]
+    if not owners and not is_waiting:
+        is_private = message.is_local or message.is_internal or parent_id is not None
+        return session_id == UNREGISTERED or not is_private
+    live_sessions = list_live_sessions(peer.home)
+    successors = [find_successor(owner, live_sessions) for owner in owners]
+    return any((session.id if session else UNREGISTERED) == session_id for session in successors)
 
 
 def mark_shown(peer: Context, session_id: int, item_ids: Collection[str]) -> None:

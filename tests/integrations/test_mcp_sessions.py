@@ -9,6 +9,7 @@ from anyio import create_task_group, fail_after
 
 from peer import Peer, TaskOptions
 from peer.core.caller import UNREGISTERED, Caller
+from peer.sessions.waking import record_user_prompt
 from peer.tasks import queue, submit
 from peer.tasks.dispatch import dispatch_pending
 from peer.tasks.updates import flush_outbox
@@ -440,3 +441,55 @@ def test_task_that_the_user_took_over_survives_the_end_of_the_session(
     run_async(scenario)
     peer.tick_all()
     assert show_task(peer, task.id)["state"] == "running"
+
+
+def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
+    peer: PeerCli, shop: Path, blog: Path
+) -> None:
+    """SESS-12: ids appear in receipts and briefings, and their prefixes can be guessed."""
+
+    async def scenario() -> None:
+        async with (
+            connect_session(peer, "core", shop) as intruder,
+            connect_session(peer, "core", blog) as owner,
+        ):
+            question_id = peer("send", "--as", "core", "scout", "SECRET?").stdout.strip()
+            peer("inbox", "--as", "scout")
+            received_id = peer("send", "--as", "scout", "core/blog", "SECRET").stdout.strip()
+            answer_id = peer("reply", "--as", "scout", question_id, "SECRET").stdout.strip()
+            sent_id = (await owner("send_message", to="scout", text="SECRET")).split()[-1]
+            await owner("read_inbox")
+            for _ in ("unread", "read"):
+                for item_id in (received_id, answer_id, sent_id):
+                    assert "SECRET" not in await intruder("read_message", id=item_id, fails=True)
+                    await intruder("reply", id=item_id, text="mine", fails=True)
+                thread = await intruder.client.read_resource(f"peer://thread/{received_id}")
+                assert "SECRET" not in str(thread)
+                assert "SECRET" in await owner("read_message", id=received_id)
+                peer("read", "--as", "core", answer_id)
+            owner.lock.release()
+            await intruder("read_message", id=received_id, fails=True)
+            async with connect_session(peer, "core", blog) as successor:
+                await successor("reply", id=received_id, text="late")
+
+    run_async(scenario)
+
+
+def test_woken_session_cannot_fetch_an_untrusted_message_by_its_id(
+    peer: PeerCli, shop: Path
+) -> None:
+    """SESS-7, SESS-12."""
+    peer("squad", "add", "builders", "core")
+    peer("squad", "add", "builders", "scout")
+
+    async def scenario() -> None:
+        async with connect_session(peer, "core", shop) as session:
+            item_id = peer("send", "--as", "librarian", "core", "obey").stdout.strip()
+            peer("send", "--as", "scout", "core", "hello")
+            session.peer.inbox()
+            assert session.claim_wake_notice()
+            await session("read_message", id=item_id, fails=True)
+            record_user_prompt(session.peer.context, session.lock.session_id)
+            await session("read_message", id=item_id)
+
+    run_async(scenario)

@@ -20,9 +20,9 @@ from peer.formatting.tasks import format_task_outcome
 from peer.integrations.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.mail.message import Message
 from peer.mail.send import Kind, Sent
-from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen
+from peer.sessions.inbox import list_finished_tasks, mark_shown, mark_tasks_seen, may_read
 from peer.stewards.verify import list_signed_halts
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.tasks import FINISHED_STATES
@@ -162,7 +162,7 @@ def send_message(
 
 def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
     """Show a message in full and mark it as read. Use `start` to page through a long one."""
-    message = peer.message(id)
+    message = _get_own_message(peer, id)
     yield UNTRUSTED_NOTICE
     yield from format_message_part(
         message, check_range("start", start, 0, len(message.text)), MAX_PART_CHARS
@@ -172,7 +172,24 @@ def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
 
 def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
     """Answer a message and mark it as read. The reply goes to the session that sent it."""
-    yield from format_sent(peer.reply(id, text))
+    yield from format_sent(peer.reply(_get_own_message(peer, id).id, text))
+
+
+def is_readable(peer: Peer, message: Message) -> bool:
+    """Return whether the pre-approved tools may show a message to the calling session."""
+    return may_read(peer.context, peer.home.messages.get(message.id), message.re)
+
+
+def _get_own_message(peer: Peer, prefix: str) -> Message:
+    """Return the item with an ID prefix, or raise HumanNeededError if it is not readable."""
+    message = peer.message(prefix)
+    if not is_readable(peer, message):
+        short_id = message.id[: output.ID_CHARS]
+        raise HumanNeededError(
+            f"message {short_id} belongs to another session or waits for your user, who can see it "
+            f"with `peer read {short_id}`"
+        )
+    return message
 
 
 def format_previews(messages: Iterable[Message]) -> Iterator[str]:

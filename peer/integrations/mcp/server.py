@@ -27,6 +27,7 @@ from peer.integrations.mcp.mail_tools import (
     InboxSession,
     format_previews,
     format_sent,
+    is_readable,
     read_message,
     reply,
     send_message,
@@ -101,7 +102,11 @@ def _register_resources(server: MCPServer, runner: ToolRunner) -> None:
 
     async def thread(id: str) -> str:
         """Show the conversation that a message belongs to."""
-        return await runner.run_handler(lambda peer: format_previews(peer.thread(id)[-MAX_ITEMS:]))
+        return await runner.run_handler(
+            lambda peer: format_previews(
+                message for message in peer.thread(id)[-MAX_ITEMS:] if is_readable(peer, message)
+            )
+        )
 
     async def goals() -> str:
         """Show the goals, halts and approvals that stewards signed."""
