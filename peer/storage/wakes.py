@@ -160,11 +160,6 @@ class WakeStore:
         for cause, reason in reasons.items():
             self._events.add(cause, WITHHELD, session_id, now_ms, reason)
 
-    def list_decisions(self, cause: str) -> list[WakeDecision]:
-        """Return the decision about a cause for each session that it reached, oldest first."""
-        rows = self._db.read(f"{_SELECT_DECISIONS} WHERE cause = ? ORDER BY decided_at", cause)
-        return [WakeDecision(*row) for row in rows]
-
     def list_withheld(self) -> list[WakeDecision]:
         """Return the decisions that withheld a cause, except those about read messages."""
         rows = self._db.read_cached(

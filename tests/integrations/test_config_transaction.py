@@ -17,22 +17,20 @@ from peer.integrations.agents import config_io, config_journal
 from peer.integrations.agents.config_documents import ConfigFileError, parse_config
 from peer.integrations.agents.config_files import (
     ConfigEntry,
-    ElementsEntry,
     ServerEntry,
     SkillFile,
-    ValueEntry,
     VariablesEntry,
 )
 from peer.integrations.agents.config_io import ReadOnlyFileError
-from peer.integrations.agents.config_journal import CommandError
+from peer.integrations.agents.config_journal import CommandError, Journal
 from peer.integrations.agents.config_transaction import (
     Command,
     Transaction,
     has_interrupted_transaction,
-    list_recorded_files,
     open_transaction,
 )
 from soma_protocol.errors import HomeError
+from tests.support.config_entries import ElementsEntry, ValueEntry
 from tests.support.config_files import snapshot_tree, write_file
 
 SETTINGS = '{\n\t"theme": "dark",\n\t"allow": ["ours"]\n}'
@@ -63,7 +61,7 @@ for name, default in (("settings.json", {}), ("plugins/index.json", {"version": 
 # This script kills itself before the Nth operation that makes a change durable.
 KILLED_CONNECTION = """
 import os, sys
-from peer.integrations.agents.config_files import SkillFile, ValueEntry
+from peer.integrations.agents.config_files import ServerEntry, SkillFile
 from peer.integrations.agents.config_transaction import open_transaction
 home, folder, remaining = sys.argv[1], sys.argv[2], int(sys.argv[3])
 def count_down(descriptor):
@@ -73,7 +71,7 @@ def count_down(descriptor):
         os._exit(9)
 os.fsync = count_down
 with open_transaction(home, "agent") as transaction:
-    entry = ValueEntry("settings.json", ("theme",), "light")
+    entry = ServerEntry("settings.json", ("servers", "peer"), {"env": {"PEER_AGENT": "core@lab"}})
     transaction.add_entries(f"{folder}/settings.json", [entry], {}, [])
     transaction.add_entries(f"{folder}/new/SKILL.md", [SkillFile("SKILL.md")], {}, [])
 """
@@ -90,6 +88,9 @@ class Account:
 
     def add_entries(self, transaction: Transaction) -> None:
         transaction.add_entries(str(self.settings), ENTRIES, {}, [])
+
+    def list_recorded_files(self) -> list[str]:
+        return list(Journal(self.home).state.files.get("agent", {}))
 
     def connect(self) -> None:
         with open_transaction(self.home, "agent") as transaction:
@@ -171,7 +172,7 @@ def test_disconnecting_restores_files_links_modes_and_directories(
         assert account.settings.samefile(account.folder / "dotfiles/agent/config")
     account.disconnect()
     assert snapshot_tree(account.folder) == before
-    assert list_recorded_files(account.home, "agent") == []
+    assert account.list_recorded_files() == []
 
 
 @LAYOUTS
@@ -200,11 +201,11 @@ def test_kill_at_any_point_is_undone_by_the_next_transaction(account: Account) -
         assert subprocess.run([sys.executable, *argv]).returncode == 9
         interrupted_count += has_interrupted_transaction(account.home)
         account.recover()
-        if list_recorded_files(account.home, "agent"):
+        if account.list_recorded_files():
             break
         assert snapshot_tree(account.folder) == before
     assert interrupted_count >= 4
-    assert account.read_settings()["theme"] == "light"
+    assert "peer" in account.read_settings()["servers"]
     account.disconnect()
     assert snapshot_tree(account.folder) == before
 

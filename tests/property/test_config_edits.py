@@ -21,10 +21,9 @@ from peer.integrations.agents.config_documents import (
 )
 from peer.integrations.agents.config_files import (
     ConfigEntry,
-    ElementsEntry,
     ServerEntry,
-    ValueEntry,
 )
+from tests.support.config_entries import ElementsEntry, ValueEntry
 
 TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])
 VALUES = st.recursive(

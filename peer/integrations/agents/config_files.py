@@ -175,58 +175,6 @@ class VariablesEntry:
         return [name for name in names[start:] if name in self.values]
 
 
-@record
-class ValueEntry:
-    """A value at a key path. Only the transaction's record can tell it from the user's."""
-
-    file: str
-    path: tuple[str, ...]
-    value: Any
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the configuration text with the value set."""
-
-        def set_value(parent: Json) -> None:
-            parent[self.path[-1]] = fill_placeholders(self.value, placeholders)
-
-        return edit_object(text, self.file, self.path[:-1], set_value)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the text unchanged, because the user may have set the same value."""
-        return text
-
-
-@record
-class ElementsEntry:
-    """Strings in the list at a key path. The user's elements stay, and come first."""
-
-    file: str
-    path: tuple[str, ...]
-    elements: Sequence[str]
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the configuration text with the missing elements appended."""
-
-        def append_elements(parent: Json) -> None:
-            values = parent.setdefault(self.path[-1], [])
-            if not isinstance(values, list):
-                raise invalid_file_error(self.file, f"{'.'.join(self.path)} is not a list")
-            elements = fill_placeholders(list(self.elements), placeholders)
-            values += [element for element in elements if element not in values]
-
-        return edit_object(text, self.file, self.path[:-1], append_elements)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the configuration text without the elements."""
-        elements = fill_placeholders(list(self.elements), placeholders)
-        return edit_object(
-            text,
-            self.file,
-            self.path[:-1],
-            lambda parent: remove_elements(parent, self.path[-1], elements),
-        )
-
-
 def remove_elements(parent: Json, key: str, elements: Sequence[str]) -> None:
     """Remove the last occurrence of each element from a list, and the list if that empties it."""
     values = parent.get(key)
