@@ -9,8 +9,9 @@ agent program.
 - `sender` describes the sending session in a message.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages and finished tasks of one session.
-- `claims` tracks the tasks that sessions have taken.
 - `waking` decides whether those start or continue a turn.
+- `withheld` tells the user why they did not.
+- `claims` tracks the tasks that sessions have taken.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.
 - `collisions` warns about files that another session has just edited.

@@ -15,7 +15,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.trusted_peers import is_trusted_peer
 from peer.sessions import EDIT_WINDOW_MS
-from peer.sessions.presence import Presence, list_cluster_sessions
+from peer.sessions.presence import ClusterSession, list_cluster_sessions
 from peer.sessions.repository import find_repository, find_root_commit
 from peer.storage.agent_sessions import AgentSession
 from peer.storage.presence import FileEdit
@@ -24,7 +24,7 @@ from soma_protocol.records import replace
 MAX_LISTED_COLLISIONS = 5
 _MAX_BRANCH_CHARS = 60
 _MAX_PATH_CHARS = 200
-_Collision = tuple[Presence, FileEdit]
+_Collision = tuple[ClusterSession, FileEdit]
 
 
 def check_edits(
@@ -108,7 +108,7 @@ def _find_collisions(
     return sorted(collisions, key=lambda collision: -collision[1].edited_at)
 
 
-def _redact_untrusted(peer: Context, editor: Presence) -> Presence:
+def _redact_untrusted(peer: Context, editor: ClusterSession) -> ClusterSession:
     """Remove the text that an untrusted peer chose, because a warning arrives unrequested."""
     member = get_authorization(peer).find_member(editor.peer)
     address = peer.full_address(editor.peer)

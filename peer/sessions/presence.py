@@ -23,7 +23,7 @@ from soma_protocol.records import record
 
 
 @record
-class Presence:
+class ClusterSession:
     """A live session of any peer in the cluster.
 
     Attributes:
@@ -50,7 +50,7 @@ class Presence:
         return f"{self.peer}/{self.name}"
 
 
-def list_cluster_sessions(peer: Context, paths: Collection[str] = ()) -> list[Presence]:
+def list_cluster_sessions(peer: Context, paths: Collection[str] = ()) -> list[ClusterSession]:
     """Return the live sessions of the local peer and of the other members, sorted by address.
 
     Args:
@@ -73,9 +73,9 @@ def list_cluster_sessions(peer: Context, paths: Collection[str] = ()) -> list[Pr
 
 def _read_home_sessions(
     home: Home, peer_name: str, paths: Collection[str], now_ms: int
-) -> list[Presence]:
+) -> list[ClusterSession]:
     return [
-        Presence(
+        ClusterSession(
             peer_name,
             session.name,
             session.program,
@@ -94,19 +94,19 @@ def _read_home_sessions(
 
 def _read_heartbeat_sessions(
     home: Home, paths: Collection[str], now_ms: int
-) -> dict[str, list[Presence]]:
+) -> dict[str, list[ClusterSession]]:
     """Return the sessions that have not timed out, by peer name."""
     edits: dict[tuple[str, str], list[FileEdit]] = {}
     for path in paths:
         for peer_name, session_name, edit in home.presence.list_remote_edits(path):
             if now_ms - edit.edited_at <= EDIT_WINDOW_MS:
                 edits.setdefault((peer_name, session_name), []).append(edit)
-    sessions: dict[str, list[Presence]] = {}
+    sessions: dict[str, list[ClusterSession]] = {}
     for row in home.presence.list_remote_sessions():
         # The difference is negative if the local clock was set back.
         if abs(now_ms - row.announced_at) < SESSION_TIMEOUT_MS:
             session_edits = tuple(edits.get((row.peer, row.name), ()))
-            session = Presence(
+            session = ClusterSession(
                 row.peer,
                 row.name,
                 row.program,

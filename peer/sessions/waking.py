@@ -92,7 +92,7 @@ def claim_wake(
     update_wake_notices(peer)
     if wake_id is None:
         return None
-    notice = build_reminder(peer, session_id)
+    notice = build_inbox_notice(peer, session_id)
     if notice is None:  # Another process has just read the messages.
         fail_wake(peer, wake_id)
         return None
@@ -255,7 +255,7 @@ def record_user_prompt(peer: Context, session_id: int) -> None:
             home.agent_sessions.update(session_id, {"wake_depth": 0})
 
 
-def build_reminder(peer: Context, session_id: int) -> str | None:
+def build_inbox_notice(peer: Context, session_id: int) -> str | None:
     """Return the fixed notice that counts a session's unread messages and finished tasks.
 
     Returns:

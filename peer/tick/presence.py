@@ -28,7 +28,7 @@ IDLE_CHECK_INTERVAL_MS = 30_000
 # Each millisecond of an exchange delays the next by this much, to spare a slow or hung drive.
 _WAIT_PER_EXCHANGE_MS = 20
 _LOCK_RETRY_MS = 50
-_MAX_SILENT_TURN_MS = 15 * 60_000  # Some programs do not report that a turn was interrupted.
+_BUSY_STATE_TIMEOUT_MS = 15 * 60_000  # Some programs do not report that a turn was interrupted.
 
 
 class PresenceSync:
@@ -67,7 +67,7 @@ class PresenceSync:
 def _has_busy_session(peer: Context) -> bool:
     now_ms = peer.clock.wall_ms()
     return any(
-        session.state == "busy" and abs(now_ms - session.active_at) < _MAX_SILENT_TURN_MS
+        session.state == "busy" and abs(now_ms - session.active_at) < _BUSY_STATE_TIMEOUT_MS
         for session in list_live_sessions(peer.home)
     )
 

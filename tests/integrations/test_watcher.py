@@ -12,7 +12,7 @@ from peer.integrations.agents.adapters.base import Adapter, ProgramState, WakeEr
 from peer.integrations.agents.watcher import (
     BROKEN_WAKER_RETRY_MS,
     MAX_SILENT_TURN_MS,
-    SessionKeeper,
+    SessionController,
 )
 from peer.sessions.registry import list_live_sessions, record_activity
 from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
@@ -61,7 +61,7 @@ class WatchedSession:
         self.network = make_network("core", "scout")
         self.peer = self.network.peers["core"]
         self.program = FakeProgram()
-        self.keeper = SessionKeeper(self.program, self.network.clock)
+        self.controller = SessionController(self.program, self.network.clock)
 
     @property
     def row(self) -> AgentSession:
@@ -72,7 +72,7 @@ class WatchedSession:
         """Let time pass, take a step, and return the mechanisms that delivered a notice in it."""
         self.network.clock.advance(after_ms)
         self.program.wakes = []
-        self.keeper.step(self.peer)
+        self.controller.step(self.peer)
         return self.program.wakes
 
     def deliver(self) -> None:
@@ -80,10 +80,10 @@ class WatchedSession:
         self.network.tick("core")
 
     def confirm(self) -> None:
-        confirm_wakes(self.peer, self.keeper.session_id)
+        confirm_wakes(self.peer, self.controller.session_id)
 
     def begin_turn(self) -> None:
-        record_activity(self.peer, self.keeper.session_id, state="busy")
+        record_activity(self.peer, self.controller.session_id, state="busy")
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ def session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched
     watched = WatchedSession()
     assert watched.step() == []
     yield watched
-    watched.keeper.end(None)
+    watched.controller.end(None)
 
 
 def test_message_wakes_an_idle_session_once_through_the_best_mechanism(
@@ -192,14 +192,14 @@ def test_wake_up_that_was_claimed_but_never_delivered_is_repeated(
 ) -> None:
     """SESS-31: the home was locked after the claim, or the hook was killed before it printed."""
     session.deliver()
-    assert claim_wake(session.peer, session.keeper.session_id, mechanism)
+    assert claim_wake(session.peer, session.controller.session_id, mechanism)
     assert session.step(TIMEOUT_MS) == ["first"]
     assert session.row.waker_problem == ""
 
 
 def test_extension_of_a_running_turn_is_not_repeated(session: WatchedSession) -> None:
     session.deliver()
-    assert claim_wake(session.peer, session.keeper.session_id, END_OF_TURN)
+    assert claim_wake(session.peer, session.controller.session_id, END_OF_TURN)
     assert session.step() == [], "the hook has not yet recorded that the turn goes on"
     session.begin_turn()
     assert session.step(2 * MAX_SILENT_TURN_MS) == []

@@ -80,7 +80,7 @@ def command(
     if print_config:
         _print_mcp_config(invocation)
         return
-    # All agents share one session, because it holds the signing lock.
+    # All agents share one signing session, because it holds the signing lock.
     get_signing = cache(lambda: open_signing(_without_name(invocation), passphrase_file))
     results = list[Json]()
     errors = list[SomaError]()

@@ -38,8 +38,9 @@ def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 
     The event's JSON is read from stdin and the response, if any, is written to stdout. A new
-    session gets a briefing, a turn that ends with new mail continues, and a halted agent's tool
-    calls are denied. Monitor keeps running, and prints a line whenever the session should wake.
+    session gets a briefing, a turn that ends with new messages is extended, and a halted agent's
+    tool calls are denied. The event Monitor keeps the command running, to print a line whenever the
+    session should wake.
     """
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)

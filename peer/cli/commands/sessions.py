@@ -1,4 +1,4 @@
-"""`peer sessions`: list the live agent sessions of all machines."""
+"""`peer sessions`: list the open agent sessions of all machines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from peer.formatting import output
 from peer.formatting.status import format_session_table
 from soma_protocol.errors import UsageError
 
-_NO_SESSIONS = "No live sessions; open an agent program that `peer connect` has connected"
+_NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"
 
 
 @click.command(epilog=output.format_examples("peer sessions", "peer sessions --json"))

@@ -2,6 +2,10 @@
 
 `catalog` lists the supported programs, and `connect` is the workflow of `peer connect`. `install`
 gives a program the plugin that `plugin_folder` generates, and edits its settings through
-`config_files` without losing the user's content. `hooks` answers hook calls. `fast_hook` is a
-shortcut for the hook that runs before every tool call, thousands of times a day.
+`config_files` without losing the user's content. `config_transaction` makes those edits atomic and
+reversible.
+
+`hooks` answers hook calls. `fast_hook` is a shortcut for the hook that runs before every tool call,
+thousands of times a day. `watcher` registers an open session and wakes it, through the program's
+module in `adapters`. `receiver` keeps the peer ticking meanwhile.
 """

@@ -87,7 +87,7 @@ def _check_codex_daemon(agent: AgentProgram) -> Findings:
     if problem := describe_protocol_problem(codex_home):
         yield finding_warn(
             "connect codex",
-            f"until a session has used a tool, mail arrives only at the end of a turn: {problem}",
+            f"until a session has used a tool, it gets messages only when a turn ends: {problem}",
             "upgrade soma-network and Codex, then run `codex app-server daemon restart`",
         )
 

@@ -46,8 +46,8 @@ if TYPE_CHECKING:
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
 _UNATTENDED_REFUSAL = (
-    "peer: this session was not woken, because it now bypasses permission prompts; the mail waits "
-    "for your next prompt"
+    "peer: this session was not woken, because it now bypasses permission prompts; its messages "
+    "wait for your next prompt"
 )
 
 
@@ -177,8 +177,8 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     if not call.adapter.is_automatic_prompt(prompt):
         waking.record_user_prompt(peer, call.session_id)
     output = {}
-    if reminder := waking.build_reminder(peer, call.session_id):
-        output = _build_event_output(call.event, additionalContext=reminder)
+    if notice := waking.build_inbox_notice(peer, call.session_id):
+        output = _build_event_output(call.event, additionalContext=notice)
     return HookResponse(_add_user_notice(call, output))
 
 

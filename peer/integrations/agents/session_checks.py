@@ -33,7 +33,7 @@ def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
         if sessions and not is_receiving(folder):
             yield finding_warn(
                 f"sessions of {identity.name}",
-                "no process receives mail for the open sessions, so it arrives only with a tick",
+                "no daemon runs for the open sessions, so messages arrive only with a tick",
                 "if this lasts for a minute, run `peer run` to see the cause",
             )
 
@@ -54,7 +54,7 @@ def _check_session(check: str, session: AgentSession, folder: str, settings: Set
     remedy = f"restart the session; if that does not help, run `peer connect {session.program}`"
     problem = session.waker_problem or "it is still starting"
     if not session.waker:
-        text = f"mail is delivered only at the end of a turn, because {problem}"
+        text = f"messages are delivered only at the end of a turn, because {problem}"
         if adapter is not None and not adapter.can_be_woken:
             return finding_ok(check, text)
         return finding_warn(check, text, remedy)

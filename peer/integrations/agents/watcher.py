@@ -69,7 +69,7 @@ class _Failure:
     retry_at_ms: int
 
 
-class SessionKeeper:
+class SessionController:
     """The registration and the wake-ups of one session. It has no thread and never sleeps."""
 
     def __init__(self, adapter: Adapter, clock: Clock) -> None:
@@ -249,13 +249,13 @@ def _get_silence_ms(peer: Context, session: AgentSession) -> int:
 
 
 class SessionWatcher:
-    """The thread that runs a `SessionKeeper` and a `Receiver` for as long as the MCP server."""
+    """The thread that runs a `SessionController` and a `Receiver` for as long as the MCP server."""
 
     def __init__(self, locator: Locator, adapter: Adapter) -> None:
         self._locator = locator
         self._clock = SystemClock()
         self._adapter = adapter
-        self._keeper = SessionKeeper(adapter, self._clock)
+        self._controller = SessionController(adapter, self._clock)
         self._presence = PresenceSync()
         self._waiter = EventWaiter()
         self._has_started = threading.Event()
@@ -282,7 +282,7 @@ class SessionWatcher:
     def get_session_id(self) -> int:
         """Return the id of the session, or `UNREGISTERED`, after the first attempt to register."""
         self._has_started.wait(_STARTUP_TIMEOUT_S)
-        return self._keeper.session_id
+        return self._controller.session_id
 
     def _should_run(self) -> bool:
         # After an upgrade the tools refuse every call, so the session must not attract mail.
@@ -298,7 +298,7 @@ class SessionWatcher:
                     self._has_started.set()
                     self._waiter.wait(STEP_INTERVAL_MS)
         finally:
-            self._keeper.end(None)
+            self._controller.end(None)
             self._has_started.set()
 
     def _watch_home(self) -> None:
@@ -320,8 +320,8 @@ class SessionWatcher:
                     wait_ms = self._step(peer, receiver)
                     step_at_ms = self._clock.monotonic_ms() + wait_ms
                 self._waiter.wait(HOME_POLL_INTERVAL_MS)
-            if self._keeper.session_id != UNREGISTERED:
-                self._keeper.end(peer)
+            if self._controller.session_id != UNREGISTERED:
+                self._controller.end(peer)
                 publish_presence(peer)
         finally:
             receiver.stop()
@@ -332,10 +332,10 @@ class SessionWatcher:
         uptime_ms = self._clock.monotonic_ms() - self._started_ms
         wake_from_ms = self._wake_from_ms
         may_wake = wake_from_ms is not None and self._clock.monotonic_ms() >= wake_from_ms
-        self._keeper.step(peer, may_wake=may_wake)
+        self._controller.step(peer, may_wake=may_wake)
         self._has_started.set()
         self._last_error = ""
-        if self._keeper.session_id == UNREGISTERED:
+        if self._controller.session_id == UNREGISTERED:
             receiver.stop()
             self._presence.step(peer)  # The session may just have ended.
             return 0 if uptime_ms < _EAGER_IDENTIFY_MS else STEP_INTERVAL_MS

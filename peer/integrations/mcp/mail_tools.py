@@ -34,7 +34,7 @@ _NO_IDS: frozenset[str] = frozenset()
 _QUESTION_MARK = re.compile(r"\?[\"')*_]*(\s|$)|[\uff1f\u061f]")
 
 
-class InboxSession:
+class InboxReader:
     """The `read_inbox` tool, which tracks the messages shown in full or in part per cursor."""
 
     def __init__(self, runner: ToolRunner) -> None:

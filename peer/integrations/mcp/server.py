@@ -24,7 +24,7 @@ from peer.formatting.messages import (
 )
 from peer.formatting.status import format_session_table, format_status
 from peer.integrations.mcp.mail_tools import (
-    InboxSession,
+    InboxReader,
     format_previews,
     format_sent,
     is_readable,
@@ -82,7 +82,7 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         finish_task,
     ]
     tools = [
-        make_strict_tool(InboxSession(runner).read_inbox),
+        make_strict_tool(InboxReader(runner).read_inbox),
         make_strict_tool(ResultReader(runner, submitter).read_result),
         *map(runner.make_tool, handlers),
     ]
@@ -161,7 +161,7 @@ def _format_sessions(peer: Peer, sessions: Sequence[Session]) -> Iterator[str]:
         return
     if own_session := peer.home.agent_sessions.get(peer.caller.session_id or 0):
         yield f"You are the session {peer.name}/{own_session.name}."
-    yield f"Live sessions, which `send_message` can address. {UNTRUSTED_NOTICE}"
+    yield f"Open sessions, which `send_message` can address. {UNTRUSTED_NOTICE}"
     yield quote_untrusted("\n".join(map(unstyle, format_session_table(sessions[:MAX_SESSIONS]))))
     if len(sessions) > MAX_SESSIONS:
         yield f"and {len(sessions) - MAX_SESSIONS} more; list them with the command `peer sessions`"

@@ -6,7 +6,7 @@ reads the thread's files. That is also the fallback if the daemon cannot be aske
 thread through its message queue, and only if Codex runs the hooks that enforce halts.
 
 Codex keeps a thread and its MCP server for a minute after the user has quit or typed `/new`. Such a
-thread counts as closed, or it would answer messages where nobody can see it.
+thread counts as closed, or it would answer messages out of the user's sight.
 """
 
 from __future__ import annotations
