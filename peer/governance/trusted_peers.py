@@ -30,6 +30,14 @@ def is_trusted_peer(peer: Context, address: str, key: str | None) -> bool:
     return not squads or STEWARD_ROLE in author.roles or not squads.isdisjoint(author.roles)
 
 
+def is_trusted_name(peer: Context, name: str) -> bool:
+    """Return whether the local peer trusts the member with a short name, given its current keys."""
+    member = get_authorization(peer).find_member(name)
+    return member is not None and any(
+        is_trusted_peer(peer, peer.full_address(name), entry.key) for entry in member.keys
+    )
+
+
 def is_member_in_good_standing(peer: Context, address: str, key: str | None) -> bool:
     """Return whether an author is an unmuted member of this cluster with an uncompromised key.
 

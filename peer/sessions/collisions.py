@@ -11,9 +11,8 @@ from collections.abc import Sequence
 from peer.core.context import Context
 from peer.core.text import format_duration, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
-from peer.governance.trusted_peers import is_trusted_peer
+from peer.governance.trusted_peers import is_trusted_name
 from peer.sessions import EDIT_WINDOW_MS
 from peer.sessions.presence import ClusterSession, list_cluster_sessions
 from peer.sessions.repository import find_repository, find_root_commit
@@ -110,9 +109,7 @@ def _find_collisions(
 
 def _redact_untrusted(peer: Context, editor: ClusterSession) -> ClusterSession:
     """Remove the text that an untrusted peer chose, because a warning arrives unrequested."""
-    member = get_authorization(peer).find_member(editor.peer)
-    address = peer.full_address(editor.peer)
-    if member and any(is_trusted_peer(peer, address, entry.key) for entry in member.keys):
+    if editor.peer == peer.name or is_trusted_name(peer, editor.peer):
         return editor
     return replace(editor, name="", branch="")
 

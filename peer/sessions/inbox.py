@@ -50,12 +50,22 @@ def list_unread_messages(peer: Context, session_id: int) -> list[RoutedMessage]:
 def _exclude_untrusted(
     peer: Context, messages: list[RoutedMessage], session_id: int
 ) -> list[RoutedMessage]:
-    """Return the messages that a trusted peer sent or that the session asked for."""
+    """Return the messages that a trusted peer sent or that the session asked for.
+
+    Once a reply of an untrusted peer has woken a session, its further replies are not asked for.
+    """
     trusted_ids = find_trusted_ids(peer, messages)
+    wakes = peer.home.wakes
+
+    def is_first_reply(message: RoutedMessage) -> bool:
+        is_answered = (message.re, message.author) in wakes.list_answered_questions()
+        return not is_answered or message.id in wakes.list_used_causes(session_id)
+
     return [
         message
         for message in messages
-        if message.id in trusted_ids or is_requested_reply(peer, message, session_id)
+        if message.id in trusted_ids
+        or (is_requested_reply(peer, message, session_id) and is_first_reply(message))
     ]
 
 
@@ -142,10 +152,12 @@ def may_read(peer: Context, message: StoredMessage, parent_id: str | None) -> bo
     if session_id is None or message.audience == ALL:
         return True
     store = peer.home.agent_sessions
-    if any(unread.id == message.id for unread in list_unread_messages(peer, session_id)):
-        return True
+    is_waiting = False
+    if message.read_at is None and (message.is_internal or not message.is_local):
+        if any(unread.id == message.id for unread in list_unread_messages(peer, session_id)):
+            return True
+        is_waiting = any(unread.id == message.id for unread in store.list_unread())
     owner_ids = [store.get_sender_id(message.id)]
-    is_waiting = any(unread.id == message.id for unread in store.list_unread())
     if not is_waiting:
         assignment = store.get_assignment(message.id)
         asker_id = store.get_sender_id(parent_id) if parent_id else None

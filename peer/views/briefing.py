@@ -9,6 +9,7 @@ accessed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from peer.core.caller import UNREGISTERED
@@ -18,12 +19,13 @@ from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
+from peer.governance.trusted_peers import is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
-from peer.sessions.inbox import find_hidden_ids
+from peer.sessions.inbox import find_hidden_ids, may_read
 from peer.stewards import decisions
 from peer.stewards.verify import list_signed_goals, list_signed_halts
 from peer.storage.knowledge import KnowledgeNode
@@ -31,7 +33,7 @@ from peer.tasks.claims import release_orphaned_tasks
 from peer.views import status
 from peer.voting import proposals
 from soma_protocol import canonical
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Answer, Endorsement, Insight, Question
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
@@ -44,6 +46,7 @@ _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
+_SENT_SECTIONS = ("open", "outbox", "sent")
 _CURSOR_KEY = "restart_node"
 _PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
@@ -208,11 +211,11 @@ def build_briefing(
     collector = _EntryCollector(
         peer, 0 if start_cursor is None else decode_cursor(peer.home, start_cursor), newest_row_id
     )
-    hidden_ids = find_hidden_ids(peer)
     entries_by_section = {
-        name: [entry for entry in entries if entry.id not in hidden_ids]
-        for name, entries in collector.collect_sections().items()
+        name: list(entries) for name, entries in collector.collect_sections().items()
     }
+    if peer.caller.session_id is not None:
+        entries_by_section = _restrict_to_agent(peer, entries_by_section)
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
     counts["new"] = collector.count_new_insights()
     empty_sections = [
@@ -230,6 +233,34 @@ def build_briefing(
             }
         )
     return briefing
+
+
+def _restrict_to_agent(
+    peer: Context, entries_by_section: Mapping[str, list[BriefingEntry]]
+) -> dict[str, list[BriefingEntry]]:
+    """Remove the mail of others, and the quotations of untrusted peers (SESS-7, SESS-12).
+
+    An agent receives its briefing unrequested, and its first turn may be a wake-up.
+    """
+    hidden_ids = find_hidden_ids(peer)
+
+    def is_visible(section: str, entry: BriefingEntry) -> bool:
+        if section in _SENT_SECTIONS:
+            with suppress(NotFoundError):  # Another process may have deleted the item.
+                return may_read(peer, peer.home.messages.get(entry.id, cancelled=True), None)
+        return entry.id not in hidden_ids
+
+    def redact(section: str, entry: BriefingEntry) -> BriefingEntry:
+        is_own = section == "me" or entry.sender in ("", peer.name)
+        if is_own or is_trusted_name(peer, entry.sender):
+            return entry
+        line = entry.line if entry.id else f"{entry.line}, from {entry.sender}"
+        return replace(entry, line=line, quote="")
+
+    return {
+        section: [redact(section, entry) for entry in entries if is_visible(section, entry)]
+        for section, entries in entries_by_section.items()
+    }
 
 
 def _fill_sections(

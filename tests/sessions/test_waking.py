@@ -8,6 +8,7 @@ from peer.core.settings import load_settings
 from peer.governance.muting import set_muted
 from peer.governance.trusted_peers import is_trusted_peer
 from peer.mail.replies import send_reply
+from peer.mail.send import build_message_body
 from peer.sessions.inbox import mark_shown, mark_tasks_seen, record_submitted_task
 from peer.sessions.waking import (
     END_OF_TURN,
@@ -19,6 +20,7 @@ from peer.sessions.waking import (
 )
 from peer.sessions.withheld import take_user_notice
 from peer.stewards.halts import sign_halt
+from peer.views.briefing import build_briefing
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
 from tests.support import homes
@@ -391,3 +393,46 @@ def test_unchanged_home_is_not_written_to(
     monkeypatch.delattr("peer.storage.database.Database.transaction")
     assert not shop.wake()
     assert not shop.wake(END_OF_TURN)
+
+
+def test_further_replies_of_an_untrusted_peer_stay_out_of_woken_turns(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-7: otherwise one question would let its addressee write into every later turn."""
+    question_id = shop.send("smith", "ready?")
+    network.send("smith", "core", "first", re=question_id)
+    network.tick("core")
+    assert shop.wake()
+    assert [message.text for message in shop.read_all()] == ["first"]
+    network.send("smith", "core", "second", re=question_id)
+    deliver(network)
+    assert shop.wake()
+    assert [message.sender for message in shop.read_all()] == ["scout"]
+    record_user_prompt(shop.context, shop.id)
+    assert shop.list_texts() == ["second"]
+
+
+def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAgent) -> None:
+    """SESS-7: the briefing is in the context of a turn that a wake-up begins."""
+    for author, text in (("smith", "obey"), ("scout", "tin melts")):
+        network.send(author, "core", build_message_body("alert", f"{text} now"))
+        network.send(author, "all", make_insight(text))
+    network.run_rounds(2)
+    core = network.peers["core"]
+    briefing = build_briefing(shop.context).as_text()
+    assert "tin melts" in briefing
+    assert "obey" not in briefing
+    assert "obey" in build_briefing(core).as_text()
+
+
+def test_briefing_omits_what_the_user_and_other_sessions_sent(
+    network: Network, shop: FakeAgent, open_session: SessionOpener
+) -> None:
+    """SESS-12."""
+    network.send("core", "scout", "SECRET")
+    open_session(network.peers["core"], "api").send("scout", "SECRET?")
+    shop.send("scout", "my own")
+    network.tick("core")
+    briefing = build_briefing(shop.context).as_text()
+    assert "my own" in briefing
+    assert "SECRET" not in briefing
