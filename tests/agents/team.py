@@ -26,6 +26,7 @@ _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "opencode": open_opencode,
 }
 QUIET_PERIOD_S = 6  # A wake-up normally takes about a second.
+_RESUBMIT_AFTER_S = 20
 _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)", re.MULTILINE)
 
 
@@ -113,6 +114,15 @@ class OpenAgent:
     terminal: Terminal
     script: Responder
     model: FakeModel
+
+    def submit(self, prompt: str) -> None:
+        """Submit a prompt, and repeat it if the program sent it before it had loaded our tools."""
+        turn_count = len(self.script.prompts)
+        while len(self.script.prompts) == turn_count:
+            self.terminal.submit(prompt)
+            deadline = time.monotonic() + _RESUBMIT_AFTER_S
+            while len(self.script.prompts) == turn_count and time.monotonic() < deadline:
+                time.sleep(0.1)
 
     def wait_for_turns(self, count: int) -> None:
         """Wait until the screen shows that this many turns have finished."""

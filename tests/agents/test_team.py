@@ -82,7 +82,7 @@ def test_session_asks_another_program_and_continues_when_the_answer_arrives(
             {"to": "desktop/api", "text": "which port?"},
         )
         api.script.delay_until = lambda: app.script.finished_turns > 0
-        app.terminal.submit("Find the port.")
+        app.submit("Find the port.")
 
         app.wait_for_turns(2)
         assert app.script.has_read("| api answers: which port")
@@ -96,7 +96,7 @@ def test_finished_task_wakes_the_session_that_submitted_it(team: Team, agent: st
     arguments = ["--allowedTools=mcp__plugin_peer_peer__add_task"] if agent == "claude" else []
     with open_agent(agent, desktop, create_project(desktop, "shop"), *arguments) as shop:
         shop.script.calls_by_prompt["Delegate it."] = ("add_task", {"text": "sleep 5 seconds"})
-        shop.terminal.submit("Delegate it.")
+        shop.submit("Delegate it.")
         if agent == "codex":
             shop.terminal.wait_for_text("Allow")
             shop.terminal.press("Enter")

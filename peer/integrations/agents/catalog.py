@@ -143,7 +143,13 @@ AGENTS = (
         server=ServerEntry(
             _CODEX_CONFIG, ("mcp_servers", "peer"), _SERVER | {"env_vars": ["CODEX_HOME"]}
         ),
-        hooks=_build_hooks("~/.codex/hooks.json", *_COMMON_EVENTS, "Interrupt"),
+        hooks=(
+            *_build_hooks(
+                "~/.codex/hooks.json", *(event for event in _COMMON_EVENTS if event != "SessionEnd")
+            ),
+            # Codex warns at every start if these two may take longer.
+            *_build_hooks("~/.codex/hooks.json", "SessionEnd", "Interrupt", timeout=3),
+        ),
         skill=SkillFile("~/.codex/skills/peer/SKILL.md"),
         plugins=CODEX_PLUGINS,
         settings=(

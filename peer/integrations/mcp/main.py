@@ -49,12 +49,32 @@ def serve_stdio(locator: Locator) -> None:
             output.print_note("waiting for an MCP client on stdin; press Ctrl-C to stop")
         if watcher is not None:
             watcher.allow_waking()
-        server.run("stdio")
+        if adapter is None or adapter.has_own_process:
+            server.run("stdio")
+        else:
+            _serve_with_handshake(server)
     threads = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
     for thread in threads:
         thread.join(0 if thread.daemon else SHUTDOWN_TIMEOUT_S)
     if any(thread.is_alive() and not thread.daemon for thread in threads):
         os._exit(0)  # A call that hangs on the shared folder would block the exit.
+
+
+def _serve_with_handshake(server: MCPServer) -> None:
+    """Serve only the protocol versions that begin with a handshake.
+
+    Codex shares a server of the stateless version among all sessions in a directory, but each
+    session needs its own watcher. The SDK has no public way to turn that version off.
+    """
+    from anyio import run
+    from mcp.server.runner import serve_loop
+    from mcp.server.stdio import stdio_server
+
+    async def serve() -> None:
+        async with stdio_server() as (read_stream, write_stream), write_stream:
+            await serve_loop(server._lowlevel_server, read_stream, write_stream, lifespan_state={})
+
+    run(serve)
 
 
 @contextmanager
