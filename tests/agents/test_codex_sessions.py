@@ -22,6 +22,13 @@ from tests.agents.terminal import create_project
 Team = tuple[AgentAccount, AgentAccount]
 
 
+def run_slash_command(session: OpenAgent, account: AgentAccount, command: str) -> None:
+    """Run a command once the Stop hook has ended, because Codex refuses it during a turn."""
+    session.terminal.wait_until(lambda: list_sessions(account)[0]["state"] == "idle", "the hook")
+    time.sleep(2)
+    session.terminal.submit(command)
+
+
 def test_two_fresh_sessions_in_one_directory_are_woken_separately(team: Team) -> None:
     """SESS-40: Codex would start the second MCP server only at its first tool call."""
     laptop, desktop = team
@@ -45,7 +52,7 @@ def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) ->
     with open_agent("codex", desktop, project) as shop:
         ask(laptop, "desktop", "before?")
         shop.wait_for_turns(1)
-        shop.terminal.submit("/new")
+        run_slash_command(shop, desktop, "/new")
         shop.terminal.wait_for_text("Use current Git worktree")
         shop.terminal.press("Enter")
         time.sleep(QUIET_PERIOD_S)  # The new session has the same address as the old one.
@@ -53,7 +60,7 @@ def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) ->
         ask(laptop, "desktop/shop", "after new?")
         shop.wait_for_turns(2)
 
-        shop.terminal.submit("/quit")
+        run_slash_command(shop, desktop, "/quit")
         shop.terminal.wait_for_text("codex resume")
         assert_no_wake(shop, team, "after quit?")
         assert list_sessions(desktop) == []
