@@ -115,6 +115,7 @@ def test_opencode_stays_connected_with_an_additional_configuration_directory(
 ) -> None:
     (account.base / "profile").mkdir()
     account.env["OPENCODE_CONFIG_DIR"] = str(account.base / "profile")
+    account.env["npm_config_offline"] = "true"  # Otherwise it tries to install a package.
     connect(account, "opencode")
     assert "opencode@lab" in run_program(account, "opencode", "debug", "config")
 
