@@ -9,6 +9,7 @@ other is removed, so that no hook or server is ever present twice. Every step be
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
@@ -186,6 +187,10 @@ def remove_connection(
         installer = _Installer(agent, placeholders, transaction, dry_run=dry_run)
         plugin_path = find_plugin_folder(agent)
         installer.uninstall()
+    if agent.plugins is not None and plugin_path is not None and not dry_run:
+        # Without a record, as after the home was deleted, the transaction keeps the cached copy.
+        for directory in agent.plugins.directories:
+            shutil.rmtree(agent.directory.resolve(directory), ignore_errors=True)
     return Installation(plugin_path, transaction.changes, installer.commands, installer.notes)
 
 
