@@ -29,6 +29,7 @@ from peer.integrations.agents.config_transaction import (
     Command,
     FileChange,
     Transaction,
+    list_recorded_files,
     open_transaction,
 )
 from peer.integrations.agents.connections import (
@@ -296,7 +297,14 @@ class _Installer:
         )
 
     def _run_uninstall_commands(self, system: PluginSystem, folder: str) -> None:
-        if find_program(self._agent.name) is None:
+        agent = self._agent
+        source_path = agent.directory.resolve(system.source[0])
+        home = str(self._placeholders["home"])
+        # A command would record an unrecorded file's present entries as the user's own.
+        has_unrecorded_entries = source_path in group_by_path(
+            agent, agent.settings
+        ) and source_path not in list_recorded_files(home, agent.get_installation_id())
+        if has_unrecorded_entries or find_program(agent.name) is None:
             return
         for undo_arguments, arguments in reversed(system.steps):
             # A command fails if the user has already removed that part.
