@@ -22,6 +22,8 @@ from tests.support.config_files import (
 )
 
 for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
+# Codex lists skills without their descriptions for the scripted model.
+SKILL_MARKERS = {"claude": "Exchange messages with the other agents", "codex": "peer/SKILL.md"}
 USER_SETTINGS = {
     "claude": (".claude/settings.json", '{\r\n\t"theme": "dark",\r\n\t"model": "opus"\r\n}'),
     "codex": (".codex/config.toml", '# Mine.\r\nmodel = "m" # Fast.\r\n# The end.'),
@@ -167,7 +169,7 @@ def test_installation_of_an_older_release_is_upgraded_without_duplicates(
     allow_shell = ["--allowedTools=Bash"] if agent == "claude" else []
     request = account.run_turn(agent, "Work.", script, *allow_shell).requests[-1]
     assert sum(tool.endswith("read_inbox") for tool in request.tools) == 1
-    assert (request.system + request.user).count("Exchange messages with the other agents") == 1
+    assert (request.system + request.user).count(SKILL_MARKERS[agent]) == 1
     assert "I am core@lab" in request.tool_results[0]
     home = Path(account.env["HOME"])
     settings = [home / ".claude/settings.json", home / ".codex/hooks.json"][agent == "codex"]
@@ -195,5 +197,5 @@ def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
         assert run_task(peer, "Work.", engine=agent, **options).state == "done"
     assert any(tool.startswith("mcp__peer__") for tool in requests[0].tools)
     assert not any("plugin_peer" in tool or "take_task" in tool for tool in requests[0].tools)
-    has_skill = "Exchange messages with the other agents" in requests[0].system + requests[0].user
+    has_skill = SKILL_MARKERS[agent] in requests[0].system + requests[0].user
     assert not has_skill or options, "only an unconfined task of the user loads their settings"
