@@ -134,7 +134,7 @@ def _format_warning(collisions: Sequence[_Collision], now_ms: int) -> str:
         lines.append(f"and {len(collisions) - MAX_LISTED_COLLISIONS} more")
     return "\n".join(
         [
-            "peer: possible edit collision. Another live session recently started to edit the same"
+            "peer: possible edit collision. Another open session recently started to edit the same"
             f" file in this repository. {UNTRUSTED_NOTICE}",
             *lines,
             "Your edit is not blocked. If your changes may conflict with that session's, contact it"

@@ -147,7 +147,7 @@ def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Ite
 
 
 def status(peer: Peer) -> Iterator[str]:
-    """Show live sessions, health, peers, pending work, and signed goals, halts and approvals."""
+    """Show open sessions, health, peers, pending work, and signed goals, halts and approvals."""
     sessions = peer.sessions()
     yield from format_status(replace(peer.status(), sessions=()))
     yield ""
