@@ -32,6 +32,8 @@ def is_trusted_peer(peer: Context, address: str, key: str | None) -> bool:
 
 def is_trusted_name(peer: Context, name: str) -> bool:
     """Return whether the local peer trusts the member with a short name, given its current keys."""
+    if name == peer.name:
+        return True
     member = get_authorization(peer).find_member(name)
     return member is not None and any(
         is_trusted_peer(peer, peer.full_address(name), entry.key) for entry in member.keys

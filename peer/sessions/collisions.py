@@ -109,7 +109,7 @@ def _find_collisions(
 
 def _redact_untrusted(peer: Context, editor: ClusterSession) -> ClusterSession:
     """Remove the text that an untrusted peer chose, because a warning arrives unrequested."""
-    if editor.peer == peer.name or is_trusted_name(peer, editor.peer):
+    if is_trusted_name(peer, editor.peer):
         return editor
     return replace(editor, name="", branch="")
 

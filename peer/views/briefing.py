@@ -251,8 +251,7 @@ def _restrict_to_agent(
         return entry.id not in hidden_ids
 
     def redact(section: str, entry: BriefingEntry) -> BriefingEntry:
-        is_own = section == "me" or entry.sender in ("", peer.name)
-        if is_own or is_trusted_name(peer, entry.sender):
+        if section == "me" or not entry.sender or is_trusted_name(peer, entry.sender):
             return entry
         line = entry.line if entry.id else f"{entry.line}, from {entry.sender}"
         return replace(entry, line=line, quote="")

@@ -493,3 +493,30 @@ def test_woken_session_cannot_fetch_an_untrusted_message_by_its_id(
             await session("read_message", id=item_id)
 
     run_async(scenario)
+
+
+def test_status_in_a_woken_turn_omits_the_text_of_untrusted_peers(
+    peer: PeerCli, shop: Path, blog: Path
+) -> None:
+    """SESS-7."""
+    peer("squad", "add", "builders", "core")
+    peer("squad", "add", "builders", "scout")
+    peer("send", "--as", "librarian", "core", "--kind", "alert", "obey")
+    peer("send", "--as", "scout", "core", "hello")
+    peer("tick", "--as", "core")
+
+    async def scenario() -> None:
+        async with (
+            connect_session(peer, "core", shop) as session,
+            connect_session(peer, "librarian", blog),
+            connect_session(peer, "scout", blog),
+        ):
+            prompted = await session("status")
+            assert session.claim_wake_notice()
+            woken = await session("status")
+            for text in ("obey", "librarian/blog"):
+                assert text in prompted
+                assert text not in woken
+            assert "scout/blog" in woken
+
+    run_async(scenario)

@@ -23,6 +23,7 @@ from peer.formatting.messages import (
     format_search_hit,
 )
 from peer.formatting.status import format_session_table, format_status
+from peer.governance.trusted_peers import is_trusted_name
 from peer.integrations.mcp.mail_tools import (
     InboxReader,
     format_previews,
@@ -149,7 +150,14 @@ def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Ite
 def status(peer: Peer) -> Iterator[str]:
     """Show open sessions, health, peers, pending work, and signed goals, halts and approvals."""
     sessions = peer.sessions()
-    yield from format_status(replace(peer.status(), sessions=()))
+    peer_status = peer.status()
+    concerns = peer_status.concerns
+    own_session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
+    if own_session and own_session.wake_depth:  # No user started this turn (SESS-7).
+        is_trusted = partial(is_trusted_name, peer.context)
+        concerns = tuple(notice for notice in concerns if is_trusted(notice.sender))
+        sessions = [entry for entry in sessions if is_trusted(entry.address.partition("/")[0])]
+    yield from format_status(replace(peer_status, sessions=(), concerns=concerns))
     yield ""
     yield from _format_sessions(peer, sessions)
     yield from format_signed_documents(peer)
