@@ -10,6 +10,7 @@ from tests.agents.account import AgentAccount
 from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.team import (
     QUIET_PERIOD_S,
+    OpenAgent,
     ask,
     assert_no_wake,
     list_inbox_texts,

@@ -135,6 +135,11 @@ def has_interrupted_transaction(home: str) -> bool:
     return bool(Journal(home).steps)
 
 
+def list_recorded_files(home: str, program: str) -> list[str]:
+    """Return the paths of the files that connecting a program has changed."""
+    return list(Journal(home).state.files.get(program, {}))
+
+
 class Transaction:
     """The changes to the configuration of one agent program. Use `open_transaction` to get one.
 
