@@ -1,4 +1,4 @@
-"""Call application code, such as a handler or health check, without letting it end the tick.
+"""Call a handler, a health check or a program adapter without letting it end the caller's loop.
 
 This is the only place that catches every exception. `HomeError` still propagates, because a full
 disk would otherwise look like a bug in the application's code.

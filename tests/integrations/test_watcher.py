@@ -8,16 +8,21 @@ from pathlib import Path
 
 import pytest
 
+from peer.integrations.agents import watcher
 from peer.integrations.agents.adapters.base import Adapter, ProgramState, WakeError, Waker
 from peer.integrations.agents.watcher import (
     BROKEN_WAKER_RETRY_MS,
     MAX_SILENT_TURN_MS,
     SessionController,
+    SessionWatcher,
 )
+from peer.locator import Locator
 from peer.sessions.registry import list_live_sessions, record_activity
 from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
 from peer.storage.agent_sessions import AgentSession
+from tests.support import peer_cli
 from tests.support.network import make_network
+from tests.support.polling import wait_until
 
 TIMEOUT_MS = 20_000
 
@@ -203,3 +208,24 @@ def test_extension_of_a_running_turn_is_not_repeated(session: WatchedSession) ->
     assert session.step() == [], "the hook has not yet recorded that the turn goes on"
     session.begin_turn()
     assert session.step(2 * MAX_SILENT_TURN_MS) == []
+
+
+def test_watcher_keeps_running_after_an_unexpected_error_in_an_adapter(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls: list[None] = []
+
+    def identify() -> None:
+        calls.append(None)
+        raise KeyError("a field that the program has renamed")
+
+    program = FakeProgram()
+    monkeypatch.setattr(program, "identify", identify)
+    monkeypatch.setattr(watcher, "STEP_INTERVAL_MS", 10)
+    home = peer_cli.make_network(tmp_path).home
+    thread = SessionWatcher(Locator(home=str(home), name="core", environment={}), program)
+    thread.start()
+    try:
+        wait_until(lambda: len(calls) > 1)
+    finally:
+        thread.stop()

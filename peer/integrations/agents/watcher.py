@@ -21,6 +21,7 @@ from contextlib import suppress
 from peer.core.caller import UNREGISTERED
 from peer.core.clock import Clock, SystemClock
 from peer.core.context import Context, open_peer, stat_identity_files
+from peer.core.safe_call import call_safely
 from peer.daemon.supervisor import DaemonSpec
 from peer.daemon.upgrade import is_installation_replaced
 from peer.daemon.waiter import EventWaiter
@@ -33,7 +34,7 @@ from peer.sessions import registry, waking
 from peer.sessions.routing import route_messages
 from peer.storage.agent_sessions import AgentSession
 from peer.tick.presence import PresenceSync, publish_presence
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
 HOME_POLL_INTERVAL_MS = 500
@@ -291,9 +292,12 @@ class SessionWatcher:
     def _run(self) -> None:
         try:
             while self._should_run():
+                # Adapters parse the output of programs that change often, so any error is retried.
                 try:
-                    self._watch_home()
-                except (SomaError, OSError) as error:
+                    error = call_safely(self._watch_home)
+                except HomeError as home_error:
+                    error = home_error
+                if error is not None:
                     self._report_error(error)
                     self._has_started.set()
                     self._waiter.wait(STEP_INTERVAL_MS)
