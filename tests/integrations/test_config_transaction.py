@@ -22,11 +22,12 @@ from peer.integrations.agents.config_files import (
     VariablesEntry,
 )
 from peer.integrations.agents.config_io import ReadOnlyFileError
-from peer.integrations.agents.config_journal import CommandError, Journal
+from peer.integrations.agents.config_journal import CommandError
 from peer.integrations.agents.config_transaction import (
     Command,
     Transaction,
     has_interrupted_transaction,
+    list_recorded_files,
     open_transaction,
 )
 from soma_protocol.errors import HomeError
@@ -90,7 +91,7 @@ class Account:
         transaction.add_entries(str(self.settings), ENTRIES, {}, [])
 
     def list_recorded_files(self) -> list[str]:
-        return list(Journal(self.home).state.files.get("agent", {}))
+        return list_recorded_files(self.home, "agent")
 
     def connect(self) -> None:
         with open_transaction(self.home, "agent") as transaction:
