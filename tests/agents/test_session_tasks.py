@@ -9,7 +9,7 @@ import pytest
 from tests.agents.account import AgentAccount
 from tests.agents.claude import open_claude
 from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.team import OpenAgent, open_agent, wait_for_sessions
+from tests.agents.team import OpenAgent, Responder, open_agent, wait_for_sessions
 from tests.agents.terminal import create_project
 
 Machines = tuple[AgentAccount, AgentAccount]
@@ -35,7 +35,7 @@ def test_end_of_a_submitted_task_wakes_the_idle_session(
     with open_agent("claude", desktop, project, MANUAL_MODE, f"--allowedTools={tool}") as agent:
         wait_for_sessions(agent.terminal, desktop, "desktop/shop")
         agent.script.calls_by_prompt["delegate it"] = (tool, arguments)
-        agent.terminal.submit("delegate it")
+        agent.submit("delegate it")
         wait_for_tool_result(agent, "  | slept")
     assert sum("slept" in result for result in agent.script.tool_results) == 1
 
@@ -44,6 +44,7 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
     """SESS-47."""
     laptop, desktop = team
     results: list[str] = []
+    asker = Responder("blog")  # It only counts the turns.
 
     def ask_and_wait(request: ModelRequest) -> ModelResponse:
         tools = {name.rpartition("__")[2]: name for name in request.tools}
@@ -51,6 +52,7 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
         if "read_result" not in tools:
             return "Title"
         if not request.tool_results:
+            asker.prompts.append(request.user)
             return ToolCall(tools["send_message"], {"to": "desktop/shop", "text": "Which port?"})
         if "answers" in request.tool_results[-1]:
             return "The answer has arrived."
@@ -65,7 +67,7 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
         codex.terminal.wait_until(
             lambda: "desktop/shop" in desktop("sessions", "--json").stdout, "the session of Codex"
         )
-        terminal.submit("ask the shop")
+        OpenAgent(terminal, asker, model).submit("ask the shop")
         terminal.wait_for_text("The answer has arrived.")
         assert laptop("inbox", "--as", "claude", "--json").json == []
     assert "  | shop answers: Which port" in results[-1]
@@ -82,7 +84,7 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
             wait_for_sessions(agent.terminal, desktop, "desktop/shop")
             command = {"command": f"peer task take {task_id}"}
             agent.script.calls_by_prompt["take it"] = ("Bash", command)
-            agent.terminal.submit("take it")
+            agent.submit("take it")
             agent.wait_for_turns(1)
             assert desktop("task", "show", task_id, "--json").json["state"] == "running"
             agent.terminal.kill_program()
@@ -92,7 +94,7 @@ def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team:
         assert (task["state"], task["tries"]) == ("waiting", 0)
         with open_agent("claude", desktop, project) as successor:
             wait_for_sessions(successor.terminal, desktop, "desktop/shop")
-            successor.terminal.submit("hello")
+            successor.submit("hello")
             wait_for_tool_result(successor, task_id[:8])
     finally:
         desktop("task", "stop", blocker)
