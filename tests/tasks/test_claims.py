@@ -143,9 +143,10 @@ def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
 
 @pytest.mark.parametrize("is_granted", [True, False])
 def test_task_of_another_peer_is_returned_when_the_claiming_session_dies(
-    squad: Squad, tmp_path: Path, is_granted: bool
+    squad: Squad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_granted: bool
 ) -> None:
     """SESS-49: the session may die before or after the coordinator grants its claim."""
+    monkeypatch.chdir(tmp_path)  # An in-memory home keeps its lock files in the working directory.
     task = squad.submit_task()
     squad.tick_everyone()
     core = squad.peers["core"]
