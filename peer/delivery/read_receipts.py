@@ -10,6 +10,7 @@ The local peer's own receipts are written by `write_receipts`.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
@@ -20,6 +21,7 @@ from soma_protocol.errors import (
     OversizedError,
     RuleError,
     ShareDeniedError,
+    ShareError,
     SpecialFileError,
 )
 from soma_protocol.page import ALL
@@ -29,6 +31,20 @@ from soma_registry.layout import PageName
 
 if TYPE_CHECKING:
     from soma_protocol.peer_documents import Receipt, RefusedPage, StreamReceipt
+
+
+def read_awaited_receipts(peer: Context) -> None:
+    """Apply the receipts of the cluster's members that have not confirmed all their messages.
+
+    A tick does this as it delivers. Between ticks, an answered message would otherwise still count
+    as not received. A receipt that cannot be read is left to the next tick, which reports it.
+    """
+    members = get_authorization(peer).active_members
+    for audience in peer.home.sent.list_pending_audiences():
+        recipient = peer.short_name(audience)
+        if recipient in members and peer.should_continue():
+            with suppress(ShareError):
+                read_receipt(peer, recipient)
 
 
 def read_receipt(peer: Context, recipient: str) -> bool:

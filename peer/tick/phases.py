@@ -23,6 +23,7 @@ from peer.core.tick_report import TickReport
 from peer.delivery import key_state
 from peer.delivery.card import upgrade_card
 from peer.delivery.read_heartbeats import read_member_heartbeats
+from peer.delivery.read_receipts import read_awaited_receipts
 from peer.delivery.receive import delete_inbox_pages, receive_pages
 from peer.delivery.send import deliver_pending
 from peer.delivery.write_heartbeat import publish_heartbeat
@@ -87,7 +88,7 @@ def run_locked_tick(peer: Context, report: TickReport) -> None:
 
 
 def receive_only(peer: Context) -> bool:
-    """Receive new pages without processing items or sending receipts.
+    """Receive new pages and receipts without processing items or sending receipts.
 
     Processing is left to the next tick, which may belong to a program with its own handlers.
 
@@ -111,7 +112,9 @@ def receive_while_locked(peer: Context) -> bool:
         cache_roster_digest(peer)
         cache_halt_status(peer)
         if get_authorization(peer).member is not None:
-            _receive_items(peer, TickReport(peer.name))
+            authorization, _ = _receive_items(peer, TickReport(peer.name))
+            if authorization.may_act:
+                read_awaited_receipts(peer)
     except (HumanNeededError, ShareError):
         return False  # The next tick reports the error.
     return peer.should_continue()

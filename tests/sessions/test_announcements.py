@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,13 +15,14 @@ from peer.sessions.collisions import check_edits
 from peer.sessions.registry import record_activity
 from peer.simulation.faulty_share import Fault
 from peer.tick.presence import PresenceSync, fetch_presence, publish_presence
-from peer.views.status import list_sessions
+from peer.views.status import list_neighbours, list_sessions
 from soma_protocol import DAY_MS, limits, wire
 from soma_protocol.peer_documents import HEARTBEAT, sign_peer_document
 from soma_protocol.signing import sign_envelope
 from soma_registry import layout, peer_folder
 from tests.support import homes
 from tests.support.network import FakeClock, Network
+from tests.support.peer_cli import make_network
 from tests.support.sessions import (
     FakeAgent,
     SessionOpener,
@@ -282,3 +284,23 @@ def test_untrusted_peer_gets_no_text_into_a_collision_warning(machines: Machines
     assert "scout" in warnings[0]
     assert "obey" not in warnings[0]
     assert warnings[1] is None
+
+
+def test_receipt_that_arrived_between_ticks_is_applied_with_the_heartbeats(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    cli("send", "scout", "hello", "--as", "core")
+    cli("tick", "--as", "scout")
+    cli("sessions", "--as", "core")
+    assert cli("outbox", "--as", "core", "--json").json == []
+
+
+def test_peer_is_alive_as_soon_as_its_new_heartbeat_is_read(machines: Machines) -> None:
+    def get_state() -> str:
+        return next(row.state for row in list_neighbours(machines.core) if row.name == "scout")
+
+    machines.advance(DAY_MS)
+    machines.network.tick("core")
+    assert get_state() != "alive"
+    machines.network.tick("scout")
+    assert fetch_presence(machines.core)
+    assert get_state() == "alive"
