@@ -14,11 +14,15 @@ from typing import Any
 import click
 import pytest
 
+from peer import Peer
 from peer.cli import cli as root_command
 from tests.docs.reference import walk_commands
 from tests.support.config_files import read_files, write_file
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.sessions import SessionOpener, open_session
+
+__all__ = ["open_session"]
 
 
 @pytest.fixture
@@ -182,6 +186,18 @@ def test_disconnecting_an_agent_keeps_a_user_hook_listed_next_to_the_installed_o
     path.write_text(json.dumps(settings))
     cli("connect", "claude", "--remove", "--home", str(cli.base / "another"))
     assert json.loads(path.read_text()) == {"hooks": {"Stop": [{"hooks": [user_hook]}]}}
+
+
+def test_remove_lists_the_open_sessions_of_that_program(
+    cli: PeerCli, open_session: SessionOpener
+) -> None:
+    for agent in ("claude", "codex"):
+        cli("connect", agent, "--as", "core")
+    with Peer.open(home=str(cli.home), name="core") as core:
+        open_session(core.context)
+        assert cli("connect", "codex", "--remove", "--json").json[0]["steps"] == []
+        (step,) = cli("connect", "claude", "--remove", "--json").json[0]["steps"]
+    assert "core/shop" in step
 
 
 def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:

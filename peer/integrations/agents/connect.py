@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import closing
 
 from peer.integrations.agents import install
 from peer.integrations.agents.catalog import AgentProgram
@@ -25,9 +26,11 @@ from peer.integrations.agents.identity import (
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
 from peer.locator import Locator
 from peer.scheduling.install import remove_schedule
+from peer.sessions.registry import list_live_sessions
 from peer.stewards.signing import SigningSession
-from peer.storage import paths
+from peer.storage import open_home_in, paths
 from peer.storage.paths import Identity
+from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
 
@@ -41,7 +44,7 @@ class ConnectResult:
         installation: The changes to the program's configuration.
         is_created: Whether the peer is new.
         replaced: The address of the peer that the program was connected as before, if it differs.
-        steps: The manual steps without which the connection does not fully work.
+        steps: The manual steps without which the change does not fully take effect.
         notes: Further advice for the user.
     """
 
@@ -137,7 +140,24 @@ def disconnect_agent(locator: Locator, agent: AgentProgram, *, dry_run: bool) ->
             notes.append(f"{name} is still a member; to remove it, run `peer leave --as {name}`")
             for folder, peer_identity in peers:
                 remove_schedule(locator.home, folder, peer_identity, dry_run=dry_run)
-    return ConnectResult(identity=identity, name=name, installation=installation, notes=notes)
+    steps = [
+        f"close the session {peer_identity.name}/{session}; until then, messages can still reach it"
+        for folder, peer_identity in peers
+        for session in _list_session_names(folder, agent)
+    ]
+    return ConnectResult(
+        identity=identity, name=name, installation=installation, steps=steps, notes=notes
+    )
+
+
+def _list_session_names(folder: str, agent: AgentProgram) -> list[str]:
+    """Return the names of a program's open sessions, which keep the plugin that they loaded."""
+    try:
+        with closing(open_home_in(folder)) as home:
+            sessions = list_live_sessions(home)
+    except SomaError:
+        return []  # Disconnecting must also work with a damaged home.
+    return [session.name for session in sessions if session.program == agent.name]
 
 
 def _is_same_peer(connection: Connection, home: str, identity: Identity) -> bool:
