@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
 FACT_INDENT = 13  # The width of the label column.
 MAX_NEIGHBOURS = 6
-MAX_SESSIONS = 3
+MAX_SESSION_LINES = 4
 MAX_BRANCH_CHARS = 24
 OVERDUE_S = 300
 _WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
@@ -201,9 +201,12 @@ def _format_sessions(sessions: Sequence[Session]) -> list[str]:
     """Format a short table of the live sessions and an empty line, or nothing if there are none."""
     if not sessions:
         return []
-    lines = format_session_table(sessions[:MAX_SESSIONS])
-    if len(sessions) > MAX_SESSIONS:
-        lines.append(complete_hints(f"and {len(sessions) - MAX_SESSIONS} more: `peer sessions`"))
+    if len(sessions) <= MAX_SESSION_LINES:
+        lines = format_session_table(sessions)
+    else:
+        shown = MAX_SESSION_LINES - 1
+        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer sessions`")
+        lines = [*format_session_table(sessions[:shown]), omitted]
     return [*(f"  {line}" for line in lines), ""]
 
 

@@ -177,6 +177,18 @@ def resolve_recipient(peer: Context, authorization: Authorization, name: str) ->
             "add FOLDER`, where FOLDER is the shared folder of that cluster or of one linked to "
             "it"
         )
-    raise NotFoundError(
-        f"no peer named {name} in {local_cluster}; list the members with `peer peers`"
-    )
+    raise NotFoundError(f"no peer named {name} in {local_cluster}; {_suggest_address(peer, name)}")
+
+
+def _suggest_address(peer: Context, name: str) -> str:
+    """Return advice for an unknown peer name, which may be a session's name without its peer."""
+    from peer.sessions.presence import list_cluster_sessions
+
+    addresses = [
+        session.address
+        for session in list_cluster_sessions(peer)
+        if session.address.partition("/")[2] == name.lower()
+    ]
+    if addresses:
+        return f"to reach the session of that name, use {' or '.join(addresses)}"
+    return "list the members with `peer peers`"

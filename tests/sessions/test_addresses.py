@@ -177,3 +177,12 @@ def test_unknown_session_of_another_peer_is_only_a_warning(
         sent = core.send("scout/shpo", "hello")
         assert (sent.state, len(sent.warnings)) == ("delivered", 1)
         assert len(scout.inbox()) == 2
+
+
+def test_session_name_without_its_peer_is_refused_with_the_full_address(
+    cli: PeerCli, core: Peer, open_session: SessionOpener
+) -> None:
+    open_session(core.context)
+    cli.tick_all(2)
+    assert "core/shop" in cli("send", "shop", "hello", "--as", "scout", code=3).stderr
+    assert "core/shop" not in cli("send", "blog", "hello", "--as", "scout", code=3).stderr

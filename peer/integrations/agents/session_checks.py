@@ -53,6 +53,8 @@ def _check_session(check: str, session: AgentSession, folder: str, settings: Set
     adapter = create_adapter(session.program, folder)
     remedy = f"restart the session; if that does not help, run `peer connect {session.program}`"
     problem = session.waker_problem or "it is still starting"
+    if not session.waker_problem:
+        remedy = f"check again in a minute; if it is unchanged, {remedy}"
     if not session.waker:
         text = f"messages are delivered only at the end of a turn, because {problem}"
         if adapter is not None and not adapter.can_be_woken:
