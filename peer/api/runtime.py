@@ -7,7 +7,7 @@ from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.api.base import PeerBase
-from soma_protocol.errors import ShareUnavailableError, UsageError
+from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
     from peer.core.notice import Notice
@@ -202,7 +202,11 @@ class RuntimeApi(PeerBase):
         from peer.views.status import list_sessions
 
         self.warning = None
-        if not fetch_presence(self.context):
+        try:
+            is_current = fetch_presence(self.context)
+        except HomeError:  # An agent's sandbox can read the home, but not write to it.
+            is_current = False
+        if not is_current:
             self.warning = (
                 "could not read the latest heartbeats, so other machines' sessions may be out of"
                 " date; check with `peer status`"

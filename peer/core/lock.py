@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.core.clock import sleep_ms
-from peer.platform.locks import try_lock
+from peer.platform.locks import is_locked, try_lock
 from peer.storage.paths import make_write_error, open_private
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError, SomaError
 
 TICK_LOCK = "lock"
 DAEMON_LOCK = "run.lock"  # Held by the daemon's supervisor.
@@ -116,8 +116,22 @@ def wait_for_lock(folder: str, name: str, on_wait: Callable[[], None]) -> Iterat
 
 
 def is_held(folder: str | None, name: str) -> bool:
-    """Return whether any process holds a file lock, without creating the lock file."""
-    if folder is None or not os.path.exists(os.path.join(folder, name)):
+    """Return whether any process holds a file lock. This works in a read-only home too.
+
+    Raises:
+        HomeError: The lock file exists but cannot be read.
+    """
+    if folder is None or not os.path.exists(path := os.path.join(folder, name)):
         return False
-    with try_acquire(folder, name) as acquired:
-        return not acquired
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except FileNotFoundError:
+        return False
+    except OSError as error:
+        raise HomeError(
+            f"cannot read {path} ({error.strerror})", "check the path's owner and permissions"
+        ) from error
+    try:
+        return is_locked(descriptor)
+    finally:
+        os.close(descriptor)

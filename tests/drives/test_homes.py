@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.lock import DAEMON_LOCK
 from tests.drives.mounts import Mounts, require_root, run_command
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -20,6 +21,7 @@ READ_COMMANDS = (
     "feed --as core",
     "peers --as core",
     "status --as core",
+    "sessions --as core",
     "attention --as core",
     "quarantine list --as core",
     "recall --as core known",
@@ -110,6 +112,8 @@ def test_read_commands_work_on_a_read_only_home(peer: PeerCli) -> None:
     """An agent's sandbox sees the home this way."""
     peer("send", "--as", "librarian", "core", "known to all")
     peer("inbox", "--as", "core")
+    for database in peer.home.rglob("home.db"):
+        database.with_name(DAEMON_LOCK).touch()  # An earlier `peer run` leaves this file.
     _make_read_only(peer.home)
     for command in READ_COMMANDS:
         peer(*command.split())
