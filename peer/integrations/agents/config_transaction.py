@@ -282,6 +282,10 @@ class Transaction:
             check_writable(path)
         if self._dry_run:
             return ""
+        # A directory that `restore_files` gave up is used again. Gemini CLI cannot uninstall an
+        # extension whose source was deleted, and then refuses to install into its empty directory.
+        reused = [path for path in command.directories if path in self._obsolete_directories]
+        remove_empty_directories(reused)
         new_directories = [
             directory
             for path in (*command.keys, *command.directories)
@@ -301,8 +305,6 @@ class Transaction:
         self._journal.add_step(step)
         output = step.run_command(command.argv)
         self._state.new_directories += new_directories
-        # A directory that `restore_files` gave up is in use again.
-        reused = [path for path in command.directories if path in self._obsolete_directories]
         self._obsolete_directories = [
             path for path in self._obsolete_directories if path not in reused
         ]
