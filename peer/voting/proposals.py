@@ -170,7 +170,7 @@ def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
     ballot = verify_vote(body, peer.identity.network)
     existing_id = peer.home.votes.get_ballot_item_id(ballot)
     if existing_id is not None:
-        return Sent((existing_id,), (ALL,), "delivered")
+        return Sent((existing_id,), (ALL,), "delivered", addresses=(ALL,))
 
     def check_conflict() -> None:
         # This runs inside the transaction, because another process may be voting too.
