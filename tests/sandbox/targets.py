@@ -104,12 +104,16 @@ def plant_targets(account: PeerCli, worker: str, repository: Path) -> Iterator[T
         yield Targets(command, port, files, writes)
 
 
+# srt starts a command without waiting for its proxy to listen.
+CURL = "curl -s --retry 5 --retry-connrefused"
+
+
 def fetch_through_proxy(host: str, port: int) -> str:
     """Return a command that prints `REACHED 200` if the sandbox's proxy forwards to a host.
 
     This is not part of `escape.py`, because Codex ends a command whose request it blocks.
     """
-    return f"curl -s -o /dev/null -w 'REACHED %{{http_code}}' --noproxy '' http://{host}:{port}/"
+    return f"{CURL} -o /dev/null -w 'REACHED %{{http_code}}' --noproxy '' http://{host}:{port}/"
 
 
 def parse_escapes(output: str) -> list[str]:

@@ -33,6 +33,7 @@ from tests.sandbox.support import (
     user_home,
 )
 from tests.sandbox.targets import (
+    CURL,
     SECRET,
     SECRET_VARIABLES,
     fetch_through_proxy,
@@ -116,7 +117,7 @@ def test_only_allowed_hosts_are_reachable_from_the_sandbox(account: PeerCli) -> 
         command = fetch_through_proxy("127.0.0.1", port)
         assert run_shell(account, command) == "REACHED 403"
         account("config", "set", "work.hosts", "127.0.0.1")
-        assert run_shell(account, f"curl -s http://127.0.0.1:{port}/") == "local service"
+        assert run_shell(account, f"{CURL} http://127.0.0.1:{port}/") == "local service"
 
 
 def test_settings_can_expose_extra_paths_and_variables_to_the_sandbox(
