@@ -36,7 +36,13 @@ def machines() -> Iterator[tuple[AgentAccount, AgentAccount]]:
 
 
 @pytest.fixture
-def team() -> Iterator[tuple[AgentAccount, AgentAccount]]:
+def extra_programs() -> set[str]:
+    """Return the programs that `team` has besides Claude Code and Codex."""
+    return set()
+
+
+@pytest.fixture
+def team(extra_programs: set[str]) -> Iterator[tuple[AgentAccount, AgentAccount]]:
     """Return two accounts as `machines` does, but connected, and set up with no extra command."""
-    with set_up_team(Path(PROGRAMS).resolve()) as accounts:
+    with set_up_team(Path(PROGRAMS).resolve(), extra_programs) as accounts:
         yield accounts

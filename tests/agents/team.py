@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -31,15 +31,21 @@ _QUESTION_PATTERN = re.compile(r"^(\w{8})  .*\bquestion\b.*\n(?:.*\n)*?  \| (.*)
 
 
 @contextmanager
-def set_up_team(programs: Path) -> Iterator[tuple[AgentAccount, AgentAccount]]:
-    """Yield the accounts of the steward kay and the peer `desktop`, with both programs connected.
+def set_up_team(
+    programs: Path, extra_programs: Collection[str] = ()
+) -> Iterator[tuple[AgentAccount, AgentAccount]]:
+    """Yield the accounts of the steward kay and the peer `desktop`, with their programs connected.
 
     Only the five documented commands run. The scheduler is fake, so no tick runs on schedule.
+
+    Args:
+        programs: The directory of the agent programs.
+        extra_programs: The programs to install besides Claude Code and Codex.
     """
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
         installed = Path(base, "programs")
         installed.mkdir()
-        for program in ("claude", "codex", "srt"):
+        for program in ("claude", "codex", "srt", *extra_programs):
             (installed / program).symlink_to(programs / program)
         laptop = AgentAccount.create_empty(Path(base, "laptop"), installed)
         desktop = AgentAccount.create_empty(Path(base, "desktop"), installed)

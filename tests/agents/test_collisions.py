@@ -35,6 +35,12 @@ OPENERS: dict[str, tuple[Callable[..., AbstractContextManager[Terminal]], tuple[
 }
 
 
+@pytest.fixture
+def extra_programs(first: str, second: str) -> set[str]:
+    """Install Gemini CLI and opencode only where they are used, because they connect slowly."""
+    return {first, second} & {"gemini", "opencode"}
+
+
 def build_edit(program: str, path: Path, text: str) -> ToolCall:
     """Return the call with which a program's model writes a line to a file."""
     patch = f"*** Begin Patch\n*** Add File: {path.name}\n+{text}\n*** End Patch"
