@@ -329,6 +329,25 @@ class TasksApi(RuntimeApi):
 
         return self._start_worker_for(queue.return_result(self.context, id, reason))
 
+    def answer_task(self, id: str, text: str) -> Task:
+        """Answer the question of a task in the state `needs_input`, so that its agent continues.
+
+        Args:
+            id: The task's id or a prefix of it.
+            text: The answer.
+
+        Returns:
+            The updated task.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task is not waiting for an answer.
+            HumanNeededError: The caller is an agent that may not instruct this task.
+        """
+        from peer.tasks import queue
+
+        return self._start_worker_for(queue.answer_question(self.context, id, text))
+
     def _start_worker_for(self, task: stored.Task) -> Task:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
         from peer.tasks.launcher import start_worker

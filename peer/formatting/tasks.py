@@ -34,6 +34,7 @@ _ACTIONS_BY_STATE = {
     "open": ("watch", "stop"),
     "waiting": ("watch", "stop"),
     "scheduled": ("stop",),
+    "needs_input": ("answer {} TEXT", "stop"),
     "review": ("accept", "return {} WHY"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
@@ -88,6 +89,7 @@ _LIFECYCLE_TEXTS = {
 _STATE_TEXTS = {
     "scheduled": "repeats on a schedule; next run at {start_time}",
     "running": "{progress}",
+    "needs_input": "has a question and waits for the answer",
     "review": "has a result for you to review{reason}",
     "done": "is done",
     "failed": "failed{reason}",

@@ -51,6 +51,9 @@ class Task(NamedTuple):
         added_at: The time at which it was added.
         assignee: The address of the peer that runs it, "" if it awaits one, or None if it runs
             locally.
+        name: Its name in its plan, or None.
+        plan: The id of the batch in which it was submitted, or None.
+        question: Its agent's unanswered question, or None. The text is untrusted.
     """
 
     row_id: int
@@ -76,6 +79,9 @@ class Task(NamedTuple):
     reason: str
     added_at: int
     assignee: str | None
+    name: str | None
+    plan: str | None
+    question: str | None
 
     @property
     def options(self) -> TaskOptions:
@@ -148,7 +154,8 @@ class SessionUsage(NamedTuple):
 
 _COLUMNS = (
     "n, id, key, text, method, options, priority, state, waits, held, not_before, since, attempt,"
-    " tries, cuts, slot, cause, depth, result, made, why, added_at, worker"
+    " tries, cuts, slot, cause, depth, result, made, why, added_at, worker, name, plan,"
+    " question"
 )
 _SELECT_TASKS = f"SELECT {_COLUMNS} FROM task"
 # An aggregate task waits until its dependencies finish; any other task until they succeed.
@@ -194,6 +201,8 @@ class TaskStore:
         cause: str | None = None,
         depth: int = 0,
         assignee: str | None = None,
+        name: str | None = None,
+        plan: str | None = None,
     ) -> Task:
         """Add a task to the queue and return it.
 
@@ -212,12 +221,14 @@ class TaskStore:
             depth: The length of that chain of causes.
             assignee: The value of `Task.assignee`. It is ignored for a remote task, which starts
                 unassigned.
+            name: Its name in its plan.
+            plan: The id of the batch that it belongs to.
         """
         state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
         row_id = self._db.insert(
             "INSERT INTO task (id, key, text, method, options, priority, state, waits, held,"
-            " not_before, since, cause, depth, added_at, worker)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?)",
+            " not_before, since, cause, depth, added_at, worker, name, plan)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             task_id,
             key,
             text,
@@ -232,6 +243,8 @@ class TaskStore:
             depth,
             now_ms,
             "" if options.is_remote else assignee,
+            name,
+            plan,
         )
         if after:
             rows = [(dependency.row_id, row_id) for dependency in after]
@@ -516,7 +529,11 @@ class TaskStore:
         state = tasks.next_state(task.state, event)
         if state is None:
             return False
-        defaults = {"slot": None, "worker": "" if task.options.is_remote else None}
+        defaults = {
+            "slot": None,
+            "question": None,
+            "worker": "" if task.options.is_remote else None,
+        }
         columns = defaults | columns
         assignments = "".join(f", {name} = ?" for name in columns)
         changed = self._db.write(

@@ -33,13 +33,14 @@ ALREADY_READ = "the question has already been read"
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
-OPEN_STATES: tuple[State, ...] = (*PENDING_STATES, "running", "review")
+OPEN_STATES: tuple[State, ...] = (*PENDING_STATES, "running", "needs_input", "review")
 # The two halves of the error for an action that does not apply to a task's state.
 _STATE_DESCRIPTIONS: dict[State, str] = {
     "waiting": "is waiting",
     "open": "has not started",
     "running": "is running",
     "done": "is done",
+    "needs_input": "is waiting for an answer",
     "review": "is awaiting your review",
     "failed": "has failed",
     "cancelled": "was stopped",
@@ -49,6 +50,7 @@ _EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "only an unfinished task can be stopped",
     "accepted": "only a result that is awaiting review can be accepted",
     "returned": "only a result that is awaiting review can be returned",
+    "answered": "only a task whose agent has asked a question can be answered",
     "retried": "only a failed or stopped task can be retried",
     "claimed": "only an unassigned task can be taken",
 }
@@ -274,6 +276,22 @@ def return_result(peer: Context, prefix: str, reason: str) -> Task:
     """
     note = f"Your result was returned: {validate_text(reason)}"
     return _apply_user_event(peer, prefix, "returned", note, result=None, made="{}", why=reason)
+
+
+def answer_question(peer: Context, prefix: str, answer: str) -> Task:
+    """Answer the question of a task's agent, so that the same agent session continues.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        answer: The answer, which the agent receives in its next prompt.
+
+    Raises:
+        UsageError: The task is not waiting for an answer.
+        HumanNeededError: The calling agent may not instruct this task.
+    """
+    note = f"The answer to your question: {validate_text(answer)}"
+    return _apply_user_event(peer, prefix, "answered", note)
 
 
 def retry_task(peer: Context, prefix: str) -> Task:

@@ -121,7 +121,11 @@ class Task(JsonModel):
     """A snapshot of a background task.
 
     Attributes:
-        state: One of scheduled, waiting, open, running, review, done, failed or cancelled.
+        state: One of scheduled, waiting, open, running, needs_input, review, done, failed or
+            cancelled.
+        name: Its name in its plan.
+        plan: The id of the batch in which it was submitted.
+        question: Its agent's question, in the state `needs_input`. The text is untrusted.
         why: The reason for the current state.
         agent: The agent that last ran the task.
         who: The past, current or planned runner: an agent, a peer, a squad, "you" or "nobody".
@@ -142,6 +146,9 @@ class Task(JsonModel):
     text: str
     method: str
     state: str
+    name: str | None
+    plan: str | None
+    question: str | None
     why: str
     result: str | None
     agent: str | None

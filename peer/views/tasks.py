@@ -44,6 +44,9 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         text=task.text,
         method=task.method,
         state=task.state,
+        name=task.name,
+        plan=task.plan,
+        question=task.question if task.state == "needs_input" else None,
         why=task.reason,
         result=task.result,
         agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
@@ -115,7 +118,10 @@ def get_task_details(peer: Context, task: Task) -> Row:
         branches := list_branches_containing(task.options.repo, metadata["commit"])
     ):
         metadata["merged"] = branches
-    return {name: options[name] for name in field_names(type(task.options)) if name in options} | {
+    details = {name: options[name] for name in field_names(type(task.options)) if name in options}
+    if "question" in details:  # The field `question` is the one that the task's agent asks.
+        details["question_id"] = details.pop("question")
+    return details | {
         "after": [dependency.id for dependency in peer.home.tasks.list_dependencies(task)],
         "tries": task.failed_attempts,
         "key": task.key,

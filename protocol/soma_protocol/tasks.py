@@ -10,7 +10,17 @@ from __future__ import annotations
 import re
 from typing import Final, Literal
 
-State = Literal["waiting", "open", "running", "review", "done", "failed", "cancelled", "scheduled"]
+State = Literal[
+    "waiting",
+    "open",
+    "running",
+    "needs_input",
+    "review",
+    "done",
+    "failed",
+    "cancelled",
+    "scheduled",
+]
 Event = Literal[
     "ready",
     "claimed",
@@ -19,6 +29,8 @@ Event = Literal[
     "failed permanently",
     "done",
     "submitted",
+    "asked",
+    "answered",
     "accepted",
     "returned",
     "refused",
@@ -45,11 +57,14 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("running", "done"): "done",
     ("running", "submitted"): "review",  # The user reviews the result.
     ("running", "refused"): "open",  # The check failed, and the same agent continues.
+    ("running", "asked"): "needs_input",  # Not a failed attempt; the slot and lease are free.
+    ("needs_input", "answered"): "open",
     ("review", "accepted"): "done",
     ("review", "returned"): "open",
     ("waiting", "cancelled"): "cancelled",
     ("open", "cancelled"): "cancelled",
     ("running", "cancelled"): "cancelled",
+    ("needs_input", "cancelled"): "cancelled",
     ("review", "cancelled"): "cancelled",
     ("scheduled", "cancelled"): "cancelled",  # This ends a recurring task.
     ("failed", "cancelled"): "cancelled",  # The user dismisses the failure.
@@ -63,6 +78,8 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("cancelled", "reassigned"): "open",
 }
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
+# In these states nothing more happens to a task until the user acts.
+SETTLED_STATES: Final = (*FINISHED_STATES, "review", "needs_input")
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
 # These methods need no agent. Users can define further methods as commands.
