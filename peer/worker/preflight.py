@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
+from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.methods import list_methods, uses_agent
 from peer.worker import billing, select_engine
@@ -43,7 +44,7 @@ def predict_assignee(
 def collect_warnings(
     peer: Context, method: str, options: TaskOptions, engine: str | None
 ) -> list[str]:
-    """Return warnings that a local task will run unconfined or will be billed to an API key.
+    """Return warnings about a task's checkout, a missing sandbox and billing to an API key.
 
     Args:
         peer: The submitting peer.
@@ -51,11 +52,12 @@ def collect_warnings(
         options: The task options.
         engine: The predicted engine, or None if the task needs no agent.
     """
+    warnings = list_checkout_warnings(options.repo, options.check) if options.repo else []
     runs_agent = engine is not None and uses_agent(peer, method)
     if options.is_remote or not (runs_agent or method == SHELL or options.check):
-        return []
+        return warnings
 
-    warnings = [describe_missing_confinement(peer, options)]
+    warnings.append(describe_missing_confinement(peer, options))
     if engine is not None and runs_agent:
         program = select_engine.get_engine(peer, engine)
         warnings.append(billing.describe_api_keys(peer, engine, program))

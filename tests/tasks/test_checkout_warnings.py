@@ -1,0 +1,109 @@
+"""`peer do` reports the parts of the user's checkout that a task cannot use."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from peer.tasks.checkout_warnings import list_checkout_warnings
+from tests.support.git_repositories import RepositoryPeer, run_git
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Path:
+    path = tmp_path / "my shop"
+    (path / "src").mkdir(parents=True)
+    (path / "src/prices.py").write_text("PRICE = 12\n")
+    _commit_all(path)
+    return path
+
+
+def _commit_all(path: Path) -> None:
+    run_git(path, "init", "-q")
+    run_git(path, "add", ".")
+    run_git(path, "commit", "-qm", "start", "--allow-empty")
+
+
+def test_ordinary_or_missing_repository_has_no_warnings(repository: Path) -> None:
+    (repository / ".gitattributes").write_text("*.py text -filter\n")
+    (repository / "drafts").mkdir()
+    (repository / "drafts/note").touch()
+    assert list_checkout_warnings(str(repository), "make test") == []
+    assert list_checkout_warnings(str(repository / "missing"), "make test") == []
+
+
+def test_nested_repository_and_submodule_are_named(repository: Path) -> None:
+    (repository / "lib/part\x1b").mkdir(parents=True)
+    _commit_all(repository / "lib/part\x1b")
+    [nested] = list_checkout_warnings(str(repository / "src"), "")
+    _commit_all(repository)
+    [submodule] = list_checkout_warnings(str(repository / "src"), "")
+    assert nested != submodule
+    for warning in (nested, submodule):
+        assert "lib/part" in warning
+        assert warning.isprintable()
+
+
+def test_filtered_files_are_named_without_running_the_filter(repository: Path) -> None:
+    for name in ("prices.csv", "secret.key"):
+        (repository / name).write_text("content\n")
+    _commit_all(repository)
+    (repository / ".gitattributes").write_text("*.csv filter=lfs\n*.key filter=git-crypt\n")
+    marker = repository.parent / "ran"
+    for setting in ("filter.lfs.clean", "filter.git-crypt.clean", "core.fsmonitor"):
+        run_git(repository, "config", setting, f"touch {marker}")
+    lfs, encrypted = list_checkout_warnings(str(repository), "make test")
+    assert "prices.csv" in lfs
+    assert "secret.key" in encrypted
+    assert not marker.exists()
+
+
+def test_ignored_dependencies_are_named_if_a_check_may_need_them(repository: Path) -> None:
+    (repository / ".gitignore").write_text("node_modules/\nbuild/\n")
+    for name in ("src/node_modules", "build", ".venv"):
+        (repository / name).mkdir()
+        (repository / name / "tool").touch()
+    (repository / ".venv/.gitignore").write_text("*\n")
+    [warning] = list_checkout_warnings(str(repository), "npm test")
+    assert "src/node_modules" in warning
+    assert warning.count(".venv") == 1
+    assert "build" not in warning
+    assert list_checkout_warnings(str(repository), "") == []
+    assert list_checkout_warnings(str(repository), "npm ci && npm test") == []
+
+
+@pytest.mark.parametrize(
+    ("name", "template"),
+    [("shop.pth", "{}/src\n"), ("__editable___shop_finder.py", "MAPPING = {{'shop': '{}/src'}}\n")],
+)
+def test_editable_install_of_the_checkout_is_named(
+    repository: Path, monkeypatch: pytest.MonkeyPatch, name: str, template: str
+) -> None:
+    environment = repository.parent / "environment"
+    packages = environment / "lib/python3.11/site-packages"
+    packages.mkdir(parents=True)
+    (environment / "bin").mkdir()
+    (environment / "bin/python3").symlink_to(sys.executable)
+    monkeypatch.setenv("PATH", str(environment / "bin"), prepend=os.pathsep)
+    (packages / name).write_text(template.format(f"{repository}-other"))
+    assert list_checkout_warnings(str(repository), "make test") == []
+    (packages / name).write_text(template.format(repository))
+    [warning] = list_checkout_warnings(str(repository), "make test")
+    assert name in warning
+
+
+def test_do_warns_and_show_keeps_the_lines_of_check_output(tmp_path: Path) -> None:
+    user = RepositoryPeer(tmp_path)
+    (user.repo / "vendorlib").mkdir()
+    _commit_all(user.repo / "vendorlib")
+    task = user.add_task(check="echo FAILED one; echo FAILED two; false")
+    user.run_worker("echo right > price.txt; echo ok")
+    lines = user.cli("task", "show", task.id, "--as", "core").stdout.splitlines()
+    assert [line.split()[-1] for line in lines if line.count("FAILED") == 1] == ["one", "two"]
+    # The dependency is in review, so no worker starts.
+    options = ("--engine", "hand", "--repo", str(user.repo), "--after", task.id, "--as", "core")
+    assert "vendorlib" in user.cli("do", *options, "fix it").stderr
+    user.peer.home.close()
