@@ -498,7 +498,7 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
     elif is_done:
         queue.finish_attempt(peer, task, update.text, metadata)
     elif update.step == "declined":  # The next assignment prefers another peer.
-        queue.interrupt_attempt(peer, task, f"{peer.short_name(author)} declined: {reason}")
+        queue.requeue_declined_task(peer, task, author, reason)
     else:
         is_spent = any(0 < allowed <= used for allowed, used in zip(allowance, usage, strict=True))
         _handle_failure(peer, task, update.step, reason, is_spent=is_spent)

@@ -16,6 +16,8 @@ from peer.tasks.environment import get_search_path
 from soma_protocol import DAY_MS
 
 COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and notice key.
+# The start of the reason for postponing or declining a task. Coordinators recognize it.
+ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"
 
 
 def get_cooldown(peer: Context, engine: str) -> tuple[int, str] | None:

@@ -21,6 +21,7 @@ from peer.mail.replies import send_reply
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import permissions
+from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import flush_task_updates, notify_assignee, report_to_coordinator
@@ -30,6 +31,8 @@ from soma_protocol.tasks import THINK, Event, State
 
 ALREADY_READ = "the question has already been read"
 
+_DECLINE_DELAY_STEP_MS = 2 * 60_000
+_MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
@@ -235,6 +238,30 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
             peer, task, f"the task was interrupted {MAX_INTERRUPTIONS} times", is_permanent=True
         )
     return release_task(peer, task, reason, interruptions=1)
+
+
+def requeue_declined_task(peer: Context, task: Task, assignee: str, reason: str) -> bool:
+    """Requeue a task that another peer declined, or fail it after too many interruptions.
+
+    A rate limit or an expired login there never fails the task. It is offered less and less often
+    instead, because each offer carries the task's files.
+
+    Args:
+        peer: The local peer.
+        task: The task as it was assigned.
+        assignee: The address of the peer that declined it.
+        reason: That peer's explanation.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    explanation = f"{peer.short_name(assignee)} declined: {reason}"
+    if not reason.startswith(ALL_PAUSED_REASON):
+        return interrupt_attempt(peer, task, explanation)
+    if not task.interruptions:  # Another peer may be able to start at once.
+        return release_task(peer, task, explanation, interruptions=1)
+    delay_ms = min(task.attempt * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)
+    return release_task(peer, task, explanation, peer.clock.wall_ms() + delay_ms)
 
 
 def _notify_coordinator(peer: Context, task: Task, step: str, text: str) -> bool:

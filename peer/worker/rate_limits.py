@@ -22,7 +22,10 @@ _RATE_LIMIT = _compile(
     r"|\b429\b"
 )
 _OUTAGE = _compile(r"overloaded|\b5(?:00|02|03|04|29)\b|timed? ?out|connection|stream disconnected")
-_LOGIN = _compile(r"log ?in|not authenticated|api key|\b40[13]\b|unauthorized|authentication")
+_LOGIN = _compile(
+    r"log ?in|(?:logged|signed) (?:in|out)|sign in again|authenticat(?:e|ion)|api key|\b40[13]\b"
+    r"|unauthorized|(?:oauth|access|refresh) (?:token|session)\b.{0,30}(?:expired|revoked|refresh)"
+)
 _RESET_TIMESTAMP = _compile(r"\|(\d{10})\b")
 _RESET_DELAY = _compile(r"in (?:(\d+) days?,? ?)?(?:(\d+) hours?,? ?)?(?:(\d+) minutes?)?")
 _RESET_TIME_OF_DAY = _compile(
@@ -88,11 +91,14 @@ def start_cooldown(
         retry_time = format_minute(format_timestamp(until_ms))
         remedy = f"tasks resume at {retry_time} UTC; after raising the limit, run"
         remedy += f" `peer engines --retry --as {peer.name}`"
-    elif login_command and _LOGIN.search(error):
+    elif _LOGIN.search(error):
         if login_command.startswith("peer "):  # Stewards also see the notice, so name the peer.
             login_command += f" --as {peer.name}"
         notice = f"{engine} is not logged in"
-        remedy = f"run `{login_command}`; its tasks then resume automatically"
+        action = f"run `{login_command}`" if login_command else f"log in to {engine}"
+        remedy = f"{action}; its tasks then resume automatically"
+        # A task shows this reason, also to a submitter on another machine.
+        error = f"{notice} on {peer.name} ({action} there): {error}"
     with peer.home.transaction():
         peer.home.state.put(key, f"{until_ms} {error}"[:500])
         if notice:

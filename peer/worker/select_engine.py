@@ -12,7 +12,7 @@ from peer.platform.programs import find_program
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
-from peer.tasks.engine_status import get_cooldown
+from peer.tasks.engine_status import ALL_PAUSED_REASON, get_cooldown
 from peer.worker.engines import ENGINES, CommandEngine, Engine
 from peer.worker.engines.api import ApiEngine
 from peer.worker.outcome import AttemptOutcome
@@ -84,7 +84,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     if cooldowns:
         until_ms, reason = min(cooldowns)
         return AttemptOutcome(
-            error=f"all engines (agent programs) are temporarily unavailable: {reason}",
+            error=f"{ALL_PAUSED_REASON}: {reason}",
             retry_at_ms=until_ms,
         )
     for name, _ in candidates:

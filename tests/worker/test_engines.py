@@ -28,6 +28,10 @@ MINUTE = 60_000
         ("API Error: 529 overloaded_error", 5),
         ("stream disconnected before completion", 5),
         ("Invalid API key · Please run /login", 10),
+        ("Failed to authenticate. API Error: 401 expired", 10),
+        ("unexpected status 401 Unauthorized: expired, url: http://127.0.0.1/v1/responses", 10),
+        ("Your access token could not be refreshed. Please log out and sign in again.", 10),
+        ("Your access token could not be refreshed because your refresh token was revoked.", 10),
     ],
 )
 def test_rate_limit_outage_or_login_error_sets_the_cooldown_time(error: str, minutes: int) -> None:
