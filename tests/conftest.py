@@ -98,7 +98,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     home = tmp_path_factory.mktemp("person")
     tools = tmp_path_factory.mktemp("no-schedulers")
     # `tests/support/scheduler_tools.py` provides working fake schedulers.
-    for name in ("crontab", "systemctl", "launchctl", "srt"):
+    for name in ("crontab", "systemctl", "launchctl", "srt", "systemd-inhibit", "caffeinate"):
         (tools / name).write_text("#!/bin/sh\necho not in tests >&2\nexit 1\n")
         (tools / name).chmod(0o755)
     # A background run ignores Ctrl-C, and its subprocesses would inherit that.
@@ -121,6 +121,8 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Most tests use scripts outside the task's directory as agents, and must give the same
         # result whether or not a sandbox is installed. `tests/sandbox` tests the real one.
         patch.setenv("PEER_WORK_SANDBOX", "off")
+        # Otherwise a worker would outlive each test that leaves a task unfinished.
+        patch.setenv("PEER_WORK_AWAKE", "no")
         yield
 
 

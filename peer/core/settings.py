@@ -408,6 +408,9 @@ class WorkSettings:
         "command that wraps every agent and command, such as your own sandbox",
         _check_command,
     )
+    awake: str = define_setting(
+        "yes", "no lets the machine sleep on idle while it has tasks", one_of("yes", "no")
+    )
     keep_days: int = define_setting(
         90, "days after which finished tasks and their files are deleted", in_range(1, 3650)
     )

@@ -417,6 +417,15 @@ class TaskStore:
         """Return whether any task is ready for a local worker."""
         return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
 
+    def has_active_task(self) -> bool:
+        """Return whether any task is ready, running on any peer, or waiting only for a retry."""
+        sql = (
+            "SELECT 1 FROM task WHERE state = 'running' UNION ALL"
+            " SELECT 1 FROM task WHERE state = 'open' UNION ALL"
+            " SELECT 1 FROM task WHERE state = 'waiting' AND waits + held = 0 LIMIT 1"
+        )
+        return self._db.read_one(sql) is not None
+
     def claim(self, slot: int, now_ms: int) -> Task | None:
         """Start the most urgent, then oldest, open local task, or return None if there is none.
 

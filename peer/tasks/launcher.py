@@ -15,6 +15,7 @@ from peer.core.settings import AGENT_MARKERS, effective_environment
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import get_detached_options
 from peer.storage.paths import get_home_root
+from peer.tasks.awake import is_awake_worker_needed
 from peer.tasks.environment import (
     USER_PATH_KEY,
     WAITING_LOCK,
@@ -30,7 +31,7 @@ _started_workers: list[subprocess.Popen[bytes]] = []
 
 
 def start_worker(peer: Context) -> bool:
-    """Start a background worker process if a task can start now or soon.
+    """Start a background worker process if a task can start soon or needs the machine awake.
 
     Returns:
         False if no worker is needed or the process cannot be created.
@@ -92,5 +93,11 @@ def _is_worker_needed(peer: Context) -> bool:
             return True
     # If one of these slots is unlocked, its worker has died.
     occupied_slots = {task.slot or 0 for task in tasks.list_running()}
+    if (
+        not occupied_slots
+        and is_awake_worker_needed(peer)
+        and not lock.is_held(peer.folder, WAITING_LOCK)
+    ):
+        return True
     candidate_slots = list_worker_slots(peer) if tasks.has_open_task() else occupied_slots
     return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)

@@ -11,12 +11,13 @@ from collections.abc import Callable
 
 from peer.core import lock
 from peer.core.clock import sleep_ms
-from peer.core.context import Context
+from peer.core.context import Context, stat_identity_files
 from peer.integrations.telegram import sync_telegram
+from peer.platform.sleep import SleepInhibitor
 from peer.storage.tasks import Task
-from peer.tasks import auto_answer, dispatch, permissions, queue, submit, updates
+from peer.tasks import auto_answer, awake, dispatch, permissions, queue, submit, updates
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
-from peer.tasks.launcher import MAX_IDLE_WAIT_MS
+from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import kill_leftover_processes
@@ -29,10 +30,38 @@ _WAIT_INTERVAL_MS = 1_000
 def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
     """Run tasks until none can start within the next hour, and return the number of attempts.
 
+    The worker keeps the machine awake. If that works, one worker also stays until no task is
+    delayed or on another peer.
+
     Args:
         peer: The local peer.
         make_runner: Returns the function that runs tasks in a given slot.
     """
+    inhibitor = SleepInhibitor()
+
+    def make_awake_runner(slot: int) -> TaskRunner:
+        runner = make_runner(slot)
+
+        def run_awake(peer: Context, task: Task) -> AttemptOutcome:
+            awake.update_inhibitor(peer, inhibitor)
+            return runner(peer, task)
+
+        return run_awake
+
+    try:
+        return _run_until_idle(peer, make_awake_runner, inhibitor)
+    finally:
+        inhibitor.release()
+
+
+def _run_until_idle(
+    peer: Context, make_runner: Callable[[int], TaskRunner], inhibitor: SleepInhibitor
+) -> int:
+    identity_files = stat_identity_files(peer.folder)
+
+    def is_outdated() -> bool:
+        return stat_identity_files(peer.folder) != identity_files
+
     total = 0
     _sync_telegram(peer)
     while True:
@@ -45,7 +74,9 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
         has_work = peer.home.tasks.has_open_task() or dispatch.has_dispatchable_task(peer)
         if has_work and not find_work_blocker(peer):
             continue  # A task arrived during the exit, or was waiting for a free slot.
-        if not _wait_for_due_task(peer):
+        if not _wait_for_due_task(peer, inhibitor, is_outdated):
+            if inhibitor.is_active and is_outdated():
+                start_worker(peer)  # The successor reads the new settings.
             return total
 
 
@@ -139,15 +170,28 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
         queue.finish_attempt(peer, task, outcome.result, outcome.metadata)
 
 
-def _wait_for_due_task(peer: Context) -> bool:
-    """Wait until a task can start. Return False if none will soon or another worker is waiting."""
+def _wait_for_due_task(
+    peer: Context, inhibitor: SleepInhibitor, is_outdated: Callable[[], bool]
+) -> bool:
+    """Wait until a task can start.
+
+    Returns:
+        False if another worker is waiting, or if no task starts soon and this worker is not keeping
+        the machine awake. Also False once such a worker `is_outdated`, since it may wait for days.
+    """
     with lock.try_acquire(peer.folder, WAITING_LOCK) as is_locked:
         while is_locked:
             now_ms = peer.clock.wall_ms()
             due_ms = peer.home.tasks.get_next_due_ms(now_ms)
-            if due_ms is None or due_ms > now_ms + MAX_IDLE_WAIT_MS or find_work_blocker(peer):
+            is_due_soon = due_ms is not None and due_ms <= now_ms + MAX_IDLE_WAIT_MS
+            if find_work_blocker(peer):
                 return False
-            if due_ms <= now_ms or peer.home.tasks.has_open_task():
+            if awake.update_inhibitor(peer, inhibitor):
+                if is_outdated():
+                    return False
+            elif not is_due_soon:
+                return False
+            if (due_ms is not None and due_ms <= now_ms) or peer.home.tasks.has_open_task():
                 return True
             sleep_ms(_WAIT_INTERVAL_MS)
     return False

@@ -65,7 +65,7 @@ def test_every_command_help_has_an_example() -> None:
 def list_imports(peer: PeerCli, *args: str) -> set[str]:
     """Return the names of the modules that a command imports."""
     # Coverage and the tests' own PEER_ variables would cause extra imports.
-    ignored = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX")
+    ignored = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX", "PEER_WORK_AWAKE")
     env = {k: v for k, v in peer.environment.items() if not k.startswith(ignored)}
     env = restrict_search_path(env)  # A relative PATH entry would cost one more import.
     process = subprocess.run(

@@ -97,6 +97,7 @@ class PageShell:
             "COLUMNS": "100",
             "PEER_CHECKS_DISK_WARN_PERCENT": "0",  # Output must not depend on free disk space.
             "PEER_WORK_SANDBOX": "off",  # Output must not depend on an installed sandbox.
+            "PEER_WORK_AWAKE": "no",  # Nor on whether this machine can be kept awake.
         }
         environment.pop("PEER_HOME", None)
         self._process = subprocess.Popen(

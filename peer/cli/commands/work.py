@@ -20,6 +20,7 @@ def command(invocation: Invocation) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
+    It also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     peer = open_peer(*invocation.identity())
     apply_user_path(peer)

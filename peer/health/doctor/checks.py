@@ -29,6 +29,7 @@ from peer.health.doctor.findings import (
 )
 from peer.health.doctor.sandbox import check_sandbox
 from peer.health.doctor.share_permissions import check_share_permissions
+from peer.health.doctor.sleep import check_sleep_inhibitor
 from peer.storage import Home, open_home_in
 from peer.storage.location import (
     check_home_location,
@@ -79,6 +80,7 @@ def run_diagnostics(
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     findings += check_sandbox(local_peers)
+    findings += check_sleep_inhibitor(local_peers)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
