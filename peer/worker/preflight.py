@@ -52,12 +52,12 @@ def collect_warnings(
         options: The task options.
         engine: The predicted engine, or None if the task needs no agent.
     """
-    warnings = list_checkout_warnings(options.repo, options.check) if options.repo else []
+    checkout_warnings = list_checkout_warnings(options.repo, options.check) if options.repo else []
     runs_agent = engine is not None and uses_agent(peer, method)
     if options.is_remote or not (runs_agent or method == SHELL or options.check):
-        return warnings
+        return checkout_warnings
 
-    warnings.append(describe_missing_confinement(peer, options))
+    warnings = [*checkout_warnings, describe_missing_confinement(peer, options)]
     if engine is not None and runs_agent:
         program = select_engine.get_engine(peer, engine)
         warnings.append(billing.describe_api_keys(peer, engine, program))
