@@ -176,10 +176,12 @@ def format_task_details(task: Task) -> Iterator[str]:
     for note in details["notes"]:
         delivery = "" if note["delivered"] else " (not delivered yet)"
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""
+        first_line, _, other_lines = note["text"].strip().partition("\n")
         yield (
             f"  note       {format_minute(note['at'])} "
-            f"{sender}{sanitize_line(note['text'])}{delivery}"
+            f"{sender}{sanitize_line(first_line)}{delivery}"
         )
+        yield from format_quoted_text(other_lines) if other_lines else ()
     if task.result is not None:
         yield "  result"
         yield from format_quoted_text(task.result)

@@ -52,7 +52,7 @@ def list_checkout_warnings(repository: str, check: str) -> list[str]:
             **_group_filtered_files(git),
         }
         if check and not _INSTALL_COMMAND.search(check):
-            problem = "the check runs without ignored directories; if needed, make it install"
+            problem = "the check must install these ignored directories if it needs them"
             paths_by_problem[problem] = _list_ignored_dependencies(git)
     except SomaError:
         return []  # Submitting the task reports an unusable repository.

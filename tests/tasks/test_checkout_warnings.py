@@ -101,8 +101,10 @@ def test_do_warns_and_show_keeps_the_lines_of_check_output(tmp_path: Path) -> No
     _commit_all(user.repo / "vendorlib")
     task = user.add_task(check="echo FAILED one; echo FAILED two; false")
     user.run_worker("echo right > price.txt; echo ok")
+    user.cli("task", "tell", task.id, "Look at\nFAILED note", "--as", "core")
     lines = user.cli("task", "show", task.id, "--as", "core").stdout.splitlines()
-    assert [line.split()[-1] for line in lines if line.count("FAILED") == 1] == ["one", "two"]
+    quoted = [line.split()[2:] for line in lines if line.split()[1:2] == ["FAILED"]]
+    assert quoted == [["note"], ["one"], ["two"]]
     # The dependency is in review, so no worker starts.
     options = ("--engine", "hand", "--repo", str(user.repo), "--after", task.id, "--as", "core")
     assert "vendorlib" in user.cli("do", *options, "fix it").stderr
