@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import NotFoundError, ShareError, TimedOutError
-from soma_protocol.tasks import FINISHED_STATES
+from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.storage import tasks as stored
@@ -127,7 +127,7 @@ class TasksApi(RuntimeApi):
         """Return a task, and record that the calling session needs no notice if it has ended."""
         from peer.sessions.inbox import mark_tasks_seen
 
-        if self.caller.session_id and task.state in (*FINISHED_STATES, "review"):
+        if self.caller.session_id and task.state in SETTLED_STATES:
             mark_tasks_seen(self.context, self.caller.session_id, [task.id])
         return task
 
@@ -362,7 +362,7 @@ class TasksApi(RuntimeApi):
 
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
-    """Return whether a task has finished or is waiting for a review or an approval."""
-    return task.state in (*FINISHED_STATES, "review") or (
+    """Return whether a task has finished or is waiting for a review, answer or approval."""
+    return task.state in SETTLED_STATES or (
         task.state == "waiting" and bool(task.awaiting_approval)
     )

@@ -18,7 +18,7 @@ from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
 from peer.platform.terminal import is_terminal
 from peer.tasks.paths import LOG
-from soma_protocol.tasks import FINISHED_STATES
+from soma_protocol.tasks import SETTLED_STATES
 
 _INITIAL_LINES = 20
 _POLL_INTERVAL_MS = 250
@@ -62,7 +62,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             for line in iter(lambda: next(log), None):
                 if not invocation.json:
                     click.echo(output.sanitize_text(line))
-            if task.state in (*FINISHED_STATES, "review"):
+            if task.state in SETTLED_STATES:
                 break
             if (state := describe_task_state(task)) != last_state:
                 last_state = state

@@ -165,6 +165,7 @@ def _format_task_counts(status: Status) -> str:
     unfinished = {
         "running": current.get("running", 0),
         "waiting": waiting,
+        "to answer": current.get("needs_input", 0),
         "to review": current.get("review", 0),
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)

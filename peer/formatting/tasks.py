@@ -30,13 +30,13 @@ _COLUMNS = 80
 STALE_HEARTBEAT_S = 1_800  # An assignee's last heartbeat is shown once it is older than this.
 # The `peer task` subcommands to suggest in each state.
 _ACTIONS_BY_STATE = {
-    "running": ("watch", "tell {} TEXT", "stop"),
-    "open": ("watch", "stop"),
-    "waiting": ("watch", "stop"),
-    "scheduled": ("stop",),
-    "needs_input": ("answer {} TEXT", "stop"),
+    "running": ("watch", "tell {} TEXT", "cancel"),
+    "open": ("watch", "cancel"),
+    "waiting": ("watch", "cancel"),
+    "scheduled": ("cancel",),
+    "needs_input": ("answer {} TEXT", "cancel"),
     "review": ("accept", "return {} WHY"),
-    "failed": ("retry", "stop"),
+    "failed": ("retry", "cancel"),
     "cancelled": ("retry",),
 }
 
@@ -100,7 +100,7 @@ _STATE_TEXTS = {
 def _describe_waiting(task: Task, start_time: str) -> str:
     """Describe the approval, dependencies or start time that a task is waiting for."""
     if task.held:
-        return "waits for a steward's approval: `peer approvals`"
+        return sanitize_line(task.why) or "waits for a steward's approval: `peer approvals`"
     if task.waits_for:
         return f"waits for {', '.join(task_id[:ID_CHARS] for task_id in task.waits_for)}"
     if not start_time:
@@ -182,6 +182,9 @@ def format_task_details(task: Task) -> Iterator[str]:
             f"{sender}{sanitize_line(first_line)}{delivery}"
         )
         yield from format_quoted_text(other_lines) if other_lines else ()
+    if task.question is not None:
+        yield "  question"
+        yield from format_quoted_text(task.question)
     if task.result is not None:
         yield "  result"
         yield from format_quoted_text(task.result)
@@ -207,7 +210,7 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
     state = describe_task_state(replace(task, why=""))
     lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
     has_ended = task.state in (*FINISHED_STATES, "review")
-    parts = [task.why, task.result or ""] if has_ended else [task.why]
+    parts = [task.why, task.result or ""] if has_ended else [task.why, task.question or ""]
     for name, value in metadata.items() if has_ended else ():
         parts.append(f"{name}: {_format_metadata(name, value)}")
         if name == "check" and value["status"]:
@@ -215,12 +218,15 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
     outcome = "\n".join(filter(None, parts))
     end = start + max_chars
     if outcome[start:end]:
-        lines.append(f"  reported by {sanitize_line(task.who)}:" if task.result else "  reason:")
+        is_reported = task.result or task.question
+        lines.append(f"  reported by {sanitize_line(task.who)}:" if is_reported else "  reason:")
         lines += format_quoted_text(outcome[start:end])
     if len(outcome) > end:
         lines.append(f"{len(outcome) - end} more characters: call read_result with start {end}")
     if task.state == "review":
         lines.append(f"ask your user to review it: `peer task show {short_id}`")
+    elif task.state == "needs_input":
+        lines.append(f"ask your user to answer it: `peer task answer {short_id} TEXT`")
     elif task.state == "done" and metadata.get("files"):
         lines.append(f"copy its files with `peer task fetch {short_id}`")
     return lines

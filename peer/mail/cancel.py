@@ -47,7 +47,9 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
         message = home.messages.get(prefix)
         short_id = message.id[:8]
         if message.kind == TaskOffer.kind:
-            raise UsageError(f"{short_id} is a task offer; stop the task with `peer task stop ID`")
+            raise UsageError(
+                f"{short_id} is a task offer; stop the task with `peer task cancel ID`"
+            )
         if message.is_internal:
             raise SomaError(f"cannot cancel {short_id}: it is already in this peer's inbox")
         if not message.is_local:

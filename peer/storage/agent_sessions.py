@@ -143,7 +143,8 @@ class FinishedTask(NamedTuple):
 
 # `FinishedTask.cause` for a row of the table `task`.
 TASK_CAUSE_SQL = (
-    "task.id || ':' || task.attempt || CASE task.state WHEN 'review' THEN ':review' ELSE '' END"
+    "task.id || ':' || task.attempt"
+    " || CASE WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
 )
 _SELECT_SESSIONS = f"SELECT n, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
@@ -327,7 +328,7 @@ class AgentSessionStore:
         rows = self._db.read_cached(
             f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session, agent_task.wake_depth"
             " FROM agent_task CROSS JOIN task ON task.id = agent_task.task"
-            " WHERE task.state IN ('done', 'failed', 'cancelled', 'review')"
+            " WHERE task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input')"
             f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since, task.n"
         )
         return [FinishedTask(*row) for row in rows]

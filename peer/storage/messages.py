@@ -141,6 +141,27 @@ class MessageStore:
         """Return the row id and id of every message in the inbox. Do not modify the result."""
         return self._db.read_cached(f"SELECT n, id FROM item WHERE {IN_INBOX_SQL} ORDER BY n")
 
+    def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
+        """Return other peers' direct questions that have no later reply, newest first.
+
+        Encrypted messages are included, because they may be questions.
+
+        Args:
+            read_since_ms: Messages that were read before this time are omitted.
+            max_items: The maximum number of messages.
+        """
+        return self._select_visible(
+            "item.mine = 0 AND item.auto = 0 AND item.audience <> 'all'"
+            " AND item.kind IN ('question', 'encrypted') AND item.author <> item.audience"
+            " AND (item.read_at IS NULL OR item.read_at >= ?) AND NOT EXISTS"
+            " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
+            " AND reply.thread <> reply.id AND reply.n > item.n AND reply.mine = 1"
+            " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
+            " ORDER BY item.n DESC LIMIT ?",
+            read_since_ms,
+            max_items,
+        )
+
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""
         where = f"{_PUBLISHED} AND item.n > (SELECT max(n) FROM item) - ?"

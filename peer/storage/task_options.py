@@ -42,6 +42,7 @@ class TaskOptions:
         no_sandbox: Whether the user wants this local task to run unconfined.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
         submitter_checks: Whether the peer that submitted the task will run a check on its result.
+        submitter_answers: Whether the peer that submitted the task can receive questions.
     """
 
     engine: str = ""
@@ -64,6 +65,7 @@ class TaskOptions:
     no_sandbox: bool = False
     by_agent: bool = False
     submitter_checks: bool = False
+    submitter_answers: bool = False
 
     @property
     def is_remote(self) -> bool:

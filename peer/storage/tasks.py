@@ -10,7 +10,7 @@ Times are wall-clock milliseconds. Setting the clock back never delays a task; s
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.statistics import LEASE_EXPIRED
@@ -19,6 +19,7 @@ from soma_protocol import tasks
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.tasks import Event, Lifecycle, State
 
+HELD: Final = "held"  # The state of a session whose assignee waits for a steward's approval.
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
 _MAX_SESSION_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
@@ -95,6 +96,14 @@ class Task(NamedTuple):
         return f"{self.id}:{self.attempt}" if is_local else (self.key or "").partition("/")[2]
 
     @property
+    def can_ask(self) -> bool:
+        """Whether its agent may pause the task with a question for the submitter."""
+        options = self.options
+        if options.question or self.method == tasks.THINK:
+            return False
+        return options.submitter_answers or not options.coordinator
+
+    @property
     def is_finished(self) -> bool:
         """Whether the task is done, failed or cancelled."""
         return self.state in tasks.FINISHED_STATES
@@ -125,7 +134,7 @@ class Session(NamedTuple):
         tokens: The number of tokens used.
         micro_usd: The cost, in millionths of a US dollar.
         reason: The reason for a failure, or "".
-        state: The agent's latest lifecycle state, or `LEASE_EXPIRED`.
+        state: The agent's latest lifecycle state, `LEASE_EXPIRED` or `HELD`.
     """
 
     row_id: int
@@ -139,7 +148,7 @@ class Session(NamedTuple):
     tokens: int
     micro_usd: int
     reason: str
-    state: Lifecycle | Literal["lease-expired"]
+    state: Lifecycle | Literal["lease-expired", "held"]
 
 
 class SessionUsage(NamedTuple):
@@ -168,6 +177,10 @@ _OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
 _RECEIVED = "json_extract(options, '$.keeper') IS NOT NULL"
 _FINISHED = "state IN ('done', 'failed', 'cancelled')"  # Must match the index `task_over`.
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
+_HELD_BY_ASSIGNEE = (
+    "state = 'running' AND EXISTS (SELECT 1 FROM session WHERE session.task = task.n"
+    f" AND session.attempt = task.attempt AND session.state = '{HELD}')"
+)
 _RESET_COLUMNS = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
 _OUTCOME_TEXT = {"failed": "failed", "cancelled": "was cancelled"}
 _SELECT_SESSIONS = (
@@ -347,9 +360,22 @@ class TaskStore:
         return [Task(*row) for row in rows]
 
     def count_by_state(self, label: str = "") -> dict[str, int]:
-        """Count the tasks in each state, optionally only those with a label."""
+        """Count the tasks in each state, optionally only those with a label.
+
+        A task that its assignee holds for approval counts as `waiting`.
+        """
         sql = f"SELECT state, count(*) FROM task WHERE {_HAS_LABEL} GROUP BY state"
-        return {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
+        counts = {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
+        sql = f"SELECT count(*) FROM task WHERE {_HELD_BY_ASSIGNEE} AND {_HAS_LABEL}"
+        if "running" in counts and (held := self._db.read_cached(sql, label, label)[0][0]):
+            counts["running"] -= held
+            counts["waiting"] = counts.get("waiting", 0) + held
+        return {state: count for state, count in counts.items() if count}
+
+    def is_held_by_assignee(self, task: Task) -> bool:
+        """Return whether the peer that was assigned a task holds it for a steward's approval."""
+        sql = f"SELECT 1 FROM task WHERE n = ? AND {_HELD_BY_ASSIGNEE}"
+        return bool(task.assignee) and self._db.read_one(sql, task.row_id) is not None
 
     def count_finished_since(self, since_ms: int) -> dict[str, int]:
         """Count the tasks that became `done` or `failed` since a time, by state."""
@@ -651,7 +677,7 @@ class TaskStore:
         Args:
             task_id: The task's id.
             attempt: The attempt that the agent belongs to.
-            result: The result text, or None to save only metadata.
+            result: The result text, which replaces a question, or None to save only metadata.
             metadata_json: The result's metadata, as JSON.
 
         Returns:
@@ -659,12 +685,29 @@ class TaskStore:
         """
         return bool(
             self._db.write(
-                "UPDATE task SET result = ?, made = ? WHERE id = ? AND attempt = ?"
-                " AND state = 'running'",
+                "UPDATE task SET result = ?1, made = ?2,"
+                " question = CASE WHEN ?1 IS NULL THEN question END"
+                " WHERE id = ?3 AND attempt = ?4 AND state = 'running'",
                 result,
                 metadata_json,
                 task_id,
                 attempt,
+            )
+        )
+
+    def submit_question(self, task: Task, question: str) -> bool:
+        """Save an agent's question, in place of any result, while its attempt is still running.
+
+        Returns:
+            False if that attempt has already ended.
+        """
+        return bool(
+            self._db.write(
+                "UPDATE task SET question = ?, result = NULL, made = '{}' WHERE n = ?"
+                " AND attempt = ? AND state = 'running'",
+                question,
+                task.row_id,
+                task.attempt,
             )
         )
 
@@ -777,7 +820,7 @@ class TaskStore:
             session_id,
         )
 
-    def set_session_state(self, session_id: int, state: Lifecycle) -> None:
+    def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
         """Record an agent session's latest lifecycle state."""
         self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)
 

@@ -99,6 +99,7 @@ def accept_offer(peer: Context, item: Item) -> str | None:
                 offer,
                 "note",
                 f"waiting for a steward's approval: {decision.rule}",
+                is_held=True,
             )
     except (HumanNeededError, UsageError) as error:
         _reply_to_offer(peer, coordinator, offer, "refused", f"{peer.name} refused: {error}")
@@ -139,6 +140,7 @@ def _build_options(peer: Context, item: Item, offer: TaskOffer, task_id: str) ->
         files=list_file_names(files),
         by_agent=offer.by_agent,
         submitter_checks=bool(offer.check),
+        submitter_answers=offer.questions,
     )
 
 
@@ -157,11 +159,17 @@ def _total_budgets(peer: Context, coordinator: str, offer: TaskOffer) -> list[in
 
 
 def _reply_to_offer(
-    peer: Context, coordinator: str, offer: TaskOffer, step: str, text: str
+    peer: Context,
+    coordinator: str,
+    offer: TaskOffer,
+    step: str,
+    text: str,
+    *,
+    is_held: bool = False,
 ) -> None:
-    send_update(
-        peer, coordinator, TaskUpdate(task=offer.task, attempt=offer.attempt, step=step, text=text)
-    )
+    made = {"held": True} if is_held else {}
+    update = TaskUpdate(task=offer.task, attempt=offer.attempt, step=step, text=text, made=made)
+    send_update(peer, coordinator, update)
 
 
 def handle_coordinator_update(peer: Context, item: Item) -> str | None:

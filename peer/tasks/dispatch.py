@@ -6,7 +6,7 @@ Only the coordinator changes an assignment, and it does so inside a database tra
 1. `validate_remote_task` rejects a task that can never be dispatched.
 2. `dispatch_pending` selects an assignee and queues a `TaskOffer`. Each offer is a new attempt.
 3. The assignee renews its lease by listing the attempt in its heartbeats.
-4. `handle_assignee_update` applies the result, failure or refusal that the assignee reports.
+4. `handle_assignee_update` applies the assignee's result, question, failure or refusal.
 5. `expire_leases` requeues the task if no heartbeat has renewed the lease in time.
 
 Leases are measured by the local clock alone, and expire only right after heartbeats were read, so
@@ -31,7 +31,7 @@ from peer.mail.attachments import register_attachments
 from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Session, Task
+from peer.storage.tasks import HELD, Session, Task
 from peer.tasks import artifacts, assignee, budgets, queue, updates
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.methods import list_methods, uses_agent
@@ -309,6 +309,7 @@ def assign_task(peer: Context, task: Task, to: str) -> bool:
         level=options.level,
         check=updates.truncate_for_message(options.check, _MAX_CHECK_BYTES),
         by_agent=options.by_agent,
+        questions=True,
         epoch=neighbour.epoch if neighbour else next(iter(home.receipts.list_epochs(to)), None),
     )
     with home.db.atomic(durable=True):
@@ -447,7 +448,7 @@ def _update_lease_ages(peer: Context, tasks: Sequence[Task]) -> dict[str, int]:
 
 
 def handle_assignee_update(peer: Context, item: Item) -> str | None:
-    """Apply an assignee's result, failure, refusal or note to a task that the local peer owns.
+    """Apply an assignee's result, question, failure, refusal or note to a local peer's task.
 
     Must be called inside a transaction.
 
@@ -476,9 +477,12 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
             home.tasks.add_note(task, author, update.text, now_ms)
         return None
     if update.step == "note":
-        home.tasks.add_note(task, author, update.text, now_ms)
+        _record_note(peer, task, sessions[-1], update)
         return None
-    reason = "" if update.step == "done" else one_line(update.text, 300) or update.step
+    is_question = update.step == "question" and bool(update.text.strip())
+    reason = (
+        "" if update.step == "done" or is_question else one_line(update.text, 300) or update.step
+    )
     home.tasks.end_session(sessions[-1].row_id, reason, now_ms)
     metadata = _extract_metadata(item)
     is_done = update.step == "done"
@@ -497,12 +501,23 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
         home.tasks.apply_event(task, "released", now_ms, worker=None, not_before=0, why="")
     elif is_done:
         queue.finish_attempt(peer, task, update.text, metadata)
+    elif is_question:
+        queue.pause_for_answer(peer, task, update.text, metadata)
     elif update.step == "declined":  # The next assignment prefers another peer.
         queue.requeue_declined_task(peer, task, author, reason)
     else:
         is_spent = any(0 < allowed <= used for allowed, used in zip(allowance, usage, strict=True))
         _handle_failure(peer, task, update.step, reason, is_spent=is_spent)
     return None
+
+
+def _record_note(peer: Context, task: Task, session: Session, update: TaskUpdate) -> None:
+    """Store a note from the current assignee, and whether it holds the attempt for approval."""
+    if "held" in update.made:
+        is_held = update.made["held"] is True
+        peer.home.tasks.set_session_state(session.row_id, HELD if is_held else "busy")
+    if update.text:
+        peer.home.tasks.add_note(task, session.engine, update.text, peer.clock.wall_ms())
 
 
 def _handle_failure(peer: Context, task: Task, step: str, reason: str, *, is_spent: bool) -> None:

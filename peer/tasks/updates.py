@@ -44,7 +44,8 @@ def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> No
     Args:
         peer: The local peer.
         task: A task that another peer assigned to the local peer.
-        step: The kind of update: `done`, `failed`, `declined`, `refused`, `note` or `claim`.
+        step: The kind of update: `done`, `failed`, `declined`, `refused`, `question`, `note` or
+            `claim`.
         text: The result, reason or note. It is truncated to fit into a message.
     """
     # The task may have moved on to a later attempt.
@@ -71,6 +72,17 @@ def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> No
         ),
         files=files,
     )
+
+
+def report_start(peer: Context, task: Task) -> None:
+    """Tell the coordinator of a task that was held for approval that the task has now started."""
+    # An older coordinator does not track approvals, and would store an empty note.
+    if task.options.submitter_answers and peer.home.approvals.is_task_approved(task.id):
+        task_id, _, attempt = task.lease_id.partition(":")
+        update = TaskUpdate(task=task_id, attempt=int(attempt), step="note", made={"held": False})
+        with peer.home.transaction():
+            send_update(peer, task.options.coordinator, update)
+        flush_outbox(peer, [task.options.coordinator])
 
 
 def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:

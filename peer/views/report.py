@@ -21,6 +21,7 @@ from peer.tasks import permissions
 from peer.tasks.budgets import format_dollars
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.status import list_attention_items
+from peer.views.tasks import get_displayed_state
 from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
@@ -186,12 +187,13 @@ def _list_task_rows(
             and not task.awaiting_approval
             and (include_received or not task.options.coordinator)
         ):
+            state, reason = get_displayed_state(peer, task)
             yield {
                 "id": task.id,
                 "peer": peer.name,
-                "state": task.state,
+                "state": state,
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),
                 "brain": permissions.is_brain_task(peer, task),
-                "result": one_line(task.result or task.reason, _MAX_QUOTE_CHARS),
+                "result": one_line(task.result or reason, _MAX_QUOTE_CHARS),
             }

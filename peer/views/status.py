@@ -42,6 +42,7 @@ from peer.storage import outages, statistics
 from peer.storage.paths import Identity, diagnose_unwritable_disk, get_home_root, list_identities
 from peer.views import tasks
 from peer.views.models import Goal, Neighbour, Session, Status
+from peer.views.questions import list_direct_questions
 from peer.voting import tally
 from peer.voting.proposals import list_proposals
 from soma_protocol import canonical
@@ -220,7 +221,7 @@ def _check_outage(peer: Context) -> Row:
 
 
 def list_attention_items(peer: Context) -> list[Notice]:
-    """Return all that needs the user: admissions, signatures, approvals, tasks and problems."""
+    """Return all that needs the user, such as approvals, questions, tasks and problems."""
     read_local_documents(peer)
     now_ms = peer.clock.wall_ms()
     to_sign = [
@@ -232,6 +233,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
         *_list_admission_notices(peer),
         *to_sign,
         *list_incoming_request_notices(peer),
+        *list_direct_questions(peer),
         *tasks.list_attention_items(peer),
         *list_notices(peer),
     ]

@@ -18,9 +18,10 @@ from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import list_branches_containing
 from peer.views import models
 from peer.views.models import LOCAL_USER, UNASSIGNED
+from peer.views.questions import list_task_questions
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
-from soma_protocol.tasks import FINISHED_STATES, Lifecycle
+from soma_protocol.tasks import FINISHED_STATES, Lifecycle, State
 
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 
@@ -39,15 +40,16 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         peer.home.tasks.list_dependencies(task) if task.open_dependencies and is_waiting else []
     )
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
+    state, reason = get_displayed_state(peer, task)
     return models.Task(
         id=task.id,
         text=task.text,
         method=task.method,
-        state=task.state,
+        state=state,
         name=task.name,
         plan=task.plan,
         question=task.question if task.state == "needs_input" else None,
-        why=task.reason,
+        why=reason,
         result=task.result,
         agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
         who=_describe_assignee(peer, task, sessions),
@@ -60,11 +62,22 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in dependencies if other.state not in FINISHED_STATES),
-        held=bool(task.awaiting_approval),
+        held=bool(task.awaiting_approval) or state != task.state,
         tokens=sum(session.tokens for session in sessions),
         cost=sum(session.micro_usd for session in sessions) / 1_000_000,
         more=details or {},
     )
+
+
+def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
+    """Return the state to show for a task, and the reason for it.
+
+    An assigned task is stored as running, but it waits while its assignee holds it for approval.
+    """
+    if peer.home.tasks.is_held_by_assignee(task):
+        name = peer.short_name(task.assignee or "")
+        return "waiting", f"has not started: {name} held it for a steward's approval"
+    return task.state, task.reason
 
 
 def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
@@ -73,7 +86,9 @@ def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> 
     if not sessions or task.is_finished or "@" in sessions[-1].engine:
         return None
     session = sessions[-1]
-    assert session.state != "lease-expired"  # Only the session of another peer has a lease.
+    # Only the session of another peer has these states.
+    assert session.state != "lease-expired"
+    assert session.state != "held"
     if session.ended_ms or session.reason:
         return session.state
     is_current = task.slot is not None and session.attempt == task.attempt
@@ -174,7 +189,7 @@ def summarize_last_day(peer: Context) -> Row:
 
 
 def list_attention_items(peer: Context) -> list[Notice]:
-    """Return the task problems that need the user: reviews, failures, unresponsive assignees.
+    """Return the task notices: questions, reviews, failures and unresponsive assignees.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
     """
@@ -200,7 +215,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
         else:
             text = f"task {short_id} failed: {title}: {one_line(task.reason, 100)}"
             remedy = (
-                f"retry it with `peer task retry {short_id}`, or dismiss it with `peer task stop "
+                f"retry it with `peer task retry {short_id}`, or dismiss it with `peer task cancel "
                 f"{short_id}`"
             )
         since_ms = task.since_ms
@@ -210,7 +225,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
         items[MAX_LISTED_TASKS:] = [
             _build_attention_item(peer, "more", text, "list them with `peer tasks`", since_ms)
         ]
-    return [*items, *_list_expired_leases(peer)]
+    return [*list_task_questions(peer), *items, *_list_expired_leases(peer)]
 
 
 def _list_expired_leases(peer: Context) -> Iterator[Notice]:
@@ -219,13 +234,13 @@ def _list_expired_leases(peer: Context) -> Iterator[Notice]:
     progress = {"done": "has finished it", "running": "is running it"}
     for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
         task = peer.home.tasks.get_by_row_id(row_id)
-        if task.state in progress:
+        if task.state in progress and not peer.home.tasks.is_held_by_assignee(task):
             runner = _describe_assignee(peer, task, peer.home.tasks.list_sessions(task))
             status = f"{runner} {progress[task.state]}"
         elif task.state in ("open", "waiting"):
             status = "the task has not been reassigned yet"
         else:
-            status = f"the task is now {task.state}"
+            status = f"the task is now {get_displayed_state(peer, task)[0]}"
         text = (
             f"the lease of {peer.short_name(address)} on task {task.id[:8]} expired, and {status}: "
             f"{one_line(task.text, 60)}"

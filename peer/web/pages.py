@@ -203,14 +203,18 @@ def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> li
         for item in peer.approvals()
         if item.state == "open" and item.request is not None
     ]
-    items += [{"kind": "question", "record": item} for item in _list_unread_questions(peer)]
+    questions = _list_unread_questions(peer)
+    items += [{"kind": "question", "record": item} for item in questions]
+    listed_keys = {f"question:{item.id[:8]}" for item in questions}
     items += [
         {"kind": "vote", "record": item} for item in peer.proposals() if peer.name in item.missing
     ]
     items += [
         {"kind": "notice", "record": item}
         for item in (peer.notices() if notices is None else notices)
-        if item.level == "human" and not item.key.startswith("request:")
+        if item.level == "human"
+        and not item.key.startswith("request:")
+        and item.key not in listed_keys
     ]
     return items
 

@@ -4,8 +4,8 @@ The result is the text that the agent submits with the tool `finish`, or else it
 agent sends messages as the peer that owns the task. A user's mailbox is never impersonated: there,
 the agent sends as the peer that its program is connected as.
 
-A session is resumed after a restart, a note or a returned result. Its lifecycle state is derived
-from the events that the engine prints.
+A session is resumed after a restart, a note, an answer or a returned result. Its lifecycle state is
+derived from the events that the engine prints.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from peer.tasks.permissions import get_access_level
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
+from peer.worker.engines import CommandEngine
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.prompt import build_prompt, join_sections
@@ -71,7 +72,7 @@ class _AgentSession:
 
     def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
         self._sandbox = sandbox
-        self._subtask_count = 0
+        self._subtask_starts = set[tuple[str, int]]()
         self._attempt = attempt
         self._choice = choice
         self._peer = attempt.peer
@@ -102,7 +103,8 @@ class _AgentSession:
 
     def run(self) -> AttemptOutcome:
         """Run turns until one ends without new notes, and record the end of the session."""
-        prompt = build_prompt(self._attempt, self._choice.previous_session)
+        has_tools = not isinstance(self._choice.engine, CommandEngine)
+        prompt = build_prompt(self._attempt, self._choice.previous_session, has_tools=has_tools)
         self._attempt.write_log(f"--- {self._choice.name} {self._choice.model}".rstrip())
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
@@ -184,18 +186,22 @@ class _AgentSession:
         final_event = (
             self._final_event if self._final_event.ended else engine.handle_exit(exit_code)
         )
+        if final_event.question:
+            return self._build_question_outcome(final_event.question)
         return self._build_outcome(
             final_event.answer or answer, final_event.error, final_event.is_outage
         )
 
     def _start_subtasks(self) -> None:
-        """Start a worker when the agent has added a task.
+        """Start a worker when the agent has added a task or answered the question of one.
 
         The agent's MCP server cannot do this, because a worker would inherit its environment.
         """
-        count = len(self._peer.home.tasks.list_subtasks(self._attempt.task))
-        if count > self._subtask_count:
-            self._subtask_count = count
+        subtasks = self._peer.home.tasks.list_subtasks(self._attempt.task)
+        # An answered task is open again, with a higher attempt number than before.
+        starts = {(task.id, task.attempt if task.state == "open" else 0) for task in subtasks}
+        if not starts <= self._subtask_starts:
+            self._subtask_starts |= starts
             start_worker(self._peer)
 
     def _build_turn(self, prompt: str) -> Turn:
@@ -294,12 +300,20 @@ class _AgentSession:
         return None if outcome is None else self._find_result(self._final_event.answer) or outcome
 
     def _find_result(self, answer: str) -> AttemptOutcome | None:
-        """Return the result submitted with `finish`, or else the agent's last answer, if any."""
+        """Return the result or question submitted with a tool, or else the last answer, if any."""
         task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        if task.question is not None:
+            return AttemptOutcome(question=task.question)
         if task.result is not None:
             return AttemptOutcome(result=task.result, metadata=task.metadata_json)
         # JSON can hold a lone surrogate, which cannot be stored.
         return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
+
+    def _build_question_outcome(self, question: str) -> AttemptOutcome:
+        if self._attempt.task.can_ask:
+            return AttemptOutcome(question=question)
+        error = f"the agent asked a question that nobody can answer: {one_line(question, 200)}"
+        return AttemptOutcome(error=error)
 
     def _build_outcome(self, answer: str, error: str, is_outage: bool) -> AttemptOutcome:
         if (outcome := self._find_result("" if error else answer)) is not None:

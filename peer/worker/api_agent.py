@@ -26,7 +26,7 @@ Json = dict[str, Any]
 MAX_TURNS = 100
 MAX_OUTPUT_TOKENS = 16_000
 _REPLY_TIMEOUT_S = 600
-_IDEMPOTENT_TOOLS = ("recall", "read_notes", "read_skill", "finish", "add_task")
+_IDEMPOTENT_TOOLS = ("recall", "read_notes", "read_skill", "finish", "ask_submitter", "add_task")
 _UNKNOWN_OUTCOME = (
     "This call was interrupted and its outcome is unknown. Check before you repeat it."
 )

@@ -111,11 +111,12 @@ def _commit_and_check(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
         if head.omitted:
             metadata["omitted"] = head.omitted
     if task.options.coordinator:
-        _pack_result(attempt, metadata, head, None if outcome.error else outcome.result)
+        result = None if outcome.error or outcome.question else outcome.result
+        _pack_result(attempt, metadata, head, result)
     if outcome.error:
         return outcome
     outcome = replace(outcome, metadata=_encode_metadata(metadata))
-    if not task.options.check:
+    if outcome.question or not task.options.check:
         return outcome
     with attempt.peer.home.transaction():
         attempt.peer.home.tasks.submit_result(

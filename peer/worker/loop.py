@@ -115,6 +115,7 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
             continue
         if not permissions.authorize_start(peer, task):
             continue
+        updates.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
         if task.options.coordinator:
             updates.flush_outbox(peer, [task.options.coordinator])
@@ -152,7 +153,7 @@ def recover_task(peer: Context, task: Task) -> None:
 
 
 def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
-    """Requeue, fail or finish a task according to an attempt's outcome.
+    """Requeue, fail, pause or finish a task according to an attempt's outcome.
 
     Args:
         peer: The local peer.
@@ -164,6 +165,8 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
         queue.release_task(peer, task, outcome.error, outcome.retry_at_ms)
     elif outcome.error:
         queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
+    elif outcome.question:
+        queue.pause_for_answer(peer, task, outcome.question, outcome.metadata)
     elif outcome.rejection:
         queue.reject_result(peer, task, outcome.result, outcome.metadata, outcome.rejection)
     else:

@@ -16,6 +16,7 @@ class AttemptOutcome:
         is_permanent: Whether a retry would not help.
         retry_at_ms: If set, the task is requeued for this Unix time and no failure is counted.
         rejection: The reason why the task's check rejected the result.
+        question: The agent's question for the submitter, which takes the place of a result.
     """
 
     result: str = ""
@@ -24,3 +25,4 @@ class AttemptOutcome:
     is_permanent: bool = False
     retry_at_ms: int | None = None
     rejection: str = ""
+    question: str = ""

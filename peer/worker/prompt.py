@@ -40,19 +40,28 @@ _CONFINEMENT = {
     ),
     "no-shell": "This machine has no sandbox, so you cannot run commands. Say so in your result.",
 }
+_NO_QUESTIONS = "No one can answer questions while you work."
+_QUESTIONS = (
+    "If you cannot continue without a decision that only the submitter can make, {}. Your files are"
+    " kept, and you continue when the answer arrives, which may take hours. Decide minor points"
+    " yourself."
+)
+_ASK_WITH_TOOL = "call the tool `ask_submitter` and end your turn"
+_ASK_WITH_OUTPUT = 'output nothing but the JSON object {"question": "..."}'
 _CLOSING = (
-    "No one can answer questions while you work. When you are done, call the tool `finish` with "
-    "the result, and include anything that you could not do."
+    "When you are done, call the tool `finish` with the result, and include anything that you "
+    "could not do."
 )
 
 
-def build_prompt(attempt: Attempt, session: Session | None) -> str:
+def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool = True) -> str:
     """Return the first prompt of an attempt, and mark the notes in it as delivered.
 
     Args:
         attempt: The attempt. A new session's prompt is also saved in its task's folder.
         session: The agent session that is resumed, or None for a new one. A resumed session gets
             only the notes that it may have missed.
+        has_tools: Whether the agent can call the task tools.
     """
     peer = attempt.peer
     task = attempt.task
@@ -71,7 +80,7 @@ def build_prompt(attempt: Attempt, session: Session | None) -> str:
     if session is not None:
         opening = [_INTERRUPTED] if was_interrupted or not notes else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
-    prompt = join_sections([*_describe_task(attempt), *note_texts])
+    prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     # The author of a question may erase it later, so no copy is kept.
     if not task.options.question:
         with open(os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8") as file:
@@ -84,7 +93,7 @@ def join_sections(sections: Sequence[str]) -> str:
     return "\n\n".join(sections)
 
 
-def _describe_task(attempt: Attempt) -> Iterator[str]:
+def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     options = task.options
     if options.question:
@@ -124,7 +133,8 @@ def _describe_task(attempt: Attempt) -> Iterator[str]:
         yield f"Your work is complete when this command succeeds:\n{quote_untrusted(options.check)}"
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
-    yield _CLOSING
+    questions = _QUESTIONS.format(_ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT)
+    yield f"{questions if task.can_ask else _NO_QUESTIONS} {_CLOSING}"
 
 
 def _describe_skill(attempt: Attempt) -> str:

@@ -327,6 +327,7 @@ class TaskOffer:
             may have no record of running the task.
         by_agent: Whether an agent, not a person, created the task.
         context: Texts that the agent receives as files, by file name.
+        questions: Whether the coordinator understands the step `question`.
     """
 
     kind: ClassVar[str] = "task"
@@ -343,6 +344,7 @@ class TaskOffer:
     epoch: Epoch | None = None
     by_agent: bool = False
     context: dict[str, Text] = field(default_factory=dict)
+    questions: bool = False
 
 
 @record(kw_only=True)
@@ -350,9 +352,11 @@ class TaskUpdate:
     """The body of a status message about one attempt at a task.
 
     Attributes:
-        step: From the assignee: `done`, `failed`, `declined`, `refused` (permanently) or `note`.
-            From the coordinator: `note` or `cancelled`. From a peer that wants the task: `claim`.
-        made: Result metadata, such as a commit.
+        step: From the assignee: `done`, `failed`, `declined`, `refused` (permanently), `question`
+            or `note`. From the coordinator: `note` or `cancelled`. From a peer that wants the task:
+            `claim`.
+        made: Result metadata, such as a commit. In an assignee's note, `held` says whether the
+            attempt is held for a steward's approval.
         tokens: The tokens that the sender has used on all attempts at the task.
         micros: The cost of those attempts, in millionths of a dollar.
     """

@@ -91,6 +91,7 @@ THINK = "think"
 # These methods reveal the home's private data, so they never run for other peers.
 LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
 MAX_ATTEMPTS = 3
+MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
 MAX_SUBTASK_DEPTH = 3
 

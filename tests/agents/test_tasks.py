@@ -307,6 +307,7 @@ def test_agent_of_remote_task_is_confined_to_its_directory(
     assert not out.exists()
     tools = {*requests[0].tools}
     assert {tool for tool in tools if tool.startswith("mcp__")} == {
+        "mcp__peer__ask_submitter",
         "mcp__peer__finish",
         "mcp__peer__read_notes",
         "mcp__peer__recall",

@@ -190,7 +190,7 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
     shell.close()
     _wait_for_workers(home)
     if any(map(_has_recurring_task, home.rglob("home.db"))):
-        problems.append(f"{page.name} leaves a recurring task; end it with `peer task stop`")
+        problems.append(f"{page.name} leaves a recurring task; end it with `peer task cancel`")
     if write and corrections:
         page.write_text(_apply_corrections(markdown, corrections), encoding="utf-8")
     return problems

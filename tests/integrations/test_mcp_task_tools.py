@@ -25,6 +25,7 @@ TASK_TOOLS = {
     "tell_task",
     "read_notes",
     "finish",
+    "ask_submitter",
     "send_message",
     "recall",
     "share_insight",

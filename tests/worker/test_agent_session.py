@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock, settings, settings_editor
+from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import launcher, queue, submit
@@ -25,6 +26,7 @@ from peer.views.status import list_attention_items
 from peer.worker import agent_session, attempt, process
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
+from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import TaskProcess
 from tests.support import homes
 from tests.support.network import DAY_MS, FolderNetwork
@@ -331,3 +333,23 @@ def test_rate_limit_notice_suggests_a_command_that_resumes_the_task(
     PeerCli(harness.base)(*notice.remedy.split("`")[1].split()[1:])
     wait_until(lambda: harness.reload(task).state == "done")
     assert harness.list_cooldown_notices() == []
+
+
+def test_answer_resumes_the_agent_session_that_asked(harness: WorkerHarness) -> None:
+    task = harness.add_task()
+    run_task = make_task_runner(0)
+
+    def ask_and_run(peer: Context, running: Task) -> AttemptOutcome:
+        homes.submit_question(peer, running, "Which hall?")
+        return run_task(peer, running)
+
+    run_slot(harness.peer, 0, ask_and_run)
+    assert harness.reload(task).state == "needs_input"
+    assert harness.run_worker(minutes=60) == 0
+    queue.answer_question(harness.peer, task.id, "Hall two.")
+    assert harness.run_worker() == 1
+    prompt = harness.list_prompts()[-1]
+    assert prompt.startswith("resumed: ")
+    assert "Hall two." in prompt
+    assert "\n| Which hall?" in prompt
+    assert harness.reload(task).state == "done"

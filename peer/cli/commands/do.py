@@ -12,6 +12,7 @@ from peer.cli.progress import Progress
 from peer.core.text import format_count
 from peer.core.validation import validate_timeout
 from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.governance.refresh import read_local_documents
 from peer.storage.paths import expand_user_path
@@ -247,6 +248,12 @@ def _print_result(invocation: Invocation, task: Task) -> None:
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))
+    elif task.question is not None:
+        click.echo("\n".join(format_quoted_text(task.question)), err=True)
+    if task.state == "needs_input":
+        raise HumanNeededError(
+            f"task {short_id} has a question; answer it with `peer task answer {short_id} TEXT`"
+        )
     if task.state == "review":
         raise HumanNeededError(
             f"the result of task {short_id} needs your review; see `peer task show {short_id}`"

@@ -52,7 +52,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     settings = peer.context.settings
     lines = [
         f"the next report is due at {next_run} UTC",
-        f"to stop the reports: `peer task stop {task.id[:8]}`",
+        f"to stop the reports: `peer task cancel {task.id[:8]}`",
     ]
     if not settings.report.url and not settings.telegram.chat:
         lines.append("reports are not sent until you run `peer config set report.url URL`")

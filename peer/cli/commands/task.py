@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import copy
 
 import click
 
@@ -101,7 +102,20 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     _print_task_change(invocation, task, summary)
 
 
-@command.command("stop", epilog=output.format_examples("peer task stop k3vab2c7"))
+@command.command("answer", epilog=output.format_examples('peer task answer k3vab2c7 "use blue"'))
+@id_argument
+@text_options
+@common_options
+def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Answer the question of a task's agent with TEXT.
+
+    The agent resumes its work and receives TEXT.
+    """
+    task = invocation.open_peer().answer_task(id, require_text(text))
+    _print_task_change(invocation, task, "continues with your answer")
+
+
+@command.command("cancel", epilog=output.format_examples("peer task cancel k3vab2c7"))
 @id_argument
 @click.option(
     "--because", "reason", default="", metavar="TEXT", help="The reason for stopping the task"
@@ -113,6 +127,12 @@ def stop_task(invocation: Invocation, id: str, reason: str) -> None:
     An agent that is running the task is terminated.
     """
     _print_task_change(invocation, invocation.open_peer().stop_task(id, reason), "is stopped")
+
+
+_stop_alias = copy(stop_task)
+_stop_alias.name = "stop"
+_stop_alias.hidden = True
+command.add_command(_stop_alias)
 
 
 @command.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))

@@ -8,10 +8,13 @@ import click
 
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.core.text import one_line
 from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import describe_task_state, format_state_name, format_task_table
 from peer.views.models import Task
 
+_MAX_QUESTION_CHARS = 300
 _HIDDEN_STATES = ("done", "cancelled")
 
 
@@ -34,7 +37,7 @@ _HIDDEN_STATES = ("done", "cancelled")
 def command(invocation: Invocation, include_all: bool, label: str, count: bool, limit: int) -> None:
     """List unfinished and failed tasks, newest first.
 
-    A failed task stays in the list until you retry it or dismiss it with `peer task stop`.
+    A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
     """
     peer = invocation.open_peer()
     counts = peer.home.tasks.count_by_state(label)
@@ -54,7 +57,7 @@ def command(invocation: Invocation, include_all: bool, label: str, count: bool, 
 
 
 def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> Iterator[str]:
-    """Yield the task table, the reason for each waiting task, and hints."""
+    """Yield the task table, the reason for each waiting task, questions and hints."""
     if not tasks:
         yield "No tasks; `peer do TEXT` adds one" if include_finished else "No unfinished tasks"
         return
@@ -62,6 +65,10 @@ def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> I
     for task in tasks:
         if task.state == "waiting":
             yield f"{task.id[: output.ID_CHARS]}: {describe_task_state(task)}"
+        elif task.question is not None:
+            short_id = task.id[: output.ID_CHARS]
+            yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
+            yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
     if any(task.is_unassigned for task in tasks):
         yield "claim an unassigned task with `peer task take ID`"
     if total > len(tasks):

@@ -25,7 +25,7 @@ from peer.stewards.verify import list_signed_halts
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
-from soma_protocol.tasks import FINISHED_STATES
+from soma_protocol.tasks import SETTLED_STATES
 
 PREVIEW_CHARS = 2_000
 MAX_PART_CHARS = 20_000
@@ -123,7 +123,7 @@ def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list
     """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
     task = peer.task(task_id)
     lines = format_task_outcome(task, start, max_chars)
-    if task.state in (*FINISHED_STATES, "review"):
+    if task.state in SETTLED_STATES:
         mark_tasks_seen(peer.context, _get_session_id(peer), [task_id])
     return lines
 

@@ -28,7 +28,7 @@ from peer.stewards.verify import list_signed_halts
 from peer.storage.messages import StoredMessage
 from soma_protocol.errors import NotFoundError, ShareError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.tasks import FINISHED_STATES
+from soma_protocol.tasks import SETTLED_STATES
 
 
 class ResultReader:
@@ -83,7 +83,7 @@ class ResultReader:
 
 
 def _has_ended(peer: Peer, task_id: str) -> bool:
-    return peer.home.tasks.get(task_id).state in (*FINISHED_STATES, "review")
+    return peer.home.tasks.get(task_id).state in SETTLED_STATES
 
 
 def _receive_task_updates(peer: Peer, task_id: str) -> None:

@@ -44,6 +44,7 @@ from peer.integrations.mcp.runner import (
 from peer.integrations.mcp.team_tools import TaskSubmitter, finish_task, take_task
 from peer.locator import Locator
 from peer.views.models import Session
+from peer.views.questions import omit_question_text
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -151,7 +152,7 @@ def status(peer: Peer) -> Iterator[str]:
     """Show open sessions, health, peers, pending work, and signed goals, halts and approvals."""
     sessions = peer.sessions()
     peer_status = peer.status()
-    concerns = peer_status.concerns
+    concerns = tuple(map(omit_question_text, peer_status.concerns))
     own_session = peer.home.agent_sessions.get(peer.caller.session_id or 0)
     if own_session and own_session.wake_depth:  # No user started this turn (SESS-7).
         is_trusted = partial(is_trusted_name, peer.context)

@@ -1,9 +1,9 @@
 """The MCP tools for an agent that runs a task, used when PEER_TASK names an attempt.
 
 They replace the tools of an interactive session, and none of them reads the peer's messages. A task
-submitted by another peer gets only `finish`, `read_notes` and `recall`. The tools act on the home
-that owns the task; those that send act as PEER_AGENT, if it is set. Every call is refused once the
-attempt has ended.
+submitted by another peer gets only `finish`, `ask_submitter`, `read_notes` and `recall`. The tools
+act on the home that owns the task; those that send act as PEER_AGENT, if it is set. Every call is
+refused once the attempt has ended.
 
 The docstring of a tool is the description that the model reads, so it is kept short.
 """
@@ -44,7 +44,7 @@ from peer.tasks.result_files import collect_result_files
 from peer.views.task_notes import format_note
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.tasks import THINK
+from soma_protocol.tasks import MAX_QUESTION_CHARS, THINK
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -70,6 +70,8 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     tools = _AttemptTools(name, owner_runner, agent_runner)
     owner_runner.precondition = tools.check_running
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
+    if tools.task.can_ask:
+        handlers.append(tools.ask_submitter)
     if (
         tools.task.method == THINK
         or get_access_level(owner_runner.get_peer().context, tools.task) != "own"
@@ -138,6 +140,20 @@ class _AttemptTools:
             self.check_running()
         yield "Result submitted; end your turn"
 
+    def ask_submitter(self, peer: Peer, question: str) -> Iterator[str]:
+        """Ask for a decision that blocks your task, then end your turn; you resume with the answer.
+
+        The submitter sees only `question`, so include the options.
+        """
+        if len(validate_text(question)) > MAX_QUESTION_CHARS:
+            raise UsageError(
+                f"the question is too long; use {MAX_QUESTION_CHARS} characters at most"
+            )
+        with peer.home.transaction():
+            self.check_running()
+            peer.home.tasks.submit_question(self.task, question)
+        yield "Question submitted; end your turn without calling `finish`"
+
     def read_notes(self, peer: Peer) -> Iterator[str]:
         """Show your task's notes, earlier results, check output and the tasks that you added."""
         tasks = peer.home.tasks
@@ -158,6 +174,9 @@ class _AttemptTools:
         for subtask in subtasks:
             yield f"{subtask.id[:ID_CHARS]}  {subtask.state}  {subtask.reason}".rstrip()
             yield from format_quoted_text((subtask.result or "")[:MAX_RESULT_CHARS])
+            if subtask.state == "needs_input":
+                yield from format_quoted_text(subtask.question or "")
+                yield "Answer its question with `tell_task`, or leave it to your owner"
         if not (notes or subtasks or context_files):
             yield "No notes"
 
@@ -205,7 +224,10 @@ class _AttemptTools:
             other
         ) and other not in peer.home.tasks.list_ancestry(own_task):
             raise UsageError(f"{id} is neither a parent nor a subtask of your task")
-        queue.add_note(peer.context, other.id, text)
+        if other.state == "needs_input" and other.cause == own_task.id:
+            queue.answer_question(peer.context, other.id, text)
+        else:
+            queue.add_note(peer.context, other.id, text)
         yield "The note will be delivered"
 
 

@@ -3,5 +3,9 @@ ALTER TABLE task ADD COLUMN name TEXT;
 ALTER TABLE task ADD COLUMN plan TEXT;
 CREATE INDEX task_plan ON task (plan) WHERE plan IS NOT NULL;
 
+-- The direct messages that may be questions; see `MessageStore.list_unanswered`.
+CREATE INDEX item_question ON item (n)
+    WHERE mine = 0 AND auto = 0 AND audience <> 'all' AND kind IN ('question', 'encrypted');
+
 -- The unanswered question of a task's agent.
 ALTER TABLE task ADD COLUMN question TEXT;

@@ -90,6 +90,7 @@ class EngineEvent:
         ended: Whether the turn is over.
         compacted: Whether the agent's context was compacted, so that it may have lost its task.
         answer: The agent's answer.
+        question: The question with which an agent that has no tools ended its turn.
         error: The error that ended the turn.
         is_outage: Whether the engine knows that the error is an outage of the model's service.
     """
@@ -102,6 +103,7 @@ class EngineEvent:
     ended: bool = False
     compacted: bool = False
     answer: str = ""
+    question: str = ""
     error: str = ""
     is_outage: bool = False
 

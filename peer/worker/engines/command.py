@@ -2,6 +2,7 @@
 
 The prompt replaces `{prompt}` in the command, or is appended as the last argument. If the command
 prints one JSON object, the answer is its field `result`, `response`, `answer`, `text` or `output`.
+Without any of these, the field `question` is a question for the task's submitter.
 """
 
 from __future__ import annotations
@@ -82,6 +83,11 @@ class CommandEngine:
             document = json.loads(text)
         except ValueError:
             return EngineEvent(answer=text)
-        if isinstance(document, dict):
-            text = next((str(document[name]) for name in _ANSWER_KEYS if document.get(name)), text)
-        return EngineEvent(answer=text)
+        if not isinstance(document, dict):
+            return EngineEvent(answer=text)
+        answer = next((str(document[name]) for name in _ANSWER_KEYS if document.get(name)), "")
+        question = document.get("question")
+        if not answer and isinstance(question, str) and question.strip():
+            # JSON can hold a lone surrogate, which cannot be stored.
+            return EngineEvent(question=question.encode(errors="replace").decode())
+        return EngineEvent(answer=answer or text)

@@ -133,6 +133,12 @@ def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str)
         _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata_json)
 
 
+def submit_question(owner: HomeOwner, task: Task, question: str) -> None:
+    """Save a question as the agent of a running task would."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.submit_question(task, question)
+
+
 def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
     """Set the result metadata of every task, in any state."""
     with _get_home(owner).db.atomic():

@@ -1,0 +1,103 @@
+"""Notices about the questions that wait for the user: those of tasks, and direct messages.
+
+A question is untrusted text. It is the last part of a notice, so `omit_question_text` can remove it
+before an agent reads the notice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.core.context import Context
+from peer.core.decryption import decrypt_for_peer
+from peer.core.notice import Notice
+from peer.core.text import format_timestamp, one_line
+from peer.governance.authorization import get_authorization
+from peer.storage.messages import StoredMessage
+from soma_protocol import DAY_MS
+from soma_protocol.messages import Encrypted, Question, load_stored_item
+from soma_protocol.records import replace
+
+_MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one notice.
+_MAX_EXAMINED_MESSAGES = 200
+_MAX_QUOTE_CHARS = 190
+_READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply.
+_SEPARATOR = " asks: "
+
+
+def list_task_questions(peer: Context) -> list[Notice]:
+    """Return a notice for each task that is waiting for an answer, oldest task first."""
+    notices = []
+    for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+        short_id = task.id[:8]
+        notices.append(
+            Notice(
+                key=f"task:{short_id}:question:{task.attempt}",
+                level="human",
+                text=_describe_question(f"task {short_id}", task.question or ""),
+                remedy=(
+                    f"read it with `peer task show {short_id}`, then run `peer task answer "
+                    f"{short_id} TEXT`"
+                ),
+                since=format_timestamp(task.since_ms),
+                sender=peer.name,
+            )
+        )
+    return notices
+
+
+def list_direct_questions(peer: Context) -> list[Notice]:
+    """Return a notice for each unanswered question that was sent to the user, newest first."""
+    if not get_authorization(peer).is_mailbox:
+        return []
+    notices = [
+        Notice(
+            key=f"question:{message.id[:8]}",
+            level="human",
+            text=_describe_question(peer.short_name(message.author), text),
+            remedy=f"answer with `peer reply {message.id[:8]} TEXT`",
+            since=format_timestamp(message.stored_at),
+            sender=peer.short_name(message.author),
+            id=message.id,
+        )
+        for message, text in _find_unanswered_questions(peer)
+    ]
+    if (omitted_count := len(notices) - _MAX_LISTED_MESSAGES) > 1:
+        text = f"{omitted_count} more questions are unanswered"
+        remedy = "list them with `peer inbox --all`"
+        notices[_MAX_LISTED_MESSAGES:] = [
+            Notice("question:more", "human", text, remedy, notices[-1].since, peer.name)
+        ]
+    return notices
+
+
+def omit_question_text(notice: Notice) -> Notice:
+    """Return a notice without the question that it quotes, if it quotes one."""
+    asker, separator, _ = notice.text.partition(_SEPARATOR)
+    if separator and "question" in notice.key.split(":"):
+        return replace(notice, text=f"{asker} has a question for the user")
+    return notice
+
+
+def _describe_question(asker: str, question: str) -> str:
+    return f'{asker}{_SEPARATOR}"{one_line(question, _MAX_QUOTE_CHARS)}"'
+
+
+def _find_unanswered_questions(peer: Context) -> Iterator[tuple[StoredMessage, str]]:
+    """Yield each direct question that was neither answered nor retracted, with its text."""
+    read_since_ms = peer.clock.wall_ms() - _READ_QUESTION_LIFETIME_MS
+    messages = peer.home.messages.list_unanswered(read_since_ms, _MAX_EXAMINED_MESSAGES)
+    links = peer.home.knowledge.get_incoming_links([message.id for message in messages])
+    for message in messages:
+        is_retracted = any(
+            edge.link == "retracts" and edge.author == message.author
+            for edge in links.get(message.id, ())
+        )
+        if is_retracted or not (message.has_content and message.understood):
+            continue
+        item = load_stored_item(message.data, understood=True)
+        if isinstance(item.body, Encrypted):
+            decrypted = decrypt_for_peer(peer, item, message.audience)
+            item = item if decrypted is None else decrypted.item
+        if isinstance(item.body, Question):
+            yield message, item.body.text

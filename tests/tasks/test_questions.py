@@ -1,0 +1,228 @@
+"""An agent asks a question and waits for the answer; displayed states are true."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.core.context import Context
+from peer.stewards.decisions import list_approval_requests
+from peer.sessions.inbox import record_submitted_task
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import dispatch, queue, submit
+from peer.views.questions import omit_question_text
+from peer.views.report import build_report
+from peer.views.status import build_status
+from peer.views.tasks import summarize_task
+from peer.worker.attempt import format_attempt_id
+from peer.worker.loop import run_slot
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol.errors import HumanNeededError, UsageError
+from tests.support import homes
+from tests.support.cli_tasks import add_script_engine, claim_next_task, open_peer_context
+from tests.support.git_repositories import repo, run_git
+from tests.support.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.network import DAY_MS
+from tests.support.peer_cli import make_network
+from tests.support.polling import wait_until
+from tests.support.task_network import (
+    decide_request,
+    dispatch_task,
+    get_outcome,
+    make_squad_network,
+    run_ready_tasks,
+)
+
+__all__ = ["repo"]
+
+QUESTION = "Which colour?"
+ASKING_AGENT = """
+case "$1" in
+  *ANSWER:blue*) test -f draft.txt -a -f scratch && echo blue > draft.txt && echo painted;;
+  *) echo scratch > .gitignore; touch scratch; echo draft > draft.txt
+     echo '{"question": "Which colour?"}';;
+esac
+"""
+
+
+def ask_question(peer: Context, task: Task) -> AttemptOutcome:
+    return AttemptOutcome(question=QUESTION)
+
+
+@pytest.mark.parametrize("runner", ["core", "scout"])
+def test_answer_resumes_a_task_in_the_same_directory(
+    tmp_path: Path, repo: Path, runner: str
+) -> None:
+    """TEAM-50: the check would fail on the draft, so it must not run for a question."""
+    kay = make_network(tmp_path)
+    kay("squad", "add", "dev", "core", "scout")
+    kay.env["PEER_NAME"] = runner
+    add_script_engine(kay, "painter", ASKING_AGENT)
+    kay.env["PEER_NAME"] = "core"
+    kay.tick_all()
+    options = ("--on", "scout") if runner == "scout" else ()
+    check = ("--check", "grep blue draft.txt")
+    task_id = kay("do", "Paint it.", "--repo", str(repo), *check, *options, "--json").json["id"]
+
+    def wait_for_state(state: str) -> None:
+        def has_state() -> bool:
+            for name in ("scout", "core"):
+                kay("tick", "--as", name)
+            return bool(kay("task", "show", task_id, "--json").json["state"] == state)
+
+        wait_until(has_state)
+
+    wait_for_state("needs_input")
+    shown = kay("task", "show", task_id, "--json").json
+    assert (shown["question"], shown["result"], shown["tries"]) == (QUESTION, None, 0)
+    for command in (
+        ("tasks",),
+        ("task", "show", task_id),
+        ("status",),
+        ("attention",),
+        ("report",),
+    ):
+        assert QUESTION in kay(*command).stdout, command
+
+    kay("task", "answer", task_id, "ANSWER:blue")
+    wait_for_state("done")
+    shown = kay("task", "show", task_id, "--json").json
+    assert (shown["question"], shown["result"], shown["tries"]) == (None, "painted", 0)
+    assert run_git(repo, "show", f"{shown['made']['branch']}:draft.txt").strip() == "blue"
+    kay("task", "answer", task_id, "again", code=UsageError.exit_code)
+
+
+def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_path: Path) -> None:
+    kay = make_network(tmp_path)
+    kay.env["PEER_NAME"] = "core"
+    add_script_engine(kay, "painter", ASKING_AGENT)
+    assert QUESTION in kay("do", "--wait", "Paint it.", code=HumanNeededError.exit_code).stderr
+    [task] = kay("tasks", "--json").json
+    cancelled = kay("task", "cancel", task["id"], "--json").json
+    assert (cancelled["state"], cancelled["question"]) == ("cancelled", None)
+
+
+def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() -> None:
+    """TEAM-50."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    scout = network.peers["scout"]
+    task = dispatch_task(network, "paint it", on="scout")
+    [received] = homes.list_received_tasks(scout)
+    run_slot(scout, 0, ask_question)
+    network.run_rounds(2)
+    assert homes.list_received_tasks(scout) == []
+    network.clock.advance(DAY_MS)
+    network.run_rounds(2)
+    waiting = homes.get_task(core, task.id)
+    assert (waiting.state, waiting.failed_attempts, waiting.interruptions) == ("needs_input", 0, 0)
+    [notice] = [notice for notice in build_report(core, 1).needs if QUESTION in notice.text]
+    assert notice.level == "human"
+    assert QUESTION not in omit_question_text(notice).text
+
+    queue.answer_question(core, task.id, "blue")
+    dispatch.dispatch_pending(core)
+    network.run_rounds()
+    assert [resumed.id for resumed in homes.list_received_tasks(scout)] == [received.id]
+    run_ready_tasks(scout)
+    network.run_rounds(2)
+    assert get_outcome(network, task) == ("done", "done")
+
+
+@pytest.mark.parametrize("submitter_answers", [True, False])
+def test_ask_submitter_is_offered_only_if_the_submitter_understands_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, submitter_answers: bool
+) -> None:
+    """TEAM-50."""
+    kay = make_network(tmp_path)
+    kay("squad", "add", "dev", "core", "scout")
+    kay.tick_all()
+    options = TaskOptions(coordinator="scout@lab", submitter_answers=submitter_answers)
+    with open_peer_context(kay, "core") as core:
+        submit.add_task(core, "Paint it.", options=options)
+        task = claim_next_task(core)
+        monkeypatch.setenv("PEER_TASK", format_attempt_id(core, task))
+
+        async def scenario() -> None:
+            async with connect_mcp(kay, "") as client:
+                assert ("ask_submitter" in await list_tool_names(client)) == submitter_answers
+                if submitter_answers:  # The last call counts.
+                    await client("finish", text="Red.")
+                    await client("ask_submitter", question=QUESTION)
+                    asked = homes.get_task(core, task.id)
+                    assert (asked.question, asked.result) == (QUESTION, None)
+                    await client("finish", text="Blue.")
+                    assert homes.get_task(core, task.id).question is None
+
+        run_async(scenario)
+
+
+def test_task_held_for_approval_on_another_peer_is_shown_as_waiting() -> None:
+    """TEAM-51."""
+    network = make_squad_network()
+    core = network.peers["core"]
+    task = dispatch_task(network, "look around", on="scout")
+    network.run_rounds(2)
+
+    def get_displayed_state() -> tuple[str, bool]:
+        shown = summarize_task(core, homes.get_task(core, task.id))
+        assert [row["state"] for row in build_report(core, 1).open] == [shown.state]
+        assert build_status(core).tasks == {shown.state: 1}
+        return shown.state, shown.held
+
+    assert get_displayed_state() == ("waiting", True)
+    [request] = list_approval_requests(network.peers["kay"])
+    decide_request(network, request["id"][:8])
+    network.run_rounds(2)
+    states = []
+
+    def observe_state(peer: Context, task: Task) -> AttemptOutcome:
+        network.run_rounds()
+        states.append(get_displayed_state())
+        return AttemptOutcome(result="done")
+
+    run_slot(network.peers["scout"], 0, observe_state)
+    assert states == [("running", False)]
+
+
+@pytest.mark.parametrize("options", [(), ("--encrypt",)])
+def test_direct_question_needs_the_user_until_it_is_answered(
+    tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    kay = make_network(tmp_path)
+    kay.add_steward_mailbox()
+
+    def list_needs() -> list[str]:
+        needs = kay("report", "--as", "kay", "--json").json["needs"]
+        return [notice["id"] for notice in needs if notice["level"] == "human"]
+
+    kay("send", "--as", "scout", "kay", "No question.", *options)
+    sent = kay("send", "--as", "scout", "kay", "--kind", "question", QUESTION, *options, "--json")
+    [question_id] = sent.json["ids"]
+    kay("tick", "--all")
+    kay("read", "--as", "kay", question_id)
+    assert list_needs() == [question_id]
+    kay("reply", "--as", "kay", question_id, "Blue.")
+    assert list_needs() == []
+
+
+def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo: Path) -> None:
+    """SESS-48: the question is quoted, and a later cancellation is a separate event."""
+    kay = make_network(tmp_path)
+
+    async def scenario() -> None:
+        async with connect_session(kay, "core", repo) as session:
+            with open_peer_context(kay, "core") as core:
+                task = submit.add_task(core, "Paint it.")
+                record_submitted_task(session.peer.context, task.id)
+                run_slot(core, 0, ask_question)
+            assert session.claim_wake_notice() is not None
+            assert f"| {QUESTION}" in await session("read_inbox")
+            assert session.claim_wake_notice() is None
+            assert QUESTION not in await session("status")
+            kay("task", "stop", task.id, "--as", "core")
+            assert session.claim_wake_notice() is not None
+
+    run_async(scenario)
