@@ -14,6 +14,7 @@ from soma_protocol.tasks import SETTLED_STATES
 if TYPE_CHECKING:
     from peer.storage import tasks as stored
     from peer.storage.task_options import TaskOptions
+    from peer.tasks.diff import TaskDiff
     from peer.tasks.results import FetchResult
     from peer.views.models import Task
 
@@ -192,6 +193,18 @@ class TasksApi(RuntimeApi):
                 raise
             row = received[0]
         return self._as_task(row, **get_task_details(self.context, row))
+
+    def task_diff(self, id: str) -> TaskDiff:
+        """Return the committed change of the task whose id starts with `id`, file by file.
+
+        Paths and patches are untrusted text; escape them before you display them.
+
+        Raises:
+            NotFoundError: The task is unknown, has no repository or has not started.
+        """
+        from peer.tasks.diff import read_task_diff
+
+        return read_task_diff(self.context, self.home.tasks.get(id))
 
     def tell_task(self, id: str, text: str) -> Task:
         """Send a note to the agent that is running a task or will run it, and return the task.

@@ -11,6 +11,7 @@ TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
 LOG = "log"  # In a task's directory: the output of its agent or command.
+TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
 SKILLS = os.path.join("brain", "skills")
 
 

@@ -10,7 +10,7 @@ import os
 from collections.abc import AsyncIterator, Callable
 
 from peer.storage import open_home_in
-from peer.tasks.paths import LOG, TASKS_DIR
+from peer.tasks.paths import LOG, TASKS_DIR, TRANSCRIPT
 
 POLL_INTERVAL_S = 0.5
 _CHANGED = "data: changed\n\n"
@@ -23,15 +23,16 @@ async def stream_changes(
 
     Args:
         folder: The identity's directory.
-        page: The path of the open page. For a task's page, that task's log is watched too.
+        page: The path of the open page. For a task's page, its log and transcript are watched too.
         should_stop: Returns True once the stream must end.
     """
-    log = os.path.join(folder, TASKS_DIR, os.path.basename(page), LOG)
+    task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(page))
+    paths = [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
     home = open_home_in(folder)
     try:
         previous = None
         while not should_stop():
-            current = home.db.get_data_version(), _get_file_size(log)
+            current = home.db.get_data_version(), [_get_file_size(path) for path in paths]
             if current != previous:
                 previous = current
                 yield _CHANGED

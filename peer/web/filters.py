@@ -8,10 +8,16 @@ from datetime import UTC, datetime
 from markupsafe import Markup, escape
 
 from peer.core.text import format_count, truncate
-from peer.views.models import Neighbour
+from peer.views.models import Neighbour, Task
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
+_STATE_LABELS = {
+    "review": "waiting for your review",
+    "needs_input": "waiting for your answer",
+    "open": "queued",
+    "cancelled": "stopped",
+}
 # Control characters and bidirectional overrides, which could disguise surrounding text.
 _UNSAFE_CHARACTERS = dict.fromkeys(
     (*range(9), *range(11, 32), *range(127, 160), *range(0x202A, 0x202F), *range(0x2066, 0x206A)),
@@ -78,6 +84,13 @@ def format_day(timestamp_ms: int, *, short: bool = False) -> str:
     """Format a Unix time as a local date: `2026-12-21`, or `21 Dec` if `short` is set."""
     local_time = _to_local_datetime(timestamp_ms)
     return f"{local_time.day} {local_time:%b}" if short else f"{local_time:%Y-%m-%d}"
+
+
+def describe_state(task: Task) -> str:
+    """Describe a task's state in a few words, such as "waiting for your review"."""
+    if task.held and task.state == "waiting":
+        return "waiting for approval"
+    return _STATE_LABELS.get(task.state, task.state)
 
 
 def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:

@@ -22,7 +22,7 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
 from peer.views.models import Neighbour, Status
-from peer.web import charts, filters, stewards, tasks
+from peer.web import charts, filters, plans, stewards, tasks
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from peer.web.topology import build_topology
 from soma_protocol import HOUR_MS, canonical
@@ -127,6 +127,7 @@ def _load_templates() -> Environment:
     environment.filters |= {
         "code": filters.render_inline_code,
         "counted": partial(format_count, group_digits=True),
+        "state": filters.describe_state,
         "fingerprint": format_key_fingerprint,
     }
     return environment
@@ -166,6 +167,8 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
         "since": last_visit_ms,
         "steward": stewards.find_local_steward(peer),
         "activity": activity,
+        # In a large cluster, only the form on the task list offers every peer.
+        "targets": tasks.list_targets(peer, () if peers[MAX_LISTED_PEERS:] else status.neighbours),
         "warnings": [notice for notice in status.concerns if notice.level == "warn"][:5],
     }
     title = " ".join([*problems, attention_text]).strip()
@@ -416,5 +419,6 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/network", build_network_page),
     ("/tasks", tasks.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),
+    ("/plans/{id}", plans.build_plan_page),
     ("/spending", tasks.build_usage_page),
 )

@@ -42,7 +42,7 @@ from peer.daemon.upgrade import is_installation_replaced
 from peer.integrations import a2a
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
-from peer.web import actions, auth, events, json_api, pages
+from peer.web import actions, auth, events, json_api, pages, review
 from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
@@ -347,7 +347,7 @@ async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Requ
                 )
             except SomaError as error:
                 return HTMLResponse(
-                    pages.render_error_page(peer, error, form.get("text", "")),
+                    pages.render_error_page(peer, error, review.join_typed_text(form)),
                     _get_status_code(error),
                 )
             dashboard.store_form_result(form_id, result)

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import os
 from collections import Counter
+from collections.abc import Sequence
 from typing import cast
 
 from peer.api.peer import Peer
 from peer.core.text import Row, format_count
+from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import LOG
-from peer.views.models import Task
-from peer.web import charts, filters
+from peer.views.models import Neighbour, Task
+from peer.web import charts, filters, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.worker import select_engine
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.tasks import Level, infer_method
 
 MAX_LISTED_TASKS = 60
@@ -25,6 +28,7 @@ MAX_LOG_BYTES = 40_000
 USAGE_DAYS = 30
 MAX_USAGE_ROWS = 20
 _SECTIONS = (
+    ("Needs an answer", ("needs_input",)),
     ("Needs review", ("review",)),
     ("Failed", ("failed",)),
     ("Running", ("running",)),
@@ -33,6 +37,7 @@ _SECTIONS = (
 )
 # The actions available for a task in each state.
 _BUTTONS = {
+    "needs_input": ("stop",),
     "review": ("accept", "return", "stop"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
@@ -43,6 +48,7 @@ _BUTTONS = {
     "done": (),
 }
 _ACTION_MESSAGES = {
+    "answer": "The agent will continue with your answer.",
     "tell": "The note will be delivered to the agent.",
     "return": "The result was returned to the agent.",
     "stop": "The task was stopped.",
@@ -60,18 +66,44 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
     counts = peer.home.tasks.count_by_state()
     running = counts.get("running", 0)
     waiting = counts.get("open", 0) + counts.get("waiting", 0)
-    title = f"{running} running, {waiting} waiting." if running or waiting else "No pending tasks."
+    sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
+    if questions := counts.get("needs_input"):
+        sentences.append(f"{format_count(questions, 'question')} to answer.")
     if in_review := counts.get("review"):
-        review_text = f"{format_count(in_review, 'result')} to review."
-        title = f"{title} {review_text}" if running or waiting else review_text
-    return Page("tasks.html", "Tasks", title, {"sections": sections})
+        sentences.append(f"{format_count(in_review, 'result')} to review.")
+    plans: dict[str, list[str]] = {}
+    for task in tasks:
+        if task.plan:
+            plans.setdefault(task.plan, []).append(task.name or task.id[:8])
+    values = {"sections": sections, "plans": plans, "targets": list_targets(peer, peer.peers())}
+    return Page("tasks.html", "Tasks", " ".join(sentences) or "No pending tasks.", values)
+
+
+def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
+    """Return the value and label of each squad and given neighbour, for the task form."""
+    roster = get_authorization(peer.context).roster
+    members = [member for member in (roster.members if roster else ()) if member.active]
+    squads = {
+        role.removeprefix(SQUAD_ROLE_PREFIX)
+        for member in members
+        for role in member.roles
+        if role.startswith(SQUAD_ROLE_PREFIX)
+    }
+    names = {neighbour.name for neighbour in neighbours if not neighbour.left} - {peer.name}
+    return [
+        *((f"squad:{squad}", f"Squad {squad}") for squad in sorted(squads)),
+        *((f"peer:{name}", name) for name in sorted(names)),
+    ]
 
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of one task, with its live log, result and earlier attempts."""
+    """Build the page of one task, with its question, result, check, diff and transcript."""
     task = peer.task(request.path["id"])
     values = {
         "task": task,
+        "check": task.more["made"].get("check"),
+        "changes": review.build_changes(peer, task),
+        "transcript": review.build_transcript(task),
         "log": _read_log_tail(task),
         "attempts_chart": _draw_attempts(peer, task),
         "buttons": _BUTTONS[task.state],
@@ -158,17 +190,28 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
             " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
         )
+    target_kind, _, target = form.get("target", "").partition(":")
     options = TaskOptions(
+        on=target if target_kind == "peer" else "",
+        squad=target if target_kind == "squad" else "",
         level=cast("Level", form.get("level", "normal")),
         repo=repo and expand_user_path(repo),
         check=form.get("check", ""),
         every=form.get("every", ""),
         review="review" in form,
     )
-    needs_agent = uses_agent(context, infer_method(text))
-    runner = select_engine.predict_engine(context, options) if needs_agent else "This machine"
+    runner = "This machine"
+    command = "peer do TEXT"
+    if options.on:
+        runner = options.on
+        command = f"peer do --on {options.on} TEXT"
+    elif options.squad:
+        runner = f"A member of squad {options.squad}"
+        command = f"peer do --squad {options.squad} TEXT"
+    elif uses_agent(context, infer_method(text)):
+        runner = select_engine.predict_engine(context, options)
     task = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)
-    return FormResult(f"/tasks/{task.id}", f"{runner} will run the task.", "peer do TEXT")
+    return FormResult(f"/tasks/{task.id}", f"{runner} will run the task.", command)
 
 
 def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
@@ -176,26 +219,29 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
 
     Args:
         peer: The local peer.
-        form: The submitted fields. `text` is the note, or the reason for returning a result.
+        form: The submitted fields. `text` is the answer, the note, or the reason for returning a
+            result, which may also have line comments.
         id: The task's id.
-        action: "tell", "stop", "retry", "accept" or "return".
+        action: "answer", "tell", "stop", "retry", "accept" or "return".
     """
     if action not in _ACTION_MESSAGES:
         raise NotFoundError(
             f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
         )
     match action:
+        case "answer":
+            peer.answer_task(id, require_form_text(form))
         case "tell":
             peer.tell_task(id, require_form_text(form))
         case "return":
-            peer.return_task(id, require_form_text(form))
+            peer.return_task(id, review.compose_feedback(peer, id, form))
         case "stop":
             peer.stop_task(id)
         case "retry":
             peer.retry_task(id)
         case _:
             peer.accept_task(id)
-    text = " TEXT" if action in ("tell", "return") else ""
+    text = " TEXT" if action in ("answer", "tell", "return") else ""
     return FormResult(
         f"/tasks/{id}", _ACTION_MESSAGES[action], f"peer task {action} {id[:8]}{text}"
     )

@@ -24,6 +24,7 @@ from peer.tasks import brain, budgets
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
 from peer.tasks.permissions import get_access_level
+from peer.tasks.transcript import TranscriptEntry, append_transcript
 from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
@@ -105,7 +106,9 @@ class _AgentSession:
         """Run turns until one ends without new notes, and record the end of the session."""
         has_tools = not isinstance(self._choice.engine, CommandEngine)
         prompt = build_prompt(self._attempt, self._choice.previous_session, has_tools=has_tools)
-        self._attempt.write_log(f"--- {self._choice.name} {self._choice.model}".rstrip())
+        agent = f"{self._choice.name} {self._choice.model}".rstrip()
+        self._attempt.write_log(f"--- {agent}")
+        append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
         while True:
@@ -259,6 +262,7 @@ class _AgentSession:
         notes = self._take_new_notes()
         for text in notes:
             self._attempt.write_log(f"< {text}")
+            append_transcript(self._attempt.folder, [TranscriptEntry("note", text)])
         return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
 
     def _record_event(self, event: EngineEvent) -> None:
@@ -271,6 +275,10 @@ class _AgentSession:
             self._set_state("idle")
         elif event.text or event.calls:
             self._set_state("busy")
+        if event.transcript:
+            append_transcript(self._attempt.folder, event.transcript)
+        elif event.text:
+            append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
         if event.text:
             self._attempt.write_log(event.text)
         if event.session or event.tokens or event.micro_usd:

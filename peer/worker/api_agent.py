@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from peer.core.http import HttpConnectionError, HttpRequestError, post_json, read_secret
 from peer.core.settings import ApiSettings
+from peer.tasks.transcript import TranscriptEntry, format_tool_input
 from soma_protocol.records import record
 
 Json = dict[str, Any]
@@ -306,9 +307,12 @@ class ApiAgent:
                 log.add(done=call.id, said=_UNKNOWN_OUTCOME)
                 continue
             log.add(begun=call.id)
-            print_event(text=f"> {call.name} {json.dumps(call.arguments)[:200]}", calls=1)
-            log.add(done=call.id, said=await self._call_tool(call))
-            print_event(calls=-1)
+            entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
+            summary = f"> {call.name} {json.dumps(call.arguments)[:200]}"
+            print_event(text=summary, transcript=[entry], calls=1)
+            result = await self._call_tool(call)
+            log.add(done=call.id, said=result)
+            print_event(transcript=[TranscriptEntry("result", result, call.id)], calls=-1)
         if log.calls:
             log.add(messages=self._format.format_tool_results(log.call_results))
 

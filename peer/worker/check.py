@@ -10,7 +10,6 @@ the agent again.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,6 +21,7 @@ from peer.core.text import one_line
 from peer.platform.shell import build_shell_command
 from peer.storage.paths import write_private
 from peer.tasks import artifacts, workspace
+from peer.tasks.diff import affects_check
 from peer.tasks.methods import uses_agent
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.results import RESULT_DIR
@@ -38,15 +38,6 @@ MAX_OUTPUT_CHARS = 4_000
 MAX_LISTED_FILES = 500
 _FULL_RESULT_FILE = "whole-result.txt"  # Attached if the result is too long for a message.
 CHECK_TIMEOUT_MS = 2 * HOUR_MS
-# Matches the files that can influence the result of a check.
-_AFFECTS_CHECK = re.compile(
-    r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
-    r"|(^|/)(test|conftest|(GNU)?makefile|justfile|dockerfile|jenkinsfile|\.gitlab-ci|CMakeLists"
-    r"|package(-lock)?\.json|pyproject|setup\.|tox\.|noxfile|pytest\.|Cargo\.|build\.|go\.mod|pom\."
-    r"|meson\.build|jest\.|vitest\.|tsconfig)[^/]*$"
-    r"|[._-](test|spec)s?\.\w+$|\.mk$",
-    re.IGNORECASE,
-).search
 
 
 def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -> AttemptOutcome:
@@ -216,10 +207,7 @@ def list_files_affecting_check(files: Sequence[str], attempt: Attempt) -> list[s
 
     These are tests, build files and the files that the check command names.
     """
-    command_tokens = set(re.findall(r"[\w.-]+", attempt.task.options.check))
-    return [
-        name for name in files if _AFFECTS_CHECK(name) or name.rpartition("/")[2] in command_tokens
-    ]
+    return [name for name in files if affects_check(name, attempt.task.options.check)]
 
 
 def _limit_file_list(files: Sequence[str]) -> list[str]:

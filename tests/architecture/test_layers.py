@@ -241,6 +241,7 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # All module-level mutable state. The caches hold results of pure functions, so they cannot change
 # behaviour. The exceptions are the list of started subprocesses and the reusable NATS connections.
 ALLOWED_GLOBAL_STATE = {
+    "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
     "peer/knowledge/embedding/__init__.py": {"load_embedder"},
     "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
     "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},

@@ -7,6 +7,7 @@ from datetime import datetime
 
 import pytest
 
+from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent
 from peer.worker.engines.claude import ClaudeEngine
 from peer.worker.engines.codex import CodexEngine
@@ -58,11 +59,16 @@ def test_claude_result_counts_as_an_error_only_if_its_error_flag_is_set() -> Non
 
 
 def test_agent_output_parser_counts_tool_call_starts_and_ends() -> None:
-    use = {"type": "tool_use", "name": "Bash", "input": {"command": "ls"}}
+    use = {"type": "tool_use", "id": "1", "name": "Bash", "input": {"command": "ls"}}
     started = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
     ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}
     assert ClaudeEngine().parse_line(json.dumps(started)) == EngineEvent(
-        text='So.\n> Bash {"command": "ls"}', calls=1
+        text='So.\n> Bash {"command": "ls"}',
+        transcript=(
+            TranscriptEntry("message", "So."),
+            TranscriptEntry("call", "command: ls", "1", "Bash"),
+        ),
+        calls=1,
     )
     assert ClaudeEngine().parse_line(json.dumps(ended)).calls == -1
     for kind, calls in (("item.started", 1), ("item.completed", -1)):

@@ -13,6 +13,7 @@ from peer.cli.options import common_options
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
+from peer.formatting.diff import format_diff
 from peer.formatting.tasks import format_taken_task, format_task_details
 from peer.platform.shell import quote_argument
 from peer.tasks import queue
@@ -46,6 +47,25 @@ def show_task(invocation: Invocation, id: str) -> None:
     """
     task = invocation.open_peer().task(id)
     output.print_result(invocation, task, lambda: format_task_details(task))
+
+
+@command.command(
+    "diff", epilog=output.format_examples("peer task diff k3vab2c7", "peer task diff k3va --stat")
+)
+@id_argument
+@click.option("--stat", is_flag=True, help="List the changed files without their patches")
+@common_options
+def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
+    """Show the change that a task made to its repository.
+
+    Changed tests and build files are named at the end. Control characters appear as codes such as
+    <1b>, so the output is for reading, not for `git apply`.
+    """
+    diff = invocation.open_peer().task_diff(id)
+    document = diff.to_json()
+    for file in document["files"] if stat else ():
+        del file["patch"]
+    output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
 
 
 @command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))

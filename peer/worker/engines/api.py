@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from peer.core import settings
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
+from peer.tasks.transcript import TranscriptEntry
 from peer.worker.engines.base import EngineEvent, Turn
 from soma_protocol.records import field_names
 
@@ -56,7 +57,9 @@ class ApiEngine:
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the API agent into an event."""
         try:
-            return EngineEvent(**json.loads(line))
+            fields = dict(json.loads(line))
+            entries = tuple(TranscriptEntry(*entry) for entry in fields.pop("transcript", ()))
+            return EngineEvent(transcript=entries, **fields)
         except (TypeError, ValueError):
             return EngineEvent(text=line)
 

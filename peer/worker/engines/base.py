@@ -9,6 +9,7 @@ from typing import Protocol
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
 from peer.tasks.confinement import SandboxMode
+from peer.tasks.transcript import TranscriptEntry
 from soma_protocol.records import record
 from soma_protocol.tasks import AccessLevel
 
@@ -83,6 +84,8 @@ class EngineEvent:
 
     Attributes:
         text: Text for the task's log.
+        transcript: The line's steps for the task's transcript. If there are none, `text` counts as
+            a message of the agent.
         session: The engine's ID for the session, if the line gives it.
         calls: The number of tool calls that started, minus those that ended.
         tokens: The session's total tokens, including resumed turns, or 0 if not reported.
@@ -96,6 +99,7 @@ class EngineEvent:
     """
 
     text: str = ""
+    transcript: tuple[TranscriptEntry, ...] = ()
     session: str = ""
     calls: int = 0
     tokens: int = 0

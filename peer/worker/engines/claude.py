@@ -18,6 +18,7 @@ from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim
 from peer.tasks.environment import TASK_VARIABLE
+from peer.tasks.transcript import TranscriptEntry, format_tool_input, format_tool_output
 from peer.worker.engines.base import EngineEvent, Turn
 
 Json = dict[str, Any]
@@ -149,13 +150,7 @@ class ClaudeEngine:
             case "assistant":
                 return _parse_assistant_event(event)
             case "user":
-                return EngineEvent(
-                    calls=-sum(
-                        1
-                        for block in _list_content_blocks(event)
-                        if _has_type(block, "tool_result")
-                    )
-                )
+                return _parse_tool_results(event)
             case "result":
                 return _parse_result_event(event)
         return EngineEvent()
@@ -237,15 +232,34 @@ def _has_type(block: Json, kind: str) -> bool:
 
 def _parse_assistant_event(event: Json) -> EngineEvent:
     lines = list[str]()
+    entries = list[TranscriptEntry]()
     calls = 0
     for block in _list_content_blocks(event):
         if _has_type(block, "text"):
             lines.append(str(block.get("text", "")))
+            entries.append(TranscriptEntry("message", lines[-1]))
         elif _has_type(block, "tool_use"):
             calls += 1
             tool_input = json.dumps(block.get("input"), ensure_ascii=False)[:_MAX_TOOL_INPUT_CHARS]
             lines.append(f"> {block.get('name')} {tool_input}")
-    return EngineEvent(text="\n".join(lines), calls=calls)
+            arguments = format_tool_input(block.get("input"))
+            entries.append(
+                TranscriptEntry("call", arguments, str(block.get("id")), str(block.get("name")))
+            )
+    return EngineEvent(text="\n".join(lines), transcript=tuple(entries), calls=calls)
+
+
+def _parse_tool_results(event: Json) -> EngineEvent:
+    entries = tuple(
+        TranscriptEntry(
+            "error" if block.get("is_error") else "result",
+            format_tool_output(block.get("content")),
+            str(block.get("tool_use_id")),
+        )
+        for block in _list_content_blocks(event)
+        if _has_type(block, "tool_result")
+    )
+    return EngineEvent(transcript=entries, calls=-len(entries))
 
 
 def _parse_result_event(event: Json) -> EngineEvent:

@@ -24,6 +24,7 @@ from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
 from peer.tasks.environment import TASK_VARIABLE
+from peer.tasks.transcript import TranscriptEntry, format_tool_input, format_tool_output
 from peer.worker.engines.base import EngineEvent, Turn
 from soma_protocol.errors import UsageError
 
@@ -284,7 +285,29 @@ def _parse_item(item: Json, call_delta: int) -> EngineEvent:
     return EngineEvent(
         calls=call_delta,
         text=f"> {str(description)[:_MAX_TOOL_INPUT_CHARS]}" if call_delta > 0 else "",
+        transcript=_transcribe_tool_item(item, is_finished=call_delta < 0),
     )
+
+
+def _transcribe_tool_item(item: Json, *, is_finished: bool) -> tuple[TranscriptEntry, ...]:
+    """Return a tool call and, once it has finished, its result.
+
+    A finished item repeats its call, because Codex does not report the start of every item.
+    """
+    call_id = str(item.get("id"))
+    arguments = item.get("arguments") or {
+        name: item[name] for name in ("command", "query", "changes") if name in item
+    }
+    tool = str(item.get("tool") or item["type"]).replace("command_execution", "shell")
+    call = TranscriptEntry("call", format_tool_input(arguments), call_id, tool)
+    if not is_finished:
+        return (call,)
+    result = item.get("result") or item.get("error") or item.get("aggregated_output")
+    if isinstance(result, dict):
+        result = result.get("content") or result.get("message")
+    has_failed = item.get("status") in ("failed", "declined") or item.get("exit_code")
+    text = format_tool_output(result)
+    return call, TranscriptEntry("error" if has_failed else "result", text, call_id)
 
 
 def _format_toml(value: object) -> str:

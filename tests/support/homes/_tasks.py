@@ -89,6 +89,24 @@ def add_task(
         return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms)
 
 
+def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> dict[str, Task]:
+    """Add a plan's agent tasks, given each one's dependencies, and return them by name."""
+    tasks: dict[str, Task] = {}
+    with _get_home(owner).db.atomic():
+        for letter, name in zip("abcdefghijklmnopqrstuvwxyz", after, strict=False):
+            tasks[name] = _get_home(owner).tasks.add(
+                letter * 26,
+                f"Write the {name}.",
+                "agent",
+                DEFAULT_TASK_OPTIONS,
+                0,
+                after=[tasks[other] for other in after[name]],
+                name=name,
+                plan=plan,
+            )
+    return tasks
+
+
 def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
     """Start the next open task in a worker slot, or return None."""
     with _get_home(owner).db.atomic():

@@ -1,0 +1,67 @@
+"""Format a task's change for a terminal. Paths and patches are untrusted, so both are escaped."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from peer.core.text import format_count
+from peer.formatting import output
+
+if TYPE_CHECKING:
+    from peer.tasks.diff import FileDiff, TaskDiff
+
+_LINE_STYLES = {"+": output.style_success, "-": output.style_error, "@": output.dim}
+
+
+def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
+    """Yield each file's patch if requested, then a line per file and the totals."""
+    if not diff.files:
+        yield f"task {diff.task[: output.ID_CHARS]} has not committed any change"
+        return
+    for file in diff.files if with_patches else ():
+        yield output.Verbatim(output.bold(_format_heading(file)))
+        for line in file.patch.split("\n")[:-1]:
+            style = _LINE_STYLES.get(line[:1], str)
+            yield output.Verbatim(style(line[:1] + output.sanitize_text(line[1:])))
+        if file.is_omitted:
+            yield f"not shown, because the change is too large; see commit {diff.commit[:12]}"
+        yield ""
+    for file in diff.files:
+        counts = f"{f'+{file.added}':>6} {f'-{file.removed}':>6}"
+        yield output.Verbatim(f"{counts}  {_format_heading(file)}")
+    yield summarize_diff(diff)
+    if paths := [escape_path(file.path) for file in diff.files if file.affects_check]:
+        yield "changed tests and build files, which can affect a check:"
+        yield from (output.Verbatim(f"  {path}") for path in paths)
+
+
+def summarize_diff(diff: TaskDiff) -> str:
+    """Return the totals of a change, such as "2 files changed, +10 -3"."""
+    added = sum(file.added for file in diff.files)
+    removed = sum(file.removed for file in diff.files)
+    return f"{format_count(len(diff.files), 'file')} changed, +{added} -{removed}"
+
+
+def describe_file_change(file: FileDiff) -> str:
+    """Return the facts that a file's patch does not show, such as "added, executable", or ""."""
+    facts = []
+    if file.status == "renamed":
+        facts.append(f"renamed from {escape_path(file.old_path)}")
+    elif file.status != "modified":
+        facts.append(file.status)
+    if file.new_type:
+        facts.append(file.new_type if file.status == "added" else f"new type: {file.new_type}")
+    if file.is_binary:
+        facts.append("binary or larger than 1 MiB")
+    return ", ".join(facts)
+
+
+def escape_path(path: str) -> str:
+    """Return a path on one line, with control and invisible characters as visible codes."""
+    return output.sanitize_text(path.replace("\n", "<0a>").replace("\t", "<09>"))
+
+
+def _format_heading(file: FileDiff) -> str:
+    facts = describe_file_change(file)
+    return escape_path(file.path) + (f" ({facts})" if facts else "")

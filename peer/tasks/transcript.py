@@ -1,0 +1,87 @@
+"""Store and read the transcript of a task's agent: its messages, tool calls and their results.
+
+The file has one JSON array per line. Unlike in the plain log, an agent's message cannot pass for a
+tool call there, and a result names its call, so parallel calls stay apart. All text is untrusted.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Literal, NamedTuple
+
+from peer.tasks.paths import TRANSCRIPT
+
+MAX_ENTRY_CHARS = 6_000
+MAX_TRANSCRIPT_BYTES = 64 << 20  # Per task. Further entries are discarded.
+
+
+class TranscriptEntry(NamedTuple):
+    """One step of an agent's session.
+
+    Attributes:
+        kind: The start of a `session`, the agent's `message`, a `note` to the agent, a tool `call`,
+            or a call's `result` or `error`.
+        text: The content; for a call, its input.
+        call_id: The engine's ID of a call, which its result repeats.
+        tool: The name of the called tool.
+    """
+
+    kind: Literal["session", "message", "note", "call", "result", "error"]
+    text: str
+    call_id: str = ""
+    tool: str = ""
+
+
+def format_tool_input(arguments: object) -> str:
+    """Format a tool's arguments as `name: value` lines, keeping the line breaks of strings."""
+    if not isinstance(arguments, dict):
+        return json.dumps(arguments, ensure_ascii=False)
+    return "\n".join(
+        f"{name}: {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}"
+        for name, value in arguments.items()
+    )
+
+
+def format_tool_output(content: object) -> str:
+    """Return the text of a tool's result, which is a string or a list of content blocks."""
+    if not isinstance(content, list):
+        return str(content or "")
+    blocks = [block for block in content if isinstance(block, dict)]
+    return "\n".join(str(block.get("text", f"[{block.get('type')}]")) for block in blocks)
+
+
+def append_transcript(task_folder: str, entries: Iterable[TranscriptEntry]) -> None:
+    """Append entries to a task's transcript. A failure to write does not disturb the task."""
+    lines = [json.dumps([_shorten(field) for field in entry]) + "\n" for entry in entries]
+    if not lines:
+        return
+    path = os.path.join(task_folder, TRANSCRIPT)
+    with suppress(OSError), open(path, "a", encoding="ascii") as file:
+        if file.tell() < MAX_TRANSCRIPT_BYTES:
+            file.writelines(lines)
+
+
+def read_transcript(task_folder: str, max_bytes: int) -> tuple[list[TranscriptEntry], bool]:
+    """Return the entries in a transcript's last `max_bytes`, and whether earlier ones exist."""
+    try:
+        with open(os.path.join(task_folder, TRANSCRIPT), "rb") as file:
+            offset = file.seek(max(os.fstat(file.fileno()).st_size - max_bytes, 0))
+            lines = file.read(max_bytes).splitlines()
+    except OSError:  # No agent has run on this machine.
+        return [], False
+    entries = []
+    for line in lines[1:] if offset else lines:
+        with suppress(TypeError, ValueError):  # A crash can leave an incomplete line.
+            entries.append(TranscriptEntry(*json.loads(line)))
+    return entries, offset > 0
+
+
+def _shorten(text: str) -> str:
+    """Keep both ends of a long text, and replace lone surrogates, which cannot be displayed."""
+    if (excess := len(text) - MAX_ENTRY_CHARS) > 0:
+        half = MAX_ENTRY_CHARS // 2
+        text = f"{text[:half]}\n[{excess} characters omitted]\n{text[-half:]}"
+    return text.encode(errors="replace").decode()

@@ -1,0 +1,61 @@
+"""`peer task diff` shows a task's whole change, and a hostile change cannot abuse it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.tasks import diff
+from tests.support.git_repositories import RepositoryPeer, global_config, run_attempt, shop
+
+__all__ = ["global_config", "shop"]
+
+SCRIPT = r"""
+echo '* -diff' > .gitattributes
+printf 'right\033[2J\ndiff --git a/x b/x\n' > price.txt
+mv test.sh verify.sh
+printf '\0\1' > logo.png
+rm .gitignore; ln -s /etc/passwd .gitignore.link
+rm notes; ln -s price.txt notes
+echo odd > "$(printf 'two\nlines\033')"
+"""
+
+
+def test_diff_reports_every_kind_of_change_and_escapes_control_characters(
+    shop: RepositoryPeer, global_config: Path
+) -> None:
+    shop.commit_files({"notes": "old\n"})
+    task = shop.add_task()
+    shop.cli("task", "diff", task.id, "--as", "core", code=3)
+    run_attempt(shop, task, SCRIPT)
+    (global_config / "config").write_text("[diff]\nexternal = false\n")
+    document = shop.cli("task", "diff", task.id, "--as", "core", "--json").json
+    files = {file["path"]: file for file in document["files"]}
+    assert files["price.txt"]["patch"].endswith("-wrong\n+right\x1b[2J\n+diff --git a/x b/x\n")
+    assert (files["price.txt"]["added"], files["price.txt"]["removed"]) == (2, 1)
+    assert (files["verify.sh"]["status"], files["verify.sh"]["old_path"]) == ("renamed", "test.sh")
+    assert [path for path in files if files[path]["affects_check"]] == ["verify.sh"]
+    assert [path for path in files if files[path]["is_binary"]] == ["logo.png"]
+    assert files[".gitignore"]["status"] == "deleted"
+    assert files["notes"]["new_type"] == "symbolic link"
+    assert {"-old", "+price.txt"} <= set(files["notes"]["patch"].split("\n"))
+    assert files["two\nlines\x1b"]["patch"].endswith("+odd\n")
+    text = shop.cli("task", "diff", task.id, "--as", "core").stdout
+    assert "+right" in text
+    assert "\x1b" not in text
+    summary = shop.cli("task", "diff", task.id, "--as", "core", "--stat").stdout
+    assert "price.txt" in summary
+    assert "+right" not in summary
+
+
+def test_oversized_diff_lists_all_files_and_marks_omitted_patches(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = shop.add_task()
+    run_attempt(shop, task, "echo 1 > a; echo 2 > b; seq 100000 > c; echo 3 > d")
+    monkeypatch.setattr(diff, "MAX_DIFF_BYTES", 2_000)
+    files = diff.read_task_diff(shop.peer, task).files
+    assert [file.added for file in files] == [1, 1, 100_000, 1]
+    assert files[0].patch.endswith("+1\n")
+    assert all(file.is_omitted and not file.patch for file in files[2:])
