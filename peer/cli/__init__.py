@@ -137,7 +137,9 @@ SUBCOMMANDS = {
     "config": "path set show",
     "outbox": "cancel",
     "quarantine": "drop list retry show",
-    "task": "accept done drain fail fetch retry return show stop tail take tell watch",
+    "task": (
+        "accept answer cancel done drain fail fetch retry return show stop tail take tell watch"
+    ),
     "knowledge": "digest dispute endorse experts graph list mentor retract",
     "vote": "cast list propose",
     "goal": "add list retire",

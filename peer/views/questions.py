@@ -54,7 +54,7 @@ def list_direct_questions(peer: Context) -> list[Notice]:
         Notice(
             key=f"question:{message.id[:8]}",
             level="human",
-            text=_describe_question(peer.short_name(message.author), text),
+            text=_describe_direct_question(peer, message, text),
             remedy=f"answer with `peer reply {message.id[:8]} TEXT`",
             since=format_timestamp(message.stored_at),
             sender=peer.short_name(message.author),
@@ -81,6 +81,14 @@ def omit_question_text(notice: Notice) -> Notice:
 
 def _describe_question(asker: str, question: str) -> str:
     return f'{asker}{_SEPARATOR}"{one_line(question, _MAX_QUOTE_CHARS)}"'
+
+
+def _describe_direct_question(peer: Context, message: StoredMessage, question: str) -> str:
+    sender = peer.short_name(message.author)
+    # Notices leave the machine in notifications and reports, so they have no encrypted content.
+    if message.kind == Encrypted.kind:
+        return f"{sender} sent an encrypted question; read it with `peer read {message.id[:8]}`"
+    return _describe_question(sender, question)
 
 
 def _find_unanswered_questions(peer: Context) -> Iterator[tuple[StoredMessage, str]]:

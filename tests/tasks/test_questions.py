@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from peer.core.context import Context
-from peer.stewards.decisions import list_approval_requests
 from peer.sessions.inbox import record_submitted_task
+from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, queue, submit
@@ -204,6 +204,7 @@ def test_direct_question_needs_the_user_until_it_is_answered(
     kay("tick", "--all")
     kay("read", "--as", "kay", question_id)
     assert list_needs() == [question_id]
+    assert (QUESTION in kay("attention", "--as", "kay").stdout) == ("--encrypt" not in options)
     kay("reply", "--as", "kay", question_id, "Blue.")
     assert list_needs() == []
 
