@@ -87,6 +87,7 @@ COMMANDS = {
         "report": "Summarize recent tasks, costs and open issues",
         "web": "Open the dashboard in a browser",
         "attention": "List the issues that need your attention",
+        "notify": "Send a test notification",
         "peers": "List the other members and whether they are alive",
         "sessions": "List the open agent sessions of all machines",
         "reputation": "Show other peers' reputation and the evidence for it",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import http.client
 import json
 import os
@@ -55,7 +56,7 @@ def post_json(
         with urllib.request.build_opener(_NoRedirects).open(
             urllib.request.Request(url, data, all_headers), timeout=timeout_s
         ) as response:
-            body = json.loads(response.read() or b"{}")
+            content = response.read()
     except urllib.error.HTTPError as error:
         with error:
             error_text = error.read(_MAX_ERROR_BYTES).decode(errors="replace")
@@ -70,16 +71,26 @@ def post_json(
             f"the server could not be reached ({type(reason).__name__})"
         ) from error
     except ValueError:
+        # The original message may quote a key.
+        raise HttpRequestError("the URL or the key contains an invalid character") from None
+    try:
+        body = json.loads(content)
+    except ValueError:
         body = {}  # Webhooks often reply with a plain "ok".
     return body if isinstance(body, dict) else {}
 
 
 def read_secret(name: str) -> str:
-    """Return the secret in the environment variable or file `name`, or "" if neither exists."""
+    """Return the secret in the environment variable or file `name`, or "" if neither exists.
+
+    Surrounding whitespace and a byte order mark are dropped. Windows tools also write UTF-16.
+    """
     if (value := os.environ.get(name)) is not None:
-        return value
+        return value.removeprefix("\ufeff").strip()
     try:
-        with open(os.path.expanduser(name), encoding="utf-8") as file:
-            return file.read().strip()
+        with open(os.path.expanduser(name), "rb") as file:
+            data = file.read()
     except OSError:
         return ""
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace").strip()

@@ -177,12 +177,14 @@ CUSTOM_SECTIONS = {
 }
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
+SECRET_SETTINGS = ("notify.urls",)  # Their values are never shown or passed to a task.
 _PRIVILEGED_PREFIXES = (
     "PEER_WORK_",
     "PEER_ANSWER_",
     "PEER_API_",
     "PEER_BRAIN_",
     "PEER_SESSIONS_",
+    "PEER_NOTIFY_",
     "PEER_REPORT_",
     "PEER_TELEGRAM_",
     "PEER_PING_",
@@ -475,6 +477,15 @@ class BrainSettings:
 
 
 @record(kw_only=True)
+class NotifySettings:
+    """The `[notify]` settings, which determine where the user is notified."""
+
+    urls: str = define_setting(
+        "", "Apprise URLs, separated by spaces, that are notified when something needs you"
+    )
+
+
+@record(kw_only=True)
 class ReportSettings:
     """The `[report]` settings, which determine where scheduled reports are sent."""
 
@@ -542,6 +553,7 @@ class Settings:
     sessions: SessionSettings = SessionSettings()
     api: ApiSettings = ApiSettings()
     brain: BrainSettings = BrainSettings()
+    notify: NotifySettings = NotifySettings()
     report: ReportSettings = ReportSettings()
     telegram: TelegramSettings = TelegramSettings()
     methods: Mapping[str, str] = field(default_factory=dict)
@@ -784,7 +796,8 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
         expected = (
             "a whole number" if isinstance(definition.default, int) else 'a string in "quotes"'
         )
-        raise UsageError(f"{source} must be {expected}, not {value!r}")
+        actual = "" if name in SECRET_SETTINGS else f", not {value!r}"
+        raise UsageError(f"{source} must be {expected}{actual}")
     try:
         if definition.metadata["check"] is not None:
             definition.metadata["check"](value)

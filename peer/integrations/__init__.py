@@ -1,1 +1,1 @@
-"""Connections to other programs: MCP, agent hooks, A2A and Telegram."""
+"""Connections to other programs: MCP, agent hooks, A2A and notifications."""

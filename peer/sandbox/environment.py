@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
+from peer.core.settings import SECRET_SETTINGS, environment_name
+
 # Each of these names a file or directory of certificates, which the sandbox must be able to read.
 CERTIFICATE_VARIABLES = (
     "SSL_CERT_FILE",
@@ -68,12 +70,16 @@ _ALLOWED_VARIABLES = (
 
 
 def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) -> dict[str, str]:
-    """Return the variables whose names match any of the patterns, such as `AWS_*`."""
+    """Return the variables whose names match any of the patterns, such as `AWS_*`.
+
+    The variables of secret settings never match.
+    """
     patterns = tuple(patterns)
+    secret_names = set(map(environment_name, SECRET_SETTINGS))
     return {
         name: value
         for name, value in environment.items()
-        if any(fnmatchcase(name, pattern) for pattern in patterns)
+        if name not in secret_names and any(fnmatchcase(name, pattern) for pattern in patterns)
     }
 
 

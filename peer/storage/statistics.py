@@ -31,6 +31,31 @@ def has_unfinished_tasks(db: Database) -> bool:
     return db.read_one(f"{query} LIMIT 1") is not None
 
 
+def summarize_pending_actions(db: Database) -> str:
+    """Return a text that changes with the notices, tasks and approvals that need the user."""
+    rows = db.read(
+        "SELECT count(*), total(since) FROM concern WHERE resolved IS NULL AND level = 'human'"
+        " UNION ALL SELECT count(*), total(since) FROM task"
+        " WHERE state IN ('review', 'needs_input', 'failed')"
+        " UNION ALL SELECT count(*), total(at) FROM ask WHERE state = 'open'"
+    )
+    return " ".join(f"{count}:{total:.0f}" for count, total in rows)
+
+
+def get_last_item_row_id(db: Database) -> int:
+    """Return the row id of the newest stored item, or 0 if there is none."""
+    return _query_count(db, "SELECT coalesce(max(n), 0) FROM item")
+
+
+def has_urgent_item_after(db: Database, row_id: int) -> bool:
+    """Return whether an approval request, an escalation or a question arrived after an item."""
+    query = (
+        "SELECT 1 FROM item NOT INDEXED WHERE n > ? AND mine = 0"
+        " AND kind IN ('request', 'escalation', 'question') LIMIT 1"
+    )
+    return db.read_one(query, row_id) is not None
+
+
 def has_any_task(db: Database) -> bool:
     """Return whether the home has any task, finished or not."""
     return bool(db.read_cached(_ANY_TASK))

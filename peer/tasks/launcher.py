@@ -11,6 +11,7 @@ import subprocess
 
 from peer.core import lock
 from peer.core.context import Context
+from peer.core.notification_scan import is_scan_due
 from peer.core.settings import AGENT_MARKERS, effective_environment
 from peer.core.version import PEER_COMMAND
 from peer.platform.processes import get_detached_options
@@ -31,7 +32,7 @@ _started_workers: list[subprocess.Popen[bytes]] = []
 
 
 def start_worker(peer: Context) -> bool:
-    """Start a background worker process if a task can start soon or needs the machine awake.
+    """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
 
     Returns:
         False if no worker is needed or the process cannot be created.
@@ -75,7 +76,8 @@ def start_worker(peer: Context) -> bool:
 
 
 def _is_worker_needed(peer: Context) -> bool:
-    if peer.settings.telegram.chat:  # Only a worker polls Telegram for new messages.
+    # Only a worker polls Telegram and sends notifications.
+    if peer.settings.telegram.chat or is_scan_due(peer):
         return True
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Literal, Self
 from peer.core import lock
 from peer.core.clock import Clock
 from peer.core.context import Context
+from peer.core.notification_scan import is_scan_due
 from peer.core.settings import Settings
 from peer.core.settings_recovery import load_settings_leniently
 from peer.core.shared_folder import WatchdogShare
@@ -71,7 +72,7 @@ def _start_worker(peer: Context) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
         has_work = peer.settings.telegram.chat or statistics.has_unfinished_tasks(peer.home.db)
-        if peer.folder is not None and has_work:
+        if peer.folder is not None and (has_work or is_scan_due(peer)):
             from peer.tasks.launcher import start_worker
 
             start_worker(peer)

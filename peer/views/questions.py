@@ -46,7 +46,7 @@ def list_task_questions(peer: Context) -> list[Notice]:
     return notices
 
 
-def list_direct_questions(peer: Context) -> list[Notice]:
+def list_direct_questions(peer: Context, *, summarize: bool = True) -> list[Notice]:
     """Return a notice for each unanswered question that was sent to the user, newest first."""
     if not get_authorization(peer).is_mailbox:
         return []
@@ -62,7 +62,7 @@ def list_direct_questions(peer: Context) -> list[Notice]:
         )
         for message, text in _find_unanswered_questions(peer)
     ]
-    if (omitted_count := len(notices) - _MAX_LISTED_MESSAGES) > 1:
+    if summarize and (omitted_count := len(notices) - _MAX_LISTED_MESSAGES) > 1:
         text = f"{omitted_count} more questions are unanswered"
         remedy = "list them with `peer inbox --all`"
         notices[_MAX_LISTED_MESSAGES:] = [

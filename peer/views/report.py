@@ -122,9 +122,14 @@ def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> 
     return Section(title, entries, len(notices) - len(entries), "peer attention")
 
 
-def list_pending_actions(peer: Context) -> list[Notice]:
-    """Return the open problems that need the user, including unanswered approval requests."""
-    return [*list_outgoing_request_notices(peer), *list_attention_items(peer)]
+def list_pending_actions(peer: Context, *, summarize: bool = True) -> list[Notice]:
+    """Return the open problems that need the user, including unanswered approval requests.
+
+    Args:
+        peer: The local peer.
+        summarize: Whether one item stands for the rest of a long list of similar ones.
+    """
+    return [*list_outgoing_request_notices(peer), *list_attention_items(peer, summarize=summarize)]
 
 
 def build_report(peer: Context, hours: float) -> WorkReport:

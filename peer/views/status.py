@@ -220,7 +220,7 @@ def _check_outage(peer: Context) -> Row:
     }
 
 
-def list_attention_items(peer: Context) -> list[Notice]:
+def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notice]:
     """Return all that needs the user, such as approvals, questions, tasks and problems."""
     read_local_documents(peer)
     now_ms = peer.clock.wall_ms()
@@ -233,8 +233,8 @@ def list_attention_items(peer: Context) -> list[Notice]:
         *_list_admission_notices(peer),
         *to_sign,
         *list_incoming_request_notices(peer),
-        *list_direct_questions(peer),
-        *tasks.list_attention_items(peer),
+        *list_direct_questions(peer, summarize=summarize),
+        *tasks.list_attention_items(peer, summarize=summarize),
         *list_notices(peer),
     ]
 

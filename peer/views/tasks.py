@@ -188,7 +188,7 @@ def summarize_last_day(peer: Context) -> Row:
     }
 
 
-def list_attention_items(peer: Context) -> list[Notice]:
+def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notice]:
     """Return the task notices: questions, reviews, failures and unresponsive assignees.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
@@ -220,7 +220,7 @@ def list_attention_items(peer: Context) -> list[Notice]:
             )
         since_ms = task.since_ms
         items.append(_build_attention_item(peer, short_id, text, remedy, since_ms))
-    if (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
+    if summarize and (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
         text = f"{omitted_count} more tasks need your review or have failed"
         items[MAX_LISTED_TASKS:] = [
             _build_attention_item(peer, "more", text, "list them with `peer tasks`", since_ms)

@@ -191,7 +191,8 @@ class Attempt:
         return {
             name: value
             for name, value in strip_privileged_variables(os.environ).items()
-            if name not in _DROPPED_VARIABLES and "PASSPHRASE" not in name.upper()
+            if name not in (*_DROPPED_VARIABLES, self.peer.settings.telegram.token)
+            and "PASSPHRASE" not in name.upper()
         }
 
     @contextmanager

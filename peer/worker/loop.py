@@ -12,13 +12,16 @@ from collections.abc import Callable
 from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context, stat_identity_files
-from peer.integrations.telegram import sync_telegram
+from peer.core.notification_scan import has_targets, is_scan_due
+from peer.integrations.notifications import telegram
+from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
 from peer.storage.tasks import Task
 from peer.tasks import auto_answer, awake, dispatch, permissions, queue, submit, updates
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
 from peer.worker.attempt import find_work_blocker, format_attempt_id
+from peer.worker.methods import reload_settings
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import kill_leftover_processes
 
@@ -63,11 +66,12 @@ def _run_until_idle(
         return stat_identity_files(peer.folder) != identity_files
 
     total = 0
-    _sync_telegram(peer)
+    _notify_user(peer, force=True)
     while True:
         recover_orphaned_tasks(peer)
         updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
         count = _run_in_free_slot(peer, make_runner)
+        _notify_user(peer)
         if count is None:
             return total  # Other workers hold all slots.
         total += count
@@ -119,14 +123,15 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         commit_outcome(peer, task, runner(peer, task))
         if task.options.coordinator:
             updates.flush_outbox(peer, [task.options.coordinator])
-        if task.options.labels:  # Every task that is reported to Telegram has a label.
-            _sync_telegram(peer)
+        _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
 
 
-def _sync_telegram(peer: Context) -> None:
-    if peer.settings.telegram.chat and not peer.home.state.get_text("moved"):
-        sync_telegram(peer)
+def _notify_user(peer: Context, *, force: bool = False) -> None:
+    """Poll Telegram and send notifications if any may be due, or in any case with `force`."""
+    if (force and has_targets(peer)) or is_scan_due(peer):
+        reload_settings(peer)  # A target that the user has removed must not be used again.
+        sync_notifications(peer)
 
 
 def recover_orphaned_tasks(peer: Context) -> None:

@@ -13,9 +13,9 @@ from contextlib import nullcontext, suppress
 
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
-from peer.core.http import HttpRequestError, post_json
 from peer.core.settings import load_settings
 from peer.core.text import one_line
+from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
@@ -23,7 +23,6 @@ from peer.tasks import brain
 from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
-from peer.views.report import build_report
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.check import run_and_check
@@ -48,7 +47,7 @@ def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
         builtin_runner = _BUILTIN_RUNNERS.get(task.method)
         if builtin_runner is not None:
             return builtin_runner(peer, task)
-        _reload_settings(peer)
+        reload_settings(peer)
         with open_attempt(peer, slot, task) as attempt:
             if attempt.lock_fd is None:
                 return AttemptOutcome(
@@ -83,7 +82,7 @@ def _is_command_confined(task: Task) -> bool:
     return task.method == SHELL or task.options.by_agent
 
 
-def _reload_settings(peer: Context) -> None:
+def reload_settings(peer: Context) -> None:
     """Reload the settings, which the user may have changed since the worker started."""
     if peer.folder is not None:
         with suppress(UsageError):
@@ -122,15 +121,10 @@ def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
 
 
 def _run_report(peer: Context, task: Task) -> AttemptOutcome:
-    """Build the report for the hours in the task's text, and post it to `report.url` if set."""
-    _reload_settings(peer)
+    """Build the report for the hours in the task's text. It is sent as a notification."""
+    reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
-    text = "\n".join(build_report(peer, int(hours[1]) if hours else _REPORT_HOURS).lines())
-    try:
-        if peer.settings.report.url:
-            post_json(peer.settings.report.url, {"text": text}, {})
-    except HttpRequestError as error:
-        return AttemptOutcome(error=f"cannot post the report to report.url: {error}")
+    text = format_outgoing_report(peer, int(hours[1]) if hours else _REPORT_HOURS)
     return AttemptOutcome(result=text)
 
 

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from peer.core import settings
+from peer.integrations.notifications import telegram
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
 from tests.support import homes
 from tests.support.json_server import serve_json
-from tests.support.task_network import make_governed_network
+from tests.support.task_network import make_governed_network, start_task
 
 
 class Chat:
@@ -49,6 +51,7 @@ class Chat:
 def chat(monkeypatch: pytest.MonkeyPatch) -> Iterator[Chat]:
     fake_chat = Chat()
     monkeypatch.setenv("TELEGRAM_TOKEN", "123:abc")
+    monkeypatch.setattr(telegram, "sleep_ms", lambda ms: None)
     with serve_json(fake_chat.respond) as (url, requests):
         fake_chat.kay.settings = settings.build_settings(
             {"telegram.chat": "42", "telegram.url": url}
@@ -108,3 +111,64 @@ def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) ->
     assert "your steward key" in chat(f"/approve {output.partition('peer approve ')[2][:8]}")
     assert chat() == ""
     assert homes.get_task(core, task.id).awaiting_approval
+
+
+def test_text_that_telegram_split_becomes_one_task(
+    chat: Chat, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = "echo " + "step passed " * 700 + "the end"
+    late_parts = [{"update_id": 2, "message": {"chat": {"id": 42}, "text": text[8_192:]}}]
+    monkeypatch.setattr(telegram, "sleep_ms", lambda ms: chat.updates.append(late_parts.pop()))
+    chat(text[:4_096], text[4_096:8_192])
+    assert [task.text for task in homes.list_tasks(chat.kay, "done")] == [text]
+    chat("echo one", "echo two")
+    assert homes.count_tasks(chat.kay) == {"done": 3}
+
+
+def test_unusable_message_gets_a_reply_only_in_the_configured_chat(chat: Chat) -> None:
+    for chat_id in (13, 42):
+        photo = {"chat": {"id": chat_id}, "photo": [], "caption": "echo photo"}
+        chat.updates.append({"update_id": len(chat.updates), "message": photo})
+        edit = {"chat": {"id": chat_id}, "text": "echo edit"}
+        chat.updates.append({"update_id": len(chat.updates), "edited_message": edit})
+        chat("echo forward", chat=chat_id, forward_origin={})
+        assert len(chat.sent_texts) == (3 if chat_id == 42 else 0)
+    assert homes.count_tasks(chat.kay) == {}
+
+
+@pytest.mark.parametrize(
+    ("content", "is_usable"),
+    [
+        ("123:abc\r\n".encode("utf-8-sig"), True),
+        ("123:abc\r\n".encode("utf-16"), True),
+        (b"123:abc\xff", False),
+        (b"TOKEN=123:abc", False),
+        (b"", False),
+    ],
+)
+def test_token_file_works_or_is_reported(
+    chat: Chat, tmp_path: Path, content: bytes, is_usable: bool
+) -> None:
+    (tmp_path / "token").write_bytes(content)
+    values = {"telegram.chat": "42", "telegram.token": str(tmp_path / "token")}
+    chat.kay.settings = settings.build_settings(
+        {**values, "telegram.url": chat.kay.settings.telegram.url}
+    )
+    assert bool(chat("/report")) == is_usable
+    assert (telegram.NOTICE_KEY in chat.network.notice_keys("kay")) != is_usable
+    assert "123:abc" not in str(homes.list_notices(chat.kay))
+
+
+@pytest.mark.parametrize("is_reply", [False, True])
+def test_task_question_is_shown_once_and_can_be_answered(chat: Chat, is_reply: bool) -> None:
+    task = start_task(chat.kay, "echo hello")
+    homes.apply_task_event(chat.kay, task, "asked", chat.kay.clock.wall_ms(), question="Tabs?")
+    question = chat()
+    assert question.count("Tabs?") == 1
+    assert chat() == ""
+    if is_reply:
+        chat("use spaces", reply_to_message={"from": {"is_bot": True}, "text": question})
+    else:
+        chat(f"/answer {task.id[:8]} use spaces")
+    assert homes.count_tasks(chat.kay) == {"done": 1}
+    assert "use spaces" in homes.list_task_notes(chat.kay, task)[-1].text

@@ -7,7 +7,7 @@ from pathlib import Path
 from peer.core import settings
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
-from peer.worker.loop import run_slot
+from peer.worker.loop import run_slot, run_worker
 from peer.worker.methods import make_task_runner
 from tests.support.cli_tasks import open_peer_context
 from tests.support.json_server import serve_json
@@ -48,6 +48,6 @@ def test_report_is_posted_again_after_url_was_unavailable() -> None:
         submit.add_task(core, "echo copper")
         submit.add_task(core, "the last 100 hours", method="report")
         for _ in range(3):
-            run_slot(core, 0, make_task_runner(0))
+            run_worker(core, make_task_runner)
             network.clock.advance(48 * 3_600_000)
     assert ["| copper" in request["text"] for request in requests] == [True, True]

@@ -98,6 +98,8 @@ def set_setting(invocation: Invocation, name: str, value: str | None, default: b
     if name in _ENGINE_SETTINGS:
         for warning in _check_engine_setting(invocation, name, str(row["value"])):
             output.print_note(warning)
+    if name == "notify.urls" and value:
+        output.print_note(f"send a test with `peer notify --as {identity.name}`")
     affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
         output.print_note("run `peer schedule install` to apply the new schedule")
@@ -129,6 +131,8 @@ def print_settings_path(invocation: Invocation) -> None:
 
 
 def _setting_to_json(setting: ResolvedSetting) -> dict[str, Any]:
+    if setting.name in settings.SECRET_SETTINGS and setting.value:
+        setting = setting._replace(value="(hidden)")
     return setting._asdict() | {"environment": settings.environment_name(setting.name)}
 
 

@@ -16,6 +16,7 @@ from peer.health.doctor.checks import get_exit_code, run_diagnostics
 from peer.health.doctor.findings import Finding, FixResult, fix_and_recheck
 from peer.integrations.agents.doctor import check_connections
 from peer.integrations.agents.session_checks import check_sessions
+from peer.integrations.notifications.doctor import check_notifications
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
 LEVEL_LABELS = {"ok": "ok  ", "warn": "warn", "bad": "FAIL"}
@@ -67,6 +68,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         *run_diagnostics(invocation.home, identities, SystemClock(), errors),
         *check_connections(invocation.home, [identity for _, identity in identities]),
         *check_sessions(identities),
+        *check_notifications(identities),
     ]
 
 

@@ -10,6 +10,7 @@ import click
 from peer.cli.invocation import Invocation
 from peer.cli.notices import collect_steward_notices
 from peer.cli.options import common_options
+from peer.core.notification_scan import has_targets
 from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
@@ -34,7 +35,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     """Report the finished tasks, their cost and the issues that need your attention.
 
     A steward's report covers every peer in this home. With --every, it is sent automatically to
-    telegram.chat and to the URL in the setting report.url, as JSON with a `text` field.
+    notify.urls and telegram.chat, and to the URL in report.url as JSON with a `text` field.
     """
     peer = invocation.open_peer()
     if not every:
@@ -49,13 +50,12 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     if task.state == "cancelled":
         task = peer.retry_task(task.id)
     next_run = format_minute(task.starts_at or "")
-    settings = peer.context.settings
     lines = [
         f"the next report is due at {next_run} UTC",
         f"to stop the reports: `peer task cancel {task.id[:8]}`",
     ]
-    if not settings.report.url and not settings.telegram.chat:
-        lines.append("reports are not sent until you run `peer config set report.url URL`")
+    if not has_targets(peer.context):
+        lines.append("reports are not sent until you run `peer config set notify.urls URL`")
     output.print_committed(invocation, task, lambda: lines)
 
 

@@ -9,3 +9,6 @@ CREATE INDEX item_question ON item (n)
 
 -- The unanswered question of a task's agent.
 ALTER TABLE task ADD COLUMN question TEXT;
+
+-- A tick checks these tasks to decide whether the user must be notified.
+CREATE INDEX task_needs_user ON task (since) WHERE state IN ('review', 'needs_input', 'failed');

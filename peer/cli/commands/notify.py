@@ -1,0 +1,31 @@
+"""`peer notify`: send a test notification."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import click
+
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options
+from peer.formatting import output
+from peer.integrations.notifications.sync import send_test_notification
+
+
+@click.command(epilog=output.format_examples("peer notify", "peer notify --as core --json"))
+@common_options
+def command(invocation: Invocation) -> None:
+    """Send a test notification to each target in the setting notify.urls, and to Telegram.
+
+    Notifications that are waiting for a retry are sent too. Exits with 1 if any target fails.
+    """
+    errors = send_test_notification(invocation.open_context())
+    rows = [{"target": name, "sent": not error, "error": error} for name, error in errors.items()]
+    output.print_result(invocation, rows, lambda: _format_outcomes(errors))
+    if any(errors.values()):
+        raise click.exceptions.Exit(1)
+
+
+def _format_outcomes(errors: Mapping[str, str | None]) -> Iterator[str]:
+    for name, error in errors.items():
+        yield output.sanitize_line(f"not sent to {name}: {error}" if error else f"sent to {name}")

@@ -1,0 +1,77 @@
+"""Decide cheaply whether a worker has to look for notifications to send.
+
+Listing everything that needs the user is too slow for an idle tick. The worker therefore records
+a summary of the home at each scan, and a tick only compares it with the present one. Conditions
+that the summary misses, such as an applicant in the shared folder, are found by a periodic scan.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import NamedTuple
+
+from peer.core.context import Context
+from peer.storage import statistics
+
+SCAN_INTERVAL_MS = 15 * 60_000
+_DUE_KEY = "notify_due"
+_SUMMARY_KEY = "notify_summary"
+_LAST_ITEM_KEY = "notify_last_item"
+
+
+class ScanMark(NamedTuple):
+    """The state of the home at the start of a scan.
+
+    Attributes:
+        summary: A text that changes with the targets and with the local things that need the user.
+        last_item: The row id of the newest message.
+    """
+
+    summary: str
+    last_item: int
+
+
+def has_targets(peer: Context) -> bool:
+    """Return whether the settings name any recipient of notifications."""
+    return any(_list_target_settings(peer))
+
+
+def is_scan_due(peer: Context) -> bool:
+    """Return whether there may be a notification to send or to retry."""
+    state = peer.home.state
+    due_ms = state.get_int(_DUE_KEY)
+    if not has_targets(peer):
+        return bool(due_ms)  # A last scan resolves the notices about removed targets.
+    if state.get_text("moved"):
+        return False
+    # The upper bound covers a clock that was set back.
+    return (
+        not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS
+        or state.get_text(_SUMMARY_KEY) != _summarize_home(peer)
+        or statistics.has_urgent_item_after(peer.home.db, state.get_int(_LAST_ITEM_KEY))
+    )
+
+
+def mark_scan_start(peer: Context) -> ScanMark:
+    """Capture the home's state, so that a change during the scan causes another scan."""
+    return ScanMark(_summarize_home(peer), statistics.get_last_item_row_id(peer.home.db))
+
+
+def record_scan(peer: Context, mark: ScanMark, due_ms: int) -> None:
+    """Store a finished scan and the Unix time of the next one. Requires a transaction."""
+    peer.home.state.put_all(
+        {
+            _DUE_KEY: due_ms if has_targets(peer) else 0,
+            _SUMMARY_KEY: mark.summary,
+            _LAST_ITEM_KEY: mark.last_item,
+        }
+    )
+
+
+def _list_target_settings(peer: Context) -> tuple[str, ...]:
+    return (peer.settings.notify.urls, peer.settings.report.url, peer.settings.telegram.chat)
+
+
+def _summarize_home(peer: Context) -> str:
+    targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
+    return f"{targets} {statistics.summarize_pending_actions(peer.home.db)}"

@@ -1,0 +1,105 @@
+"""Send notifications through Apprise to the services in the setting `notify.urls`.
+
+The URLs contain credentials. A target is therefore named by its position and scheme, and nothing
+that Apprise logs or raises is passed on, except an HTTP status code.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from functools import partial
+from typing import Any
+
+from peer.core.context import Context
+from peer.core.text import truncate
+from peer.integrations.notifications.content import Notification
+from peer.integrations.notifications.delivery import Channel, SendError
+
+TIMEOUT_S = 15
+MISSING_EXTRA = (
+    "Apprise is not installed; install the extra with `pip install 'soma-network[notify]'`"
+)
+# Services disagree on how to escape markup, so its characters are replaced with look-alikes.
+_LOOK_ALIKES = str.maketrans("@<>[]*~#`", "＠‹›［］∗∼＃'")
+_MARKUP_SEQUENCES = (
+    (re.compile(r"(?<![^\W_])_|_(?![^\W_])"), "＿"),  # Emphasis, but not snake_case.
+    (re.compile(r"\|(?=\|)"), "¦"),  # Discord's spoilers.
+    (re.compile(r"&(?=\w+;)"), "＆"),  # HTML entities.
+    # A service fetches links for previews, which would let a sandboxed agent reach any host.
+    (re.compile(r"://"), ":∕∕"),
+    (re.compile(r"(?<=www)\.", re.IGNORECASE), "․"),
+)
+
+
+def list_apprise_channels(peer: Context) -> list[Channel]:
+    """Return a channel for each distinct URL in `notify.urls`."""
+    title = f"peer {peer.name}"
+    return [
+        Channel(
+            name=name,
+            state_key=f"notify_{hashlib.sha256(ascii(url).encode()).hexdigest()[:16]}",
+            send=partial(_send_to_url, url, title),
+            remedy=f"check notify.urls, then run `peer notify --as {peer.name}`",
+        )
+        for url, name in name_targets(peer.settings.notify.urls).items()
+    ]
+
+
+def name_targets(urls: str) -> dict[str, str]:
+    """Map each of the space-separated URLs to a name that is safe to show."""
+    names: dict[str, str] = {}
+    for position, url in enumerate(urls.split(), 1):
+        scheme = re.match(r"([a-z0-9]{1,20})://", url)
+        names.setdefault(url, f"target {position}" + (f" ({scheme[1]})" if scheme else ""))
+    return names
+
+
+def neutralize_markup(text: str) -> str:
+    """Return text in which no service finds a mention, formatting or a link with a scheme."""
+    text = text.translate(_LOOK_ALIKES)
+    for pattern, replacement in _MARKUP_SEQUENCES:
+        text = pattern.sub(replacement, text)
+    return text
+
+
+def load_target(url: str) -> Any:
+    """Return an `Apprise` object whose only service is the given URL. Nothing is sent.
+
+    Raises:
+        SendError: Apprise is not installed, or does not accept the URL.
+    """
+    try:
+        import apprise
+    except ImportError:
+        raise SendError(MISSING_EXTRA) from None
+    logger = logging.getLogger("apprise")
+    logger.propagate = False
+    logger.handlers = [logging.NullHandler()]
+    target = apprise.Apprise()
+    try:
+        # A list keeps Apprise from splitting the URL at commas.
+        is_valid = target.add([url])
+    except Exception:  # noqa: BLE001 - A plugin's error may quote the URL.
+        is_valid = False
+    if not is_valid:
+        raise SendError("Apprise does not accept the URL")
+    return target
+
+
+def _send_to_url(url: str, title: str, notification: Notification) -> None:
+    target = load_target(url)
+    # A service rejects a longer text at every retry, which would block all later notifications.
+    max_chars = max(target[0].body_maxlen - len(title) - 2, 20)
+    body = truncate(neutralize_markup(notification.text), max_chars)
+    try:
+        result = target.notify(body, title, body_format="text", timeout=TIMEOUT_S)
+    except Exception as error:  # noqa: BLE001 - A plugin's error may quote the URL.
+        raise SendError(f"Apprise failed with {type(error).__name__}") from None
+    if result:
+        return
+    log = " ".join(entry.message for entry in result.logs())
+    if status := re.search(r"\berror=([45]\d\d)\b", log):
+        raise SendError(f"the service returned HTTP {status[1]}")
+    raise SendError("the service could not be reached or refused the notification")

@@ -1,0 +1,295 @@
+"""A Telegram bot through which the user submits tasks, answers questions and receives results.
+
+Only the private chat in the setting `telegram.chat` is accepted. Plain text is handled like
+`peer do`, and is idempotent however often it is fetched. Any message of the user that is not used,
+such as a forwarded one, gets a reply that says so. Nothing can be approved here, because that needs
+a steward's key.
+
+Telegram is polled whenever a worker starts, and therefore at every tick.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from peer.core.clock import sleep_ms
+from peer.core.context import Context
+from peer.core.http import HttpRequestError, post_json, read_secret
+from peer.core.text import one_line
+from peer.integrations.notifications.content import (
+    RESULT_AGE_LIMIT_MS,
+    Notification,
+    format_outgoing_report,
+    quote_text,
+)
+from peer.integrations.notifications.delivery import NOTICE_PREFIX, Channel, SendError
+from peer.mail.mailbox import Mailbox
+from peer.mail.replies import send_reply
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import queue, submit
+from soma_protocol.errors import SomaError
+
+LABEL = "telegram"
+NOTICE_KEY = f"{NOTICE_PREFIX}telegram-chat"
+_NEXT_UPDATE_KEY = "telegram_next"
+_MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.
+# Clients split a text at this many UTF-16 code units, or at a break in the second half of them.
+_SPLIT_UNITS = 4_096
+_MAX_PART_GAP_S = 5
+_PART_WAIT_MS = 2_000
+_REMEDY = "check telegram.token and telegram.chat with `peer config show`"
+# The first lines of the bot's own messages, and the command that a reply to each one stands for.
+_REPLY_COMMANDS = (
+    (re.compile(r"Task (\w{8}) asks: "), "/answer"),
+    (re.compile(r"Message from \S+ \(/reply (\w{8}) TEXT\)"), "/reply"),
+)
+_HELP = """Send any text to run it as a task.
+/report summarizes the last 24 hours
+/show ID shows a task
+/answer ID TEXT answers a task's question
+/reply ID TEXT replies to a message
+Approvals must be signed on the machine that has your steward key."""
+
+
+class _Input(NamedTuple):
+    """One update, or several that form a text which Telegram split.
+
+    Attributes:
+        first_id: The ID of the first update.
+        last_id: The ID of the last update.
+        text: The user's text, or "" if there is nothing to handle.
+        refusal: The reply to a message of the user that cannot be used.
+        date_s: The Unix time of the last part, in seconds.
+        last_part_units: The length of the last part, in UTF-16 code units.
+        command: The command that the text completes, if it is a reply to the bot.
+    """
+
+    first_id: int
+    last_id: int
+    text: str = ""
+    refusal: str = ""
+    date_s: int = 0
+    last_part_units: int = 0
+    command: str = ""
+
+    @property
+    def may_continue(self) -> bool:
+        """Whether the last part is long enough to have been cut off."""
+        return self.last_part_units >= _SPLIT_UNITS // 2
+
+
+def process_chat(peer: Context) -> None:
+    """Handle the user's new messages, and report a failure as a notice."""
+    problem = ""
+    try:
+        _process_updates(peer)
+    except SendError as error:
+        problem = f"cannot use Telegram: {error}"
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction(durable=False):
+        peer.home.notices.resolve(LABEL, now_ms)  # Version 0.2 used this key.
+        if problem:
+            peer.home.notices.open_or_update(NOTICE_KEY, "warn", problem, _REMEDY, now_ms)
+        else:
+            peer.home.notices.resolve(NOTICE_KEY, now_ms)
+
+
+def _process_updates(peer: Context) -> None:
+    awaited_text = ""
+    while True:
+        inputs = _fetch_inputs(peer)
+        # The rest of a long text may still be on its way, so fetch it again after a pause.
+        is_incomplete = bool(inputs) and inputs[-1].may_continue and inputs[-1].text != awaited_text
+        if is_incomplete:
+            awaited_text = inputs.pop().text
+        for entry in inputs:
+            answer = entry.refusal or (entry.text and _handle_text(peer, entry))
+            with peer.home.transaction():
+                peer.home.state.put(_NEXT_UPDATE_KEY, entry.last_id + 1)
+            _send_text(peer, answer)
+        if not is_incomplete:
+            return
+        sleep_ms(_PART_WAIT_MS)
+
+
+def _fetch_inputs(peer: Context) -> list[_Input]:
+    """Fetch the unhandled updates, and join the parts of each text that Telegram split."""
+    offset = peer.home.state.get_int(_NEXT_UPDATE_KEY)
+    updates = _call_bot_api(peer, "getUpdates", offset=offset).get("result")
+    if not isinstance(updates, list):
+        raise SendError("the server at telegram.url did not answer like Telegram")
+    inputs: list[_Input] = []
+    for update in updates:
+        if not isinstance(update, dict) or not isinstance(update.get("update_id"), int):
+            continue
+        entry = _parse_update(peer, update)
+        if inputs and inputs[-1].may_continue and _is_continuation(inputs[-1], entry):
+            inputs[-1] = _append_part(inputs[-1], entry)
+        else:
+            inputs.append(entry)
+    return inputs
+
+
+def _is_continuation(previous: _Input, entry: _Input) -> bool:
+    """Return whether an update is the next part of a text, or a stranger's between two parts."""
+    if entry.text:
+        return entry.date_s - previous.date_s <= _MAX_PART_GAP_S
+    return not entry.refusal
+
+
+def _append_part(previous: _Input, entry: _Input) -> _Input:
+    if not entry.text:
+        return previous._replace(last_id=entry.last_id)
+    # A client that splits at a break drops the break.
+    separator = "" if previous.last_part_units >= _SPLIT_UNITS else "\n"
+    text = previous.text + separator + entry.text
+    return entry._replace(first_id=previous.first_id, text=text, command=previous.command)
+
+
+def _parse_update(peer: Context, update: dict[str, Any]) -> _Input:
+    """Return the user's text or the reason to refuse it. A stranger's update has neither."""
+    entry = _Input(update["update_id"], update["update_id"])
+    message = update.get("message") or update.get("edited_message") or {}
+    match message:
+        case {"chat": {"id": int(chat)}} if str(chat) == peer.settings.telegram.chat:
+            pass
+        case _:
+            return entry
+    match message:
+        case _ if "edited_message" in update:
+            return entry._replace(
+                refusal="Nothing was done: edits are ignored. Send a new message."
+            )
+        case {"forward_origin": _}:
+            return entry._replace(
+                refusal="Nothing was done: forwarded messages are not run. Type the task yourself."
+            )
+        case {"text": str(text)} if text.strip():
+            date_s = message.get("date")
+            return entry._replace(
+                text=text,
+                command=_get_reply_command(message, text),
+                date_s=date_s if isinstance(date_s, int) else 0,
+                last_part_units=len(text.encode("utf-16-le", "replace")) // 2,
+            )
+    return entry._replace(refusal="Nothing was done: only text can be used, without attachments.")
+
+
+def _get_reply_command(message: dict[str, Any], text: str) -> str:
+    """Return the command to put before a reply to a question or a message, otherwise ""."""
+    match message:
+        case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
+            for pattern, command in _REPLY_COMMANDS:
+                if (header := pattern.match(original)) and not text.startswith(f"{command} "):
+                    return f"{command} {header[1]} "
+    return ""
+
+
+def _handle_text(peer: Context, entry: _Input) -> str:
+    """Run a bot command or add a task, and return the reply for the chat."""
+    try:
+        match (entry.command + entry.text).split(maxsplit=2):
+            case ["/reply", message_id, reply_text]:
+                sent = send_reply(
+                    peer,
+                    message_id,
+                    reply_text,
+                    in_transaction=lambda: peer.home.state.put(_NEXT_UPDATE_KEY, entry.last_id + 1),
+                )
+                return (
+                    "the reply is waiting for a steward's approval"
+                    if sent.state == "held"
+                    else "sent"
+                )
+            case ["/answer", task_id, answer]:
+                task = queue.answer_question(peer, task_id, answer)
+                return f"task {task.id[:8]} continues with your answer"
+            case ["/report"]:
+                return format_outgoing_report(peer, 24)
+            case ["/show", task_id]:
+                return _format_task(peer.home.tasks.get(task_id))
+            case [word, *_] if word.startswith("/"):
+                return _HELP
+        task = submit.add_task(
+            peer, entry.text, key=f"{LABEL}:{entry.first_id}", options=TaskOptions(labels=(LABEL,))
+        )
+    except SomaError as error:
+        return str(error)
+    return f"task {task.id[:8]} " + (
+        "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
+    )
+
+
+def build_channel(peer: Context) -> Channel:
+    """Return the channel that sends notifications to the chat."""
+    return Channel("Telegram", LABEL, partial(_send_notification, peer), _REMEDY)
+
+
+def add_chat_notifications(peer: Context, common: Sequence[Notification]) -> list[Notification]:
+    """Return the notifications of all channels, plus the chat's results and unread messages."""
+    # An open question is sent below, as a message that can be replied to.
+    notifications = [entry for entry in common if not entry.key.startswith("question:")]
+    recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
+    notifications += [
+        Notification(task.id, _format_task(task))
+        for task in reversed(recent)
+        if task.state == "done" and not task.options.coordinator and LABEL in task.options.labels
+    ]
+    rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
+    for message in Mailbox(peer.home, peer.identity).to_messages(rows):
+        # These are already listed as pending actions.
+        if message.kind not in ("request", "escalation"):
+            body = (
+                "\n(encrypted, so it is not sent to Telegram)"
+                if message.encrypted
+                else quote_text(message.text)
+            )
+            header = f"Message from {message.sender} (/reply {message.id[:8]} TEXT)"
+            notifications.append(Notification(message.id, header + body))
+    return notifications
+
+
+def _format_task(task: Task) -> str:
+    outcome = task.question if task.state == "needs_input" else task.result or task.reason
+    return f"{task.id[:8]} {task.state}: {one_line(task.text, 80)}{quote_text(outcome or '')}"
+
+
+def _send_notification(peer: Context, notification: Notification) -> None:
+    text = notification.text
+    if notification.asking_task:
+        text += f"\n→ or send /answer {notification.asking_task} TEXT"
+    _send_text(peer, text)
+
+
+def _send_text(peer: Context, text: str) -> None:
+    """Send a text to the chat, split at line breaks into as many messages as necessary."""
+    chat = peer.settings.telegram.chat
+    no_preview = {"is_disabled": True}  # Telegram must not fetch links.
+    while text := text.strip():
+        part = (
+            text
+            if len(text) <= _MAX_MESSAGE_CHARS
+            else text[:_MAX_MESSAGE_CHARS].rsplit("\n", 1)[0]
+        )
+        _call_bot_api(peer, "sendMessage", chat_id=chat, text=part, link_preview_options=no_preview)
+        text = text[len(part) :]
+
+
+def _call_bot_api(peer: Context, method: str, **parameters: Any) -> dict[str, Any]:
+    """Call a method of the Bot API. Raise `SendError` if the settings or the request fail."""
+    settings = peer.settings.telegram
+    if not re.fullmatch(r"[1-9][0-9]*", settings.chat):  # Groups have negative IDs.
+        raise SendError("telegram.chat must be the numeric ID of a private chat")
+    token = read_secret(settings.token)
+    if not token:
+        raise SendError("telegram.token names no variable or readable file with a token")
+    if not re.fullmatch(r"[0-9]+:[\w-]+", token, re.ASCII):
+        raise SendError("the variable or file in telegram.token must hold only the bot's token")
+    try:
+        return post_json(f"{settings.url.rstrip('/')}/bot{token}/{method}", parameters, {})
+    except HttpRequestError as error:
+        raise SendError(str(error)) from error

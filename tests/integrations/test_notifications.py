@@ -1,0 +1,234 @@
+"""Notifications reach local servers through the real Apprise, once each and without secrets."""
+
+from __future__ import annotations
+
+import re
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.core import settings
+from peer.core.context import Context
+from peer.core.notification_scan import is_scan_due
+from peer.integrations.notifications import targets
+from peer.integrations.notifications.sync import send_test_notification, sync_notifications
+from peer.sandbox.environment import allowed_environment
+from peer.storage.task_options import TaskOptions
+from peer.tasks import launcher, queue, submit
+from peer.tick.runner import run_monitored_tick
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.rate_limits import start_cooldown
+from soma_protocol.messages import Question
+from tests.support import homes
+from tests.support.cli_tasks import open_peer_context
+from tests.support.json_server import serve_json
+from tests.support.peer_cli import make_network
+from tests.support.task_network import make_governed_network, start_task
+
+SECRET = "copper-key"
+
+
+class Service:
+    """A server for Apprise's `json://` and `ntfy://` targets."""
+
+    def __init__(self) -> None:
+        self.host = ""
+        self.status = 200
+        self.request_count = 0
+        self.texts: list[str] = []
+
+    @property
+    def url(self) -> str:
+        return f"json://kay:{SECRET}@{self.host}/{SECRET}"
+
+    def respond(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+        self.request_count += 1
+        if self.status == 200:
+            self.texts.append(body["message"])
+        return self.status, {"error": SECRET}
+
+
+@pytest.fixture
+def service() -> Iterator[Service]:
+    fake_service = Service()
+    with serve_json(fake_service.respond) as (url, _):
+        fake_service.host = url.removeprefix("http://")
+        yield fake_service
+
+
+def set_targets(peer: Context, *urls: str) -> None:
+    peer.settings = settings.build_settings({"notify.urls": " ".join(urls)})
+
+
+def fail_ready_tasks(peer: Context) -> None:
+    run_slot(peer, 0, lambda *_: AttemptOutcome(error="no disk", is_permanent=True))
+
+
+def list_failures(peer: Context) -> list[str]:
+    return [notice.text for notice in homes.list_notices(peer) if notice.key.startswith("notify:")]
+
+
+def test_each_thing_that_needs_the_user_is_sent_once(service: Service) -> None:
+    """NOTIFY-1."""
+    network = make_governed_network()
+    core = network.peers["core"]
+    set_targets(core, f"ntfy://{service.host}/topic?mode=private")
+    asking = start_task(core)
+    homes.apply_task_event(core, asking, "asked", core.clock.wall_ms(), question="Tabs?\nSpaces?")
+    reviewed = submit.add_task(core, "echo a", options=TaskOptions(review=True))
+    run_slot(core, 0, lambda *_: AttemptOutcome(result="a"))
+    submit.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
+    start_cooldown(core, "claude", "401", 0, "claude /login")
+    failed = [submit.add_task(core, f"echo {number}") for number in range(15)]
+    fail_ready_tasks(core)
+
+    expected = ["| Spaces?", reviewed.id[:8], "cellar", "/login", *(task.id[:8] for task in failed)]
+    sync_notifications(core)
+    assert [sum(part in text for text in service.texts) for part in expected] == [1] * 19
+    assert len(service.texts) == 19
+
+    network.clock.advance(5_000)
+    queue.retry_task(core, failed[0].id)
+    fail_ready_tasks(core)
+    assert [failed[0].id[:8] in text for text in service.texts[19:]] == [True]
+
+
+def test_unsent_notification_is_reported_and_retried_with_backoff(service: Service) -> None:
+    """NOTIFY-1: a broken target does not hold back or repeat the others."""
+    network = make_governed_network()
+    core = network.peers["core"]
+    homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+    service.status = 503
+    with serve_json(lambda _: (200, {})) as (other_url, other_requests):
+        set_targets(core, service.url, other_url.replace("http", "json"))
+        counts = []
+        for _ in range(4):
+            sync_notifications(core)
+            counts.append(service.request_count)
+            network.clock.advance(61_000)
+        assert counts == [1, 2, 2, 3]
+        [failure] = list_failures(core)
+        assert "503" in failure
+
+        service.status = 200
+        assert not is_scan_due(core)
+        network.clock.advance(180_000)
+        assert is_scan_due(core)
+        sync_notifications(core)
+    assert (len(service.texts), len(other_requests), list_failures(core)) == (1, 1, [])
+
+
+def test_missing_extra_is_reported_until_the_target_is_removed(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "apprise", None)
+    core = make_governed_network().peers["core"]
+    set_targets(core, service.url)
+    submit.add_task(core, "echo a")
+    fail_ready_tasks(core)
+    assert "[notify]" in list_failures(core)[0]
+    assert "[notify]" in str(send_test_notification(core))
+    set_targets(core)
+    assert is_scan_due(core)
+    sync_notifications(core)
+    assert (list_failures(core), is_scan_due(core)) == ([], False)
+
+
+def test_service_that_never_answers_is_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(targets, "TIMEOUT_S", 1)
+    core = make_governed_network().peers["core"]
+    arrived = threading.Event()
+    release = threading.Event()
+
+    def respond(body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+        arrived.set()
+        release.wait(100)
+        return 200, {}
+
+    with serve_json(respond) as (url, _):
+        set_targets(core, url.replace("http", "json") + "?rto=100")
+        errors = send_test_notification(core)
+        release.set()
+        assert arrived.wait(100)
+    assert all(errors.values())
+
+
+def test_untrusted_text_has_no_mentions_markup_or_encrypted_content(service: Service) -> None:
+    """NOTIFY-4."""
+    network = make_governed_network()
+    kay = network.peers["kay"]
+    set_targets(kay, service.url)
+    hostile = "@everyone <@1> <!here> [a](https://b.c) *d* __e__ ||f|| `g` &lt; #h my_file"
+    network.send("core", "kay", Question(text=hostile))
+    network.send("core", "kay", Question(text=SECRET), encrypt=True)
+    sync_notifications(kay)
+    network.run_rounds(hours=0.01)
+    assert is_scan_due(kay)
+    submit.add_task(kay, "", method="report")
+    run_slot(kay, 0, make_task_runner(0))
+    assert len(service.texts) == 3
+    output = "\n".join(service.texts)
+    assert output.count("my_file") == 2
+    assert not re.search(rf"[@<>\[\]*`#]|__|\|\||://|&lt;|{SECRET}", output)
+
+
+def test_tick_starts_a_worker_only_if_something_changed(
+    tmp_path: Path, service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """NOTIFY-2."""
+    starts: list[Context] = []
+    monkeypatch.setattr(launcher, "start_worker", starts.append)
+    with open_peer_context(make_network(tmp_path), "core") as core:
+        set_targets(core, service.url)
+        run_monitored_tick(core)
+        sync_notifications(core)
+        starts.clear()
+        service.request_count = 0
+        run_monitored_tick(core)
+        assert not starts
+        homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+        run_monitored_tick(core)
+    assert (len(starts), service.request_count) == (1, 0)
+
+
+def test_commands_report_failures_without_showing_the_urls(
+    tmp_path: Path, service: Service
+) -> None:
+    """NOTIFY-3."""
+    cli = make_network(tmp_path)
+    cli.env["PEER_NAME"] = "core"
+    cli("notify", code=2)
+    results = [cli("config", "set", "notify.urls", f"{service.url} {SECRET}", "--json")]
+    results.append(cli("notify", "--json", code=1))
+    assert [row["sent"] for row in results[-1].json] == [True, False]
+
+    service.status = 500
+    with open_peer_context(cli, "core") as core:
+        homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+    results += [cli("work"), cli("config", "show"), cli("log"), cli("status", "--json")]
+    assert sum(row["key"].startswith("notify:") for row in results[-1].json["concerns"]) == 2
+    results.append(cli("doctor", "--json", code=1))
+    checks = [row for row in results[-1].json["checks"] if row["check"] == "core: notifications"]
+    assert sorted(row["level"] for row in checks) == ["bad", "warn", "warn"]
+
+    service.status = 200
+    cli("config", "set", "notify.urls", service.url)
+    cli("notify")
+    assert sum("the disk is full" in text for text in service.texts) == 1
+
+    (cli.get_peer_dir("core") / "settings.toml").write_text(f'[notify]\nurls = ["{service.url}"]')
+    results.append(cli("config", "show", code=2))
+    assert SECRET not in str([(result.stdout, result.stderr) for result in results])
+
+
+def test_urls_in_the_environment_never_reach_a_task() -> None:
+    """NOTIFY-3."""
+    environment = {"PEER_NOTIFY_URLS": SECRET}
+    assert not allowed_environment(environment, ["PEER_*"])
+    assert not settings.strip_privileged_variables(environment)
