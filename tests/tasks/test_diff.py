@@ -13,7 +13,7 @@ __all__ = ["global_config", "shop"]
 
 SCRIPT = r"""
 echo '* -diff' > .gitattributes
-printf 'right\033[2J\ndiff --git a/x b/x\n' > price.txt
+printf 'right\033]0;\ndiff --git a/x b/x\n' > price.txt
 mv test.sh verify.sh
 printf '\0\1' > logo.png
 rm .gitignore; ln -s /etc/passwd .gitignore.link
@@ -32,7 +32,7 @@ def test_diff_reports_every_kind_of_change_and_escapes_control_characters(
     (global_config / "config").write_text("[diff]\nexternal = false\n")
     document = shop.cli("task", "diff", task.id, "--as", "core", "--json").json
     files = {file["path"]: file for file in document["files"]}
-    assert files["price.txt"]["patch"].endswith("-wrong\n+right\x1b[2J\n+diff --git a/x b/x\n")
+    assert files["price.txt"]["patch"].endswith("-wrong\n+right\x1b]0;\n+diff --git a/x b/x\n")
     assert (files["price.txt"]["added"], files["price.txt"]["removed"]) == (2, 1)
     assert (files["verify.sh"]["status"], files["verify.sh"]["old_path"]) == ("renamed", "test.sh")
     assert [path for path in files if files[path]["affects_check"]] == ["verify.sh"]
