@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from peer.storage import tasks as stored
     from peer.storage.task_options import TaskOptions
     from peer.tasks.diff import TaskDiff
+    from peer.tasks.plan_file import Plan
     from peer.tasks.results import FetchResult
     from peer.views.models import Task
 
@@ -84,6 +85,96 @@ class TasksApi(RuntimeApi):
             record_submitted_task(peer, task.id)
         submitted = self._start_worker_for(task)
         return submitted if wait is None else self.wait_for(submitted, wait)
+
+    def submit_plan(self, plan: Plan, *, key: str = "") -> tuple[list[Task], bool]:
+        """Submit all tasks of a plan, or none.
+
+        Args:
+            plan: The result of `peer.tasks.plan_file.read_plan`.
+            key: Distinguishes this submission from others of the same plan on the same commit.
+
+        Returns:
+            The tasks in the order of the file, and False if they had been submitted before.
+
+        Raises:
+            UsageError: A task is invalid.
+            NotFoundError: A target peer or squad does not exist.
+            HumanNeededError: The caller is not permitted to submit one of the tasks.
+        """
+        from peer.sessions.inbox import record_submitted_task
+        from peer.tasks import plans
+        from peer.tasks.environment import record_user_path
+
+        record_user_path(self.context)
+        tasks, is_new = plans.submit_plan(self.context, plan, key)
+        for task in tasks if is_new else ():
+            record_submitted_task(self.context, task.id)
+        return self._start_worker_for_all(tasks), is_new
+
+    def wait_for_plan(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
+        """Block until no task of a plan can continue without a human, and return the new states.
+
+        Args:
+            tasks: The tasks that `submit_plan` returned.
+            seconds: The timeout.
+
+        Raises:
+            TimedOutError: The plan has not finished in time. It keeps running.
+        """
+        store = self.home.tasks
+        clock = self.context.clock
+        deadline_ms = clock.monotonic_ms() + seconds * 1000
+        while True:
+            rows = store.list_by_plan(tasks[0].plan or "")
+            unfinished_ids = {row.id for row in rows if not row.is_finished}
+            active = [
+                row
+                for row in rows
+                if not _is_finished_or_blocked(row)
+                and unfinished_ids.isdisjoint(other.id for other in store.list_dependencies(row))
+            ]
+            if not active:
+                return [self._as_task(self._mark_seen(store.get(task.id))) for task in tasks]
+            remaining_ms = deadline_ms - clock.monotonic_ms()
+            if remaining_ms <= 0:
+                raise TimedOutError("the plan has not finished yet; see `peer tasks`")
+            # Waiting for a remote task also fetches the results of the other remote tasks.
+            row = next((row for row in active if row.assignee), active[0])
+            with suppress(TimedOutError):
+                wait_ms = min(remaining_ms, 2 * _WORKER_CHECK_INTERVAL_MS)
+                self.wait_for(self._as_task(row), wait_ms / 1000)
+
+    def stop_plan(self, id: str, reason: str = "") -> list[Task]:
+        """Cancel the unfinished and failed tasks of a plan, and return them.
+
+        Args:
+            id: The id of any task of the plan, or a prefix of it.
+            reason: An explanation to store with the tasks.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task belongs to no plan, or nothing is left to cancel.
+        """
+        from peer.tasks import plans
+
+        tasks = plans.cancel_plan(self.context, id, reason)
+        return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
+
+    def retry_plan(self, id: str, *, budget: float | None = None) -> list[Task]:
+        """Restart the failed and cancelled tasks of a plan, and return them.
+
+        Args:
+            id: The id of any task of the plan, or a prefix of it.
+            budget: The plan's new budget in dollars, including the cost so far. Zero is no limit.
+
+        Raises:
+            NotFoundError: The task is unknown.
+            UsageError: The task belongs to no plan, or nothing can be retried.
+            HumanNeededError: An agent wants to change the budget.
+        """
+        from peer.tasks import plans
+
+        return self._start_worker_for_all(plans.retry_plan(self.context, id, budget))
 
     def wait_for(self, task: Task, seconds: float, *, wait_if_deferred: bool = True) -> Task:
         """Block until a task has finished or needs a human, and return its new state.
@@ -363,10 +454,13 @@ class TasksApi(RuntimeApi):
 
     def _start_worker_for(self, task: stored.Task) -> Task:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
+        return self._start_worker_for_all([task])[0]
+
+    def _start_worker_for_all(self, tasks: Sequence[stored.Task]) -> list[Task]:
         from peer.tasks.launcher import start_worker
 
         start_worker(self.context)
-        return self._as_task(task)
+        return [self._as_task(task) for task in tasks]
 
     def _as_task(self, task: stored.Task, **details: object) -> Task:
         from peer.views.tasks import summarize_task

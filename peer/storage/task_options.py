@@ -31,6 +31,7 @@ class TaskOptions:
         labels: Free-form labels.
         files: The names of the attached files.
         budget: The spending limit, in millionths of a US dollar.
+        plan_budget: The spending limit that all tasks of its plan share, in the same unit.
         every: The cron expression of a recurring task.
         question: The id of the message that the result answers. Such a task has restricted
             permissions.
@@ -55,6 +56,7 @@ class TaskOptions:
     labels: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     budget: int = 0
+    plan_budget: int = 0
     every: str = ""
     question: str = ""
     on: str = ""

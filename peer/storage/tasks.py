@@ -732,6 +732,16 @@ class TaskStore:
             ancestry.append(Task(*rows[0]))
         return ancestry
 
+    def list_by_plan(self, plan: str) -> list[Task]:
+        """Return the tasks of a plan, each after its dependencies."""
+        rows = self._db.read_cached(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)
+        return [Task(*row) for row in rows]
+
+    def set_plan_budget(self, plan: str, micro_usd: int) -> None:
+        """Replace the spending limit that the tasks of a plan share."""
+        sql = "UPDATE task SET options = json_set(options, '$.plan_budget', ?) WHERE plan = ?"
+        self._db.write(sql, micro_usd, plan)
+
     def list_subtasks(self, task: Task) -> list[Task]:
         """Return the tasks that a task created, oldest first."""
         rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY n", task.id)

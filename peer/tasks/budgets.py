@@ -2,11 +2,11 @@
 
 The charter's budgets (`tokens`, and `money` in millionths of a dollar) apply to every agent that
 runs locally, including those of the user's own tasks. A task's own budget also covers its subtasks.
-Each occurrence of a recurring task gets the full budget.
+Each occurrence of a recurring task gets the full budget. The tasks of a plan share its budget.
 
 A remote assignee reports its usage only when the attempt ends. It therefore gets an *allowance* out
-of the charter's budgets, which is reserved locally until the report arrives. If no report ever
-arrives, the allowance counts as spent.
+of the charter's and the plan's budgets, which is reserved locally until the report arrives. If no
+report ever arrives, the allowance counts as spent.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from soma_protocol import canonical
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record
 
+MAX_BUDGET_DOLLARS = 1_000_000
 _RESERVATION_KEY_PREFIX = "reserved:"  # A key-value prefix, followed by `ID:ATTEMPT`.
 _RESOURCES = ("tokens", "money")
 Allowance = tuple[int, int]  # Tokens and millionths of a dollar. Zero means no limit.
@@ -36,7 +37,7 @@ class Budget:
         remaining: The amount that is neither spent nor reserved.
         exhausted_reason: The message to show once nothing remains.
         refills: Whether the budget recovers over time, as a charter's does.
-        amount: The size of a charter's budget, or 0 for a task's own budget.
+        amount: The size of a charter's or a plan's budget, or 0 for a task's own budget.
         reserved: The amount that remote assignees may still spend.
     """
 
@@ -166,7 +167,7 @@ def _load_reservations(peer: Context) -> list[_Reservation]:
 
 
 def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
-    """Yield the charter's budgets, then those of the task and its ancestors."""
+    """Yield the charter's budgets, then those of the task, its ancestors and their plans."""
     now_ms = peer.clock.wall_ms()
     tasks = peer.home.tasks
     reservations = _load_reservations(peer)
@@ -199,6 +200,36 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
             yield Budget(
                 "money", remaining, f"{reason} ({format_dollars(options.budget)})", refills=False
             )
+        if options.plan_budget:
+            yield _compute_plan_budget(peer, ancestor, reservations)
+
+
+def _compute_plan_budget(peer: Context, task: Task, reservations: list[_Reservation]) -> Budget:
+    """Return the state of the budget that a task shares with the other tasks of its plan."""
+    tasks = peer.home.tasks
+    members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
+    # The budget may have been replaced since the caller read the task.
+    amount = members.get(task.id, task).options.plan_budget
+    spent = sum(tasks.sum_task_usage(member)[1] for member in members.values())
+    reserved = 0
+    for reservation in reservations:
+        if member := members.get(reservation.task):
+            if member.state == "running" and member.attempt == reservation.attempt:
+                reserved += reservation.allowance[1]
+            else:
+                spent += reservation.allowance[1]
+    refills = spent < amount and reserved > 0
+    reason = f"the plan's budget ({format_dollars(amount)}) is " + (
+        "reserved for other peers"
+        if refills
+        else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
+    )
+    return Budget("money", amount - spent - reserved, reason, refills, amount, reserved)
+
+
+def to_micro_usd(dollars: float) -> int:
+    """Convert a budget to millionths of a dollar. Only zero, which means no limit, becomes zero."""
+    return max(round(dollars * 1_000_000), 1) if dollars else 0
 
 
 def format_dollars(micro_usd: int) -> str:

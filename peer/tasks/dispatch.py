@@ -525,9 +525,7 @@ def _handle_failure(peer: Context, task: Task, step: str, reason: str, *, is_spe
     budget = budgets.find_exhausted_budget(peer, task)
     is_permanent = step != "failed" or (budget is not None and not budget.refills)
     if is_spent and not is_permanent:
-        queue.interrupt_attempt(
-            peer, task, "the assignee exhausted its allowance from the charter's budget"
-        )
+        queue.interrupt_attempt(peer, task, "the assignee exhausted its allowance from the budget")
     else:
         queue.fail_attempt(peer, task, reason, is_permanent=is_permanent)
 

@@ -10,10 +10,12 @@ import os
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import NamedTuple
 
 from peer.core.context import Context
 from peer.core.validation import check_utf8, validate_text, validate_topics
 from peer.delivery.key_state import require_not_exported
+from peer.governance.policy import PolicyDecision
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
@@ -28,6 +30,18 @@ from soma_protocol import canonical, tasks
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
+
+
+class PreparedTask(NamedTuple):
+    """A valid task that is not stored yet, with the policy's decision about it."""
+
+    id: str
+    text: str
+    method: str
+    options: TaskOptions
+    priority: int
+    parent: Task | None
+    decision: PolicyDecision
 
 
 def add_task(
@@ -67,63 +81,126 @@ def add_task(
     """
     options = options or DEFAULT_TASK_OPTIONS
     parent = parent or permissions.get_calling_task(peer)
-    if parent is not None or is_called_by_agent():
-        options = replace(options, by_agent=True)
     with peer.home.db.pin_data_version():
         require_not_exported(peer)
     if key is not None:
         check_utf8(key, "the key")
         if (existing := peer.home.tasks.get_by_key(key)) is not None:
             return existing
+    if after and options.every:
+        raise UsageError("a recurring task cannot depend on other tasks; remove --after")
+    prepared = prepare_task(peer, text, method, options, priority, files, parent)
+    if options.repo:
+        UserRepository(prepared.options.repo)  # This raises if tasks cannot run there.
+    dependencies = [peer.home.tasks.get(prefix) for prefix in after]
+    with stage_input_files(peer, prepared.id, files) as names, peer.home.transaction():
+        if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
+            return existing  # Another process added it first.
+        return insert_task(peer, prepared, dependencies, names, key=key)
+
+
+def prepare_task(
+    peer: Context,
+    text: str,
+    method: str,
+    options: TaskOptions,
+    priority: int,
+    files: Sequence[str],
+    parent: Task | None,
+) -> PreparedTask:
+    """Validate and authorize a task without storing it. The caller checks its repository.
+
+    Args:
+        peer: The local peer.
+        text: The task description.
+        method: The method that runs the task, or "" to infer it from the text.
+        options: The task options.
+        priority: From 0 (most urgent) to 4.
+        files: Paths of input files.
+        parent: The task whose agent submits this one, if any.
+
+    Raises:
+        UsageError: The task or its options are invalid.
+        NotFoundError: The target peer or the squad does not exist.
+        HumanNeededError: Policy forbids the task.
+    """
+    if parent is not None or is_called_by_agent():
+        options = replace(options, by_agent=True)
     text, method = _validate_task(peer, text, method, options, priority)
     if parent is not None and not options.engine and uses_agent(peer, method):
         # Another engine could have more permissions than the parent's.
         options = replace(options, engine=parent.options.engine)
     if options.repo:
         options = replace(options, repo=os.path.abspath(options.repo))
-        UserRepository(options.repo)  # This raises if tasks cannot run there.
-    if after and options.every:
-        raise UsageError("a recurring task cannot depend on other tasks; remove --after")
-    dependencies = [peer.home.tasks.get(prefix) for prefix in after]
-    if parent is not None:
-        permissions.check_predecessors(peer, parent, dependencies)
-    check_dependencies(method, dependencies)
     if files or options.files:
         options = replace(options, files=tuple(files))
     decision = permissions.authorize_task(peer, method, text, parent, options)
-    # A recurring task requests approval for each occurrence when that starts.
-    needs_approval = decision.verdict == "approve" and not options.every
-    task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
-    now_ms = peer.clock.wall_ms()
-    not_before_ms = next_occurrence_ms(peer, options.every, now_ms) if options.every else 0
     if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
         priority = min(priority, max(parent.priority - 1, 0))
-    with _stage_input_files(peer, task_id, files) as names, peer.home.transaction():
-        if names != options.files:
-            options = replace(options, files=names)
-        if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
-            return existing  # Another process added it first.
-        permissions.check_brain_task_limit(peer, parent)
-        check_dependencies(
-            method, [peer.home.tasks.get_by_row_id(task.row_id) for task in dependencies]
-        )
-        added = peer.home.tasks.add(
-            task_id,
-            text,
-            method,
-            options,
-            now_ms,
-            key=key,
-            priority=priority,
-            after=dependencies,
-            not_before_ms=not_before_ms,
-            awaiting_approval=needs_approval,
-            cause=parent and parent.id,
-            depth=parent.depth + 1 if parent else 0,
-        )
-        if needs_approval:
-            permissions.request_run_approval(peer, task_id, text, method, decision, options.check)
-        return peer.home.tasks.get_by_row_id(added.row_id) if needs_approval else added
+    task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
+    return PreparedTask(task_id, text, method, options, priority, parent, decision)
+
+
+def insert_task(
+    peer: Context,
+    task: PreparedTask,
+    dependencies: Sequence[Task],
+    file_names: tuple[str, ...],
+    *,
+    key: str | None = None,
+    name: str | None = None,
+    plan: str | None = None,
+) -> Task:
+    """Store a prepared task and request its approval if necessary. Call inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The result of `prepare_task`.
+        dependencies: The tasks that must finish first.
+        file_names: The names that `stage_input_files` yielded.
+        key: An unused idempotency key.
+        name: The task's name in its plan.
+        plan: The ID of its plan.
+
+    Raises:
+        UsageError: The task could never start.
+        HumanNeededError: The parent may not add the task, or too many approvals are pending.
+    """
+    parent = task.parent
+    options = task.options
+    if file_names != options.files:
+        options = replace(options, files=file_names)
+    if parent is not None:
+        permissions.check_predecessors(peer, parent, dependencies)
+    permissions.check_brain_task_limit(peer, parent)
+    check_dependencies(
+        task.method, [peer.home.tasks.get_by_row_id(other.row_id) for other in dependencies]
+    )
+    # A recurring task requests approval for each occurrence when that starts.
+    needs_approval = task.decision.verdict == "approve" and not options.every
+    now_ms = peer.clock.wall_ms()
+    added = peer.home.tasks.add(
+        task.id,
+        task.text,
+        task.method,
+        options,
+        now_ms,
+        key=key,
+        priority=task.priority,
+        after=dependencies,
+        not_before_ms=next_occurrence_ms(peer, options.every, now_ms) if options.every else 0,
+        awaiting_approval=needs_approval,
+        cause=parent and parent.id,
+        depth=parent.depth + 1 if parent else 0,
+        name=name,
+        plan=plan,
+    )
+    if not needs_approval:
+        return added
+    permissions.request_run_approval(
+        peer, task.id, task.text, task.method, task.decision, options.check
+    )
+    return peer.home.tasks.get_by_row_id(added.row_id)
 
 
 def _validate_task(
@@ -190,7 +267,7 @@ def copy_task_files(
 
 
 @contextmanager
-def _stage_input_files(
+def stage_input_files(
     peer: Context, task_id: str, files: Sequence[str]
 ) -> Iterator[tuple[str, ...]]:
     """Copy a new task's input files and yield their names; delete them if the task is not added."""
@@ -223,7 +300,7 @@ def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
     options = replace(template.options, every="")
     paths = [os.path.join(get_task_dir(peer, template.id), FILES, name) for name in options.files]
-    with _stage_input_files(peer, task_id, paths if is_due else ()), peer.home.transaction():
+    with stage_input_files(peer, task_id, paths if is_due else ()), peer.home.transaction():
         if tasks.get_by_row_id(template.row_id) != template:
             return  # Another worker got here first, or the task was cancelled.
         if is_due:

@@ -2,14 +2,69 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
+from functools import cache
+
 from peer.core.context import Context
+from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
 from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.confinement import describe_missing_confinement
+from peer.tasks.current_repository import select_repository
+from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import list_methods, uses_agent
+from peer.tasks.plan_file import Plan
 from peer.worker import billing, select_engine
 from peer.worker.select_engine import predict_engine
+from soma_protocol.records import replace
 from soma_protocol.tasks import SHELL, infer_method
+
+
+def select_current_repository(is_remote: bool) -> tuple[str, str]:
+    """Apply `select_repository` to the current directory."""
+    try:
+        repository = find_repository(os.curdir)
+    except FileNotFoundError:  # The current directory was deleted.
+        repository = None
+    return select_repository(repository.root if repository else None, is_remote=is_remote)
+
+
+def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, list[str]]:
+    """Choose the repository of each task in a plan, and collect the warnings about the tasks.
+
+    Args:
+        peer: The submitting peer.
+        plan: The plan. Only its agent tasks get or keep a repository.
+        no_repo: Whether to ignore the current repository.
+
+    Raises:
+        UsageError: Tasks cannot run in the current repository, or an engine is unknown.
+        HumanNeededError: A task needs a local engine and none is installed.
+    """
+    select_once = cache(select_current_repository)
+    predicted = []
+    tasks = {}
+    warnings = []
+    for name, task in plan.tasks.items():
+        method = task.method or infer_method(task.text)
+        options = task.options
+        if not uses_agent(peer, method):
+            options = replace(options, repo="")
+        elif not options.repo and not no_repo:
+            repo, note = select_once(options.is_remote)
+            options = replace(options, repo=repo)
+            warnings.append(note)
+        tasks[name] = task._replace(options=options)
+        if (method, options) in predicted:
+            continue
+        predicted.append((method, options))
+        with plan.locate_errors(name):
+            assignee = predict_assignee(peer, task.text, method, options, None)
+            warnings += collect_warnings(peer, method, options, assignee)
+            warnings.append(describe_blocker(peer, method, options) or "")
+    return plan._replace(tasks=tasks), list(dict.fromkeys(filter(None, warnings)))
 
 
 def predict_assignee(
@@ -62,3 +117,33 @@ def collect_warnings(
         program = select_engine.get_engine(peer, engine)
         warnings.append(billing.describe_api_keys(peer, engine, program))
     return [warning for warning in warnings if warning]
+
+
+def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
+    """Return warnings that submitted tasks need this machine, or lack their predecessors' code."""
+    unfinished = [task for task in tasks if not task.is_finished]
+    duties = dict.fromkeys(duty for task in unfinished for duty in _list_local_duties(peer, task))
+    warnings = []
+    if duties:
+        warnings.append(f"keep this machine awake: only it can {' and '.join(duties)}")
+    if any(
+        task.options.repo and any(other.options.repo for other in dependencies)
+        for task in unfinished
+        if (dependencies := peer.home.tasks.list_dependencies(task))
+    ):
+        warnings.append("a dependent task gets its predecessors' results, but not their commits")
+    return warnings
+
+
+def _list_local_duties(peer: Context, task: Task) -> list[str]:
+    """Return the steps of a task on another peer that stall while its submitter sleeps."""
+    options = task.options
+    if not options.is_remote or (options.on and peer.full_address(options.on) == peer.address):
+        return []
+    duties = {
+        "assign tasks to the squad": options.squad,
+        "start dependent tasks": task.open_dependencies,
+        "start recurring tasks": options.every,
+        "check results": options.check,
+    }
+    return [duty for duty, applies in duties.items() if applies]

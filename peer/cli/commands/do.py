@@ -8,8 +8,8 @@ from peer.api.peer import Peer
 from peer.cli.arguments import text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
-from peer.core.text import format_count
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -17,19 +17,27 @@ from peer.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.governance.refresh import read_local_documents
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
+from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.current_repository import describe_uncommitted_files
 from peer.tasks.eligibility import describe_blocker
-from peer.tasks.user_repository import count_uncommitted_files
+from peer.tasks.methods import uses_agent
+from peer.tasks.plan_file import TaskRequest
 from peer.views.models import Task
-from peer.worker.preflight import collect_warnings, predict_assignee
+from peer.worker.preflight import (
+    collect_warnings,
+    describe_limits,
+    predict_assignee,
+    select_current_repository,
+)
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.records import replace
 from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_method
-
-MAX_BUDGET_DOLLARS = 1_000_000
 
 
 @click.command(
     epilog=output.format_examples(
-        'peer do --repo . "audit all plans for stale version numbers"',
+        'peer do "audit all plans for stale version numbers"',
+        "peer do --plan plan.toml",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
@@ -38,6 +46,13 @@ MAX_BUDGET_DOLLARS = 1_000_000
     )
 )
 @text_options
+@click.option(
+    "--plan",
+    "plan_path",
+    metavar="FILE",
+    type=expand_user_path,
+    help="Submit all tasks of this TOML file instead of TEXT",
+)
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
 @click.option(
     "--timeout",
@@ -86,6 +101,7 @@ MAX_BUDGET_DOLLARS = 1_000_000
     type=expand_user_path,
     help="Work on a branch of this git repository",
 )
+@click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
 @click.option(
     "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
 )
@@ -106,6 +122,7 @@ def command(
     invocation: Invocation,
     *,
     text: str | None,
+    plan_path: str | None,
     wait: bool,
     timeout: float,
     method: str,
@@ -118,6 +135,7 @@ def command(
     key: str | None,
     paths: tuple[str, ...],
     repo: str,
+    no_repo: bool,
     check: str,
     review: bool,
     labels: tuple[str, ...],
@@ -131,14 +149,12 @@ def command(
     The command returns at once and prints the task's ID. The task survives crashes and reboots.
     `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
 
-    Agents, checks and shell tasks run in a sandbox that hides your files. Give a task its input
-    with --repo or --attach.
+    Agents, checks and shell tasks run in a sandbox that hides your files. A local agent works on
+    a branch of the current git repository. Give a task other input with --repo or --attach.
     """
     timeout_s = validate_timeout(timeout)
-    if text is None and method not in TEXTLESS_METHODS:
-        raise UsageError("no task text given; pass it as an argument or use --file F")
-    if wait and every:
-        raise UsageError("a recurring task never finishes; remove --wait")
+    if repo and no_repo:
+        raise UsageError("--repo and --no-repo contradict each other; remove one")
     options = TaskOptions(
         engine=engine,
         model=model,
@@ -147,40 +163,72 @@ def command(
         check=check,
         review=review,
         labels=labels,
-        budget=round(budget * 1_000_000),
+        budget=to_micro_usd(budget),
         every=every,
         on=on,
         squad=squad,
         no_sandbox=no_sandbox,
     )
+    wait_s = timeout_s if wait else None
+    if plan_path is not None:
+        reject_task_options(text)
+        run_plan(invocation, plan_path, options, key or "", wait_s, no_repo=no_repo)
+        return
+    if text is None and method not in TEXTLESS_METHODS:
+        raise UsageError("no task text given; pass it as an argument or use --file F")
+    if wait and every:
+        raise UsageError("a recurring task never finishes; remove --wait")
+    dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
+    request = TaskRequest(text or "", method, options, priority, dependencies, paths)
+    _run_task(invocation, request, key, wait_s, no_repo=no_repo)
+
+
+def _run_task(
+    invocation: Invocation,
+    request: TaskRequest,
+    key: str | None,
+    wait_s: float | None,
+    *,
+    no_repo: bool,
+) -> None:
+    """Submit one task, print its warnings, and wait for its result unless `wait_s` is None."""
     peer = invocation.open_peer()
     # Pick up a squad or a halt that was signed since the last tick.
     read_local_documents(peer.context)
-    assignee = predict_assignee(peer.context, text or "", method, options, key)
-    blocker = describe_blocker(peer.context, method or infer_method(text or ""), options)
-    warnings = collect_warnings(peer.context, method or infer_method(text or ""), options, assignee)
-    dependencies = [task_id.strip().lower() for task_id in after.split(",") if task_id.strip()]
+    options = request.options
+    method = request.method or infer_method(request.text)
+    repository_note = ""
+    if not options.repo and not no_repo and uses_agent(peer.context, method):
+        repo, repository_note = select_current_repository(options.is_remote)
+        options = replace(options, repo=repo)
+    assignee = predict_assignee(peer.context, request.text, method, options, key)
+    blocker = describe_blocker(peer.context, method, options)
+    warnings = collect_warnings(peer.context, method, options, assignee)
     task = peer.do(
-        text or "",
-        method=method,
+        request.text,
+        method=request.method,
         options=options,
         key=key,
-        priority=priority,
-        after=dependencies,
-        attach=paths,
+        priority=request.priority,
+        after=request.after,
+        attach=request.files,
     )
-    for warning in warnings:
-        output.print_note(warning)
-    if repo and not invocation.json:
-        _warn_about_uncommitted_files(repo)
+    stored = peer.home.tasks.get(task.id)
+    if stored.options.repo == options.repo:  # A repeated --key can return another kind of task.
+        warnings.append(repository_note)
+    warnings += describe_limits(peer.context, [stored])
+    if options.repo and not invocation.json:
+        warnings.append(describe_uncommitted_files(options.repo))
     if blocker and task.state not in FINISHED_STATES:
-        output.print_note(blocker)
-    if wait:
-        task = _wait_with_progress(peer, task, assignee, timeout_s)
+        warnings.append(blocker)
+    for warning in filter(None, warnings):
+        output.print_note(warning)
+    if wait_s is None:
+        _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
+    else:
+        task = _wait_with_progress(peer, task, assignee, wait_s)
         _report_remote_sandbox(peer, task, options)
         _print_result(invocation, task)
-    else:
-        _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
 
 
 def _print_submission(
@@ -217,15 +265,6 @@ def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None
     if mode in SANDBOX_MODES:
         output.print_note(
             f"the sandbox on {output.sanitize_line(task.who)} is {SANDBOX_MODES[mode]}"
-        )
-
-
-def _warn_about_uncommitted_files(repo: str) -> None:
-    """Warn that the task starts from the last commit and cannot see later changes."""
-    if count := count_uncommitted_files(repo):
-        files = format_count(count, "file")
-        output.print_note(
-            f"the task starts from your last commit, without uncommitted changes in {files}"
         )
 
 

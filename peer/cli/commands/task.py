@@ -17,7 +17,13 @@ from peer.formatting.diff import format_diff
 from peer.formatting.tasks import format_taken_task, format_task_details
 from peer.platform.shell import quote_argument
 from peer.tasks import queue
+from peer.tasks.budgets import MAX_BUDGET_DOLLARS
 from peer.views.models import Task
+from soma_protocol.errors import UsageError
+
+_plan_option = click.option(
+    "--plan", "whole_plan", is_flag=True, help="Apply to all tasks of this task's plan"
+)
 
 
 @click.group(
@@ -140,13 +146,18 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 @click.option(
     "--because", "reason", default="", metavar="TEXT", help="The reason for stopping the task"
 )
+@_plan_option
 @common_options
-def stop_task(invocation: Invocation, id: str, reason: str) -> None:
+def stop_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
     """Stop a task, or dismiss one that failed.
 
     An agent that is running the task is terminated.
     """
-    _print_task_change(invocation, invocation.open_peer().stop_task(id, reason), "is stopped")
+    peer = invocation.open_peer()
+    if whole_plan:
+        _print_plan_change(invocation, peer.stop_plan(id, reason), "is stopped")
+    else:
+        _print_task_change(invocation, peer.stop_task(id, reason), "is stopped")
 
 
 _stop_alias = copy(stop_task)
@@ -157,13 +168,26 @@ command.add_command(_stop_alias)
 
 @command.command("retry", epilog=output.format_examples("peer task retry k3vab2c7"))
 @id_argument
+@_plan_option
+@click.option(
+    "--budget",
+    type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
+    metavar="DOLLARS",
+    help="With --plan, its new budget, including the cost so far",
+)
 @common_options
-def retry_task(invocation: Invocation, id: str) -> None:
+def retry_task(invocation: Invocation, id: str, whole_plan: bool, budget: float | None) -> None:
     """Restart a task that failed or was stopped.
 
     Tasks that failed only because they depended on this one are restarted too.
     """
-    _print_task_change(invocation, invocation.open_peer().retry_task(id), "is queued again")
+    if budget is not None and not whole_plan:
+        raise UsageError("only the budget of a plan can be changed; add --plan or remove --budget")
+    peer = invocation.open_peer()
+    if whole_plan:
+        _print_plan_change(invocation, peer.retry_plan(id, budget=budget), "is queued again")
+    else:
+        _print_task_change(invocation, peer.retry_task(id), "is queued again")
 
 
 @command.command("take", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
@@ -296,6 +320,12 @@ def fetch_task_result(
             yield f"  {git} merge {name}"
 
     output.print_committed(invocation, fetched, format_fetched)
+
+
+def _print_plan_change(invocation: Invocation, tasks: list[Task], summary: str) -> None:
+    """Print the ID and name of each changed task of a plan, and a summary of the change."""
+    lines = [f"{output.bold(task.id[: output.ID_CHARS])}  {task.name} {summary}" for task in tasks]
+    output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
 
 
 def _print_task_change(invocation: Invocation, task: Task, summary: str) -> None:

@@ -1,0 +1,176 @@
+"""Submit, cancel and retry all tasks of a plan, each in one transaction.
+
+A plan's ID is a hash of its tasks and of the commit that they start from, so submitting it again
+finds the same tasks. Each task passes the same checks as one that is submitted alone.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from contextlib import ExitStack
+
+from peer.core.context import Context
+from peer.delivery.key_state import require_not_exported
+from peer.storage.tasks import Task
+from peer.tasks import permissions, submit
+from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.environment import is_called_by_agent
+from peer.tasks.plan_file import Plan, unknown_dependency_error
+from peer.tasks.queue import check_dependencies
+from peer.tasks.updates import flush_task_updates, notify_assignee
+from peer.tasks.user_repository import UserRepository
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.records import replace
+
+
+def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], bool]:
+    """Add all tasks of a plan to the queue, or none.
+
+    Args:
+        peer: The local peer.
+        plan: The plan.
+        key: Distinguishes this submission from others of the same plan on the same commit.
+
+    Returns:
+        The tasks in the order of the file, and False if they had been submitted before.
+
+    Raises:
+        UsageError: A task is invalid, or tasks cannot run in the repository.
+        NotFoundError: A target peer or squad does not exist.
+        HumanNeededError: Policy forbids a task.
+    """
+    require_not_exported(peer)
+    parent = permissions.get_calling_task(peer)
+    plan_id = _compute_plan_id(plan, key, parent)
+    if existing := _list_in_file_order(peer, plan, plan_id):
+        return existing, False
+    prepared = {}
+    file_names = {}
+    with ExitStack() as staged_files:
+        for name, task in plan.tasks.items():
+            with plan.locate_errors(name):
+                prepared[name] = submit.prepare_task(
+                    peer, task.text, task.method, task.options, task.priority, task.files, parent
+                )
+            with plan.locate_errors(name, "attach"):
+                staging = submit.stage_input_files(peer, prepared[name].id, task.files)
+                file_names[name] = staged_files.enter_context(staging)
+        with peer.home.transaction():
+            if existing := _list_in_file_order(peer, plan, plan_id):
+                return existing, False  # Another process added them first.
+            added: dict[str, Task] = {}
+            for name in plan.sort_by_dependencies():
+                with plan.locate_errors(name, "after"):
+                    after = [
+                        added.get(other) or _get_earlier_task(peer, other)
+                        for other in plan.tasks[name].after
+                    ]
+                    check_dependencies(prepared[name].method, after)
+                with plan.locate_errors(name):
+                    added[name] = submit.insert_task(
+                        peer, prepared[name], after, file_names[name], name=name, plan=plan_id
+                    )
+    return [added[name] for name in plan.tasks], True
+
+
+def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
+    """Hash a plan's tasks, commits and submitter. Comments and layout do not count."""
+    tasks = {
+        name: (task.text, task.method, task.priority, task.after, task.files)
+        for name, task in plan.tasks.items()
+    }
+    options = [task.options for task in plan.tasks.values()]
+    paths = {os.path.abspath(option.repo) for option in options if option.repo}
+    commits = {path: UserRepository(path).head for path in sorted(paths)}
+    # An agent must not obtain the results of another submitter by repeating its plan.
+    submitter = parent.id if parent else is_called_by_agent()
+    settings = [replace(option, repo="").to_json_text() for option in options]
+    content = json.dumps([tasks, settings, commits, submitter, key])
+    return canonical.encode_base32(hashlib.sha256(content.encode()).digest()[:16])
+
+
+def _list_in_file_order(peer: Context, plan: Plan, plan_id: str) -> list[Task]:
+    stored = {task.name: task for task in peer.home.tasks.list_by_plan(plan_id)}
+    return [stored[name] for name in plan.tasks if name in stored]
+
+
+def _get_earlier_task(peer: Context, prefix: str) -> Task:
+    try:
+        return peer.home.tasks.get(prefix)
+    except NotFoundError as error:
+        raise unknown_dependency_error(prefix) from error
+
+
+def cancel_plan(peer: Context, prefix: str, reason: str = "") -> list[Task]:
+    """Cancel the unfinished and failed tasks of a plan, and return them.
+
+    Args:
+        peer: The local peer.
+        prefix: The ID of any task of the plan, or a unique prefix of it.
+        reason: An optional explanation to store with the tasks.
+
+    Raises:
+        UsageError: The task belongs to no plan, or nothing is left to cancel.
+    """
+    store = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    cancelled = []
+    with peer.home.transaction():
+        # Dependents go first, because cancelling their dependency would mark them as failed.
+        for task in reversed(_list_modifiable_tasks(peer, prefix)):
+            if store.apply_event(task, "cancelled", now_ms, why=reason or "stopped"):
+                cancelled.append(task)
+                if task.assignee:
+                    notify_assignee(peer, task, "cancelled", "")
+    if not cancelled:
+        raise UsageError("every task of this plan is already done or stopped")
+    for task in cancelled:
+        flush_task_updates(peer, task)
+    return [store.get_by_row_id(task.row_id) for task in reversed(cancelled)]
+
+
+def retry_plan(peer: Context, prefix: str, budget: float | None = None) -> list[Task]:
+    """Requeue the failed and cancelled tasks of a plan, and return them.
+
+    Args:
+        peer: The local peer.
+        prefix: The ID of any task of the plan, or a unique prefix of it.
+        budget: The plan's new budget in dollars, including the cost so far. Zero is no limit.
+
+    Raises:
+        UsageError: The task belongs to no plan, nothing can be retried, or a dependency outside the
+            plan has failed.
+        HumanNeededError: An agent wants to change the budget.
+    """
+    if budget is not None and is_called_by_agent():
+        raise HumanNeededError("only the user can change a plan's budget; remove --budget")
+    if budget is not None and not 0 <= budget <= MAX_BUDGET_DOLLARS:
+        raise UsageError(f"invalid budget {budget}; use 0 to {MAX_BUDGET_DOLLARS} dollars")
+    store = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction():
+        tasks = _list_modifiable_tasks(peer, prefix)
+        retried = [task for task in tasks if task.state in ("failed", "cancelled")]
+        if not retried:
+            raise UsageError("no task of this plan has failed or was stopped")
+        if budget is not None:
+            store.set_plan_budget(tasks[0].plan or "", to_micro_usd(budget))
+        for task in retried:
+            check_dependencies(task.method, store.list_dependencies(task))
+            # This has no effect if the task was already requeued with its dependency.
+            store.retry(store.get_by_row_id(task.row_id), now_ms)
+    return [store.get_by_row_id(task.row_id) for task in retried]
+
+
+def _list_modifiable_tasks(peer: Context, prefix: str) -> list[Task]:
+    """Return all tasks of a task's plan, after checking that the caller may modify them."""
+    member = peer.home.tasks.get(prefix)
+    if member.plan is None:
+        raise UsageError(f"task {member.id[:8]} is not part of a plan; remove --plan")
+    tasks = peer.home.tasks.list_by_plan(member.plan)
+    for task in tasks:
+        permissions.check_can_modify(peer, task)
+    return tasks

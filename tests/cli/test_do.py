@@ -1,0 +1,111 @@
+"""`peer do`: the current repository, plans, and warnings about a sleeping submitter."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.cli_tasks import add_script_engine
+from tests.support.git_repositories import run_git
+from tests.support.peer_cli import PeerCli, make_network
+
+PLAN = """
+[[task]]
+name = "second"
+text = "echo two"
+after = ["first"]
+[[task]]
+name = "first"
+text = "list the files"
+"""
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    """Return a peer whose commands run in a repository, and whose agent lists its directory."""
+    network = make_network(tmp_path)
+    network.env["PEER_NAME"] = "core"
+    add_script_engine(network, "lister", "echo files:; ls")
+    shop = tmp_path / "shop"
+    shop.mkdir()
+    run_git(shop, "init", "-q", "-b", "main")
+    commit_file(shop, "price.txt")
+    return PeerCli(shop, {"PEER_HOME": str(network.home), "PEER_NAME": "core"})
+
+
+def commit_file(repository: Path, name: str) -> None:
+    (repository / name).touch()
+    run_git(repository, "add", name)
+    run_git(repository, "commit", "-qm", name)
+
+
+def halt_workers(peer: PeerCli) -> None:
+    """Form a squad and halt it, so that no task starts in the background."""
+    peer("squad", "add", "dev", "core", "scout")
+    peer("halt", "--because", "test")
+
+
+def submit_and_get_repo(peer: PeerCli, *options: str, env: dict[str, str] | None = None) -> str:
+    task_id = peer("do", "--json", "work", *options, env=env).json["id"]
+    return str(peer("task", "show", task_id, "--json").json.get("repo") or "")
+
+
+def test_local_agent_works_in_the_current_repository(peer: PeerCli) -> None:
+    assert "price.txt" in peer("do", "--wait", "list the files").stdout
+    assert "price.txt" not in peer("do", "--wait", "--no-repo", "list the files").stdout
+    peer("do", "--repo", ".", "--no-repo", "work", code=2)
+    run_git(peer.base, "branch", "-m", "main", "other")
+    run_git(peer.base, "checkout", "-q", "--orphan", "empty")
+    assert "--no-repo" in peer("do", "work", code=2).stderr
+    assert peer("do", "--wait", "echo hello").stdout == "hello\n"
+
+
+def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli) -> None:
+    halt_workers(peer)
+    assert not submit_and_get_repo(peer, env={"PEER_AGENT": "core"})
+    assert not submit_and_get_repo(peer, env={"HOME": str(peer.base)})
+    (peer.base / ".peer.toml").touch()
+    run_git(peer.base, "add", ".peer.toml")
+    assert not submit_and_get_repo(peer, "--on", "scout")
+    commit_file(peer.base, ".peer.toml")
+    assert submit_and_get_repo(peer, "--on", "scout") == str(peer.base.resolve())
+
+
+def test_tasks_that_need_the_submitter_or_missing_commits_cause_a_warning(peer: PeerCli) -> None:
+    halt_workers(peer)
+
+    def count_notes(*arguments: str) -> int:
+        return peer("do", "--json", *arguments).stderr.count("\n")
+
+    usual = count_notes("noop")
+    first = peer("do", "--json", "--on", "scout", "--repo", ".", "work").json["id"]
+    assert count_notes("--on", "scout", "noop") == usual
+    assert count_notes("--squad", "dev", "noop") == usual + 1
+    assert count_notes("--on", "scout", "--after", first, "noop") == usual + 1
+    assert count_notes("--after", first, "work") == count_notes("work") + 1
+
+
+def test_plan_runs_once_for_each_commit(peer: PeerCli) -> None:
+    (peer.base / "plan.toml").write_text(PLAN)
+    command = ("do", "--plan", "plan.toml", "--wait", "--json")
+    second, first = peer(*command).json["tasks"]
+    assert (second["name"], second["result"]) == ("second", "two")
+    assert "price.txt" in first["result"]
+    assert peer(*command).json["tasks"][0]["id"] == second["id"]
+    commit_file(peer.base, "stock.txt")
+    assert "stock.txt" in peer(*command).json["tasks"][1]["result"]
+    peer(*command, "--on", "scout", code=2)
+    peer(*command, "text", code=2)
+
+
+def test_waiting_for_a_plan_ends_at_a_review_or_a_cancellation(peer: PeerCli) -> None:
+    (peer.base / "plan.toml").write_text(PLAN + "review = true\n")
+    command = ("do", "--plan", "plan.toml", "--no-repo", "--wait", "--json")
+    tasks = peer(*command, code=6).json["tasks"]
+    assert [task["state"] for task in tasks] == ["waiting", "review"]
+    stopped = peer("task", "cancel", tasks[0]["id"], "--plan", "--json").json["tasks"]
+    assert [task["state"] for task in stopped] == ["cancelled"] * 2
+    peer(*command, code=1)
+    assert len(peer("task", "retry", tasks[0]["id"], "--plan", "--json").json["tasks"]) == 2
+    peer(*command, code=6)
