@@ -139,7 +139,8 @@ SUBCOMMANDS = {
     "outbox": "cancel",
     "quarantine": "drop list retry show",
     "task": (
-        "accept answer cancel done drain fail fetch retry return show stop tail take tell watch"
+        "accept answer cancel diff done drain fail fetch retry return show stop tail take tell"
+        " watch"
     ),
     "knowledge": "digest dispute endorse experts graph list mentor retract",
     "vote": "cast list propose",
