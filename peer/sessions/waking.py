@@ -40,7 +40,7 @@ from soma_protocol.page import ALL
 
 END_OF_TURN = wakes.END_OF_TURN
 _WAKING_KINDS = ("note", "question", "answer", "alert")
-_NOTICE_PATTERN = r"peer: \d+ (unread message|finished task)[a-z0-9 ]*; call read_inbox"
+_NOTICE_PATTERN = r"peer: \d+ (unread message|task update)[a-z0-9 ]*; call read_inbox"
 
 
 class Wake(NamedTuple):
@@ -263,7 +263,7 @@ def build_inbox_notice(peer: Context, session_id: int) -> str | None:
     """
     counts = {
         "unread message": len(list_unread_messages(peer, session_id)),
-        "finished task": len(list_finished_tasks(peer.home, session_id)),
+        "task update": len(list_finished_tasks(peer.home, session_id)),
     }
     parts = [format_count(count, noun) for noun, count in counts.items() if count]
     return f"peer: {' and '.join(parts)}; call read_inbox" if parts else None
