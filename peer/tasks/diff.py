@@ -11,7 +11,8 @@ the caller must escape for its medium.
 from __future__ import annotations
 
 import re
-from itertools import groupby, zip_longest
+from collections.abc import Iterator
+from itertools import islice
 
 from peer.core.context import Context
 from peer.core.text import JsonModel
@@ -119,24 +120,26 @@ def read_task_diff(peer: Context, task: Task) -> TaskDiff:
     output = git.run_bounded(*command, "--patch", max_bytes=MAX_DIFF_BYTES)
     if output.error and len(output.stdout) <= MAX_DIFF_BYTES:
         raise GitError(f"cannot read the changes of task {task.id[:8]}: {output.error}")
-    patches = _split_patches(_decode(output.stdout))
-    if output.error:
-        del patches[-2:]  # The output may end inside a header, which leaves two patches in doubt.
-    files = tuple(
-        replace(file, is_omitted=True) if patch is None else replace(file, patch=patch)
-        for file, patch in zip_longest(
-            _parse_listing(_decode(listing.stdout), task.options.check), patches
-        )
-    )
-    return TaskDiff(task.id, state.base, state.tip, files)
+    sections = _split_sections(_decode(output.stdout))
+    remaining = iter(sections[:-1] if output.error else sections)  # The last one was cut off.
+    files = []
+    for file, section_count in _parse_listing(_decode(listing.stdout), task.options.check):
+        parts = list(islice(remaining, section_count))
+        files.append(replace(file, patch="".join(parts), is_omitted=len(parts) < section_count))
+    return TaskDiff(task.id, state.base, state.tip, tuple(files))
 
 
 def _decode(data: bytes) -> str:
     return data.decode(errors="backslashreplace")
 
 
-def _parse_listing(listing: str, check_command: str) -> list[FileDiff]:
-    """Parse the output of `-z --raw --numstat`: all raw records, then all line counts."""
+def _parse_listing(listing: str, check_command: str) -> Iterator[tuple[FileDiff, int]]:
+    """Parse the output of `-z --raw --numstat`: all raw records, then all line counts.
+
+    Yields:
+        Each file, and its number of sections in a patch. A file that became a link, or the reverse,
+        has two.
+    """
     fields = iter(listing.split("\0")[:-1])
     records = []
     line_counts = []
@@ -152,8 +155,10 @@ def _parse_listing(listing: str, check_command: str) -> list[FileDiff]:
             if not path:  # The two paths of a rename follow.
                 next(fields)
                 next(fields)
-    return [
-        FileDiff(
+    for (status, old_path, path, new_type), (added, removed) in zip(
+        records, line_counts, strict=True
+    ):
+        file = FileDiff(
             path=path,
             old_path=old_path,
             status=_STATUSES.get(status, "modified"),
@@ -163,10 +168,7 @@ def _parse_listing(listing: str, check_command: str) -> list[FileDiff]:
             is_binary=added == "-",
             affects_check=any(affects_check(name, check_command) for name in {path, old_path}),
         )
-        for (status, old_path, path, new_type), (added, removed) in zip(
-            records, line_counts, strict=True
-        )
-    ]
+        yield file, 2 if status == "T" else 1
 
 
 def _describe_new_type(old_mode: str, new_mode: str) -> str | None:
@@ -175,15 +177,12 @@ def _describe_new_type(old_mode: str, new_mode: str) -> str | None:
     return _MODE_NAMES.get(new_mode, "submodule")
 
 
-def _split_patches(output: str) -> list[str]:
-    """Return the hunks of each file in a patch.
+def _split_sections(output: str) -> list[str]:
+    """Return the hunks of each `diff --git` section in a patch.
 
     Content cannot imitate a header, because git prefixes every line of it and quotes newlines in
-    paths. A file that became a link, or the reverse, has two sections with the same first line.
+    paths. Headers do not identify files, since two renames can have the same one.
     """
     sections = f"\n{output}".removesuffix("\n").split("\ndiff --git ")[1:]
-    patches = []
-    for _, file_sections in groupby(sections, lambda section: section.partition("\n")[0]):
-        hunks = (section.partition("\n@@ ")[2] for section in file_sections)
-        patches.append("".join(f"@@ {text}\n" for text in hunks if text))
-    return patches
+    hunks = (section.partition("\n@@ ")[2] for section in sections)
+    return [f"@@ {text}\n" if text else "" for text in hunks]

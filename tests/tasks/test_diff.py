@@ -59,3 +59,17 @@ def test_oversized_diff_lists_all_files_and_marks_omitted_patches(
     assert [file.added for file in files] == [1, 1, 100_000, 1]
     assert files[0].patch.endswith("+1\n")
     assert all(file.is_omitted and not file.patch for file in files[2:])
+
+
+def test_renames_with_the_same_patch_header_do_not_shift_the_patches(shop: RepositoryPeer) -> None:
+    """Git starts the patches of both renames with `diff --git a/x b/y b/z`."""
+    shop.commit_files({"x": "first\n" * 20, "x b/y": "second\n" * 20})
+    task = shop.add_task()
+    script = "mkdir 'y b'; mv x 'y b/z'; mv 'x b/y' z; echo 1 >> 'y b/z'; echo 2 >> z; echo 3 > zz"
+    run_attempt(shop, task, script)
+    files = diff.read_task_diff(shop.peer, task).files
+    assert {file.path: file.patch[-3:] for file in files} == {
+        "y b/z": "+1\n",
+        "z": "+2\n",
+        "zz": "+3\n",
+    }
