@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from peer.core.context import Context
 from peer.core.text import format_count, one_line
+from peer.storage.paths import get_home_root
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.user_repository import UserRepository, count_uncommitted_files
 from soma_protocol.errors import UsageError
@@ -18,10 +20,11 @@ PROJECT_FILE = ".peer.toml"
 _MAX_PATH_CHARS = 200
 
 
-def select_repository(root: str | None, *, is_remote: bool) -> tuple[str, str]:
+def select_repository(peer: Context, root: str | None, *, is_remote: bool) -> tuple[str, str]:
     """Choose the repository of an agent task that names none.
 
     Args:
+        peer: The submitting peer.
         root: The top of the working tree that contains the current directory, if there is one.
         is_remote: Whether the task is for another peer. The history then goes into the shared
             folder, which a repository permits by having `.peer.toml` in its last commit.
@@ -37,6 +40,10 @@ def select_repository(root: str | None, *, is_remote: bool) -> tuple[str, str]:
     shown = one_line(root, _MAX_PATH_CHARS)
     if Path.home().resolve().is_relative_to(root):
         return "", f"not using {shown}, which contains your home directory; --repo selects it"
+    if peer.folder and Path(root).is_relative_to(
+        Path(get_home_root(peer.folder), "peers").resolve()
+    ):
+        return "", f"not using {shown}, because a task's agent can write its git directory"
     withheld = "", "no repository is sent; `--repo .` puts its history into the shared folder"
     try:
         repository = UserRepository(root)

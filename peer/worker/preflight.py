@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from functools import cache
+from functools import cache, partial
 
 from peer.core.context import Context
 from peer.sessions.repository import find_repository
@@ -22,13 +22,13 @@ from soma_protocol.records import replace
 from soma_protocol.tasks import SHELL, infer_method
 
 
-def select_current_repository(is_remote: bool) -> tuple[str, str]:
+def select_current_repository(peer: Context, is_remote: bool) -> tuple[str, str]:
     """Apply `select_repository` to the current directory."""
     try:
         repository = find_repository(os.curdir)
     except FileNotFoundError:  # The current directory was deleted.
         repository = None
-    return select_repository(repository.root if repository else None, is_remote=is_remote)
+    return select_repository(peer, repository.root if repository else None, is_remote=is_remote)
 
 
 def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, list[str]]:
@@ -43,7 +43,7 @@ def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, lis
         UsageError: Tasks cannot run in the current repository, or an engine is unknown.
         HumanNeededError: A task needs a local engine and none is installed.
     """
-    select_once = cache(select_current_repository)
+    select_once = cache(partial(select_current_repository, peer))
     predicted = []
     tasks = {}
     warnings = []

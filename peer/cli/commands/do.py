@@ -199,7 +199,7 @@ def _run_task(
     method = request.method or infer_method(request.text)
     repository_note = ""
     if not options.repo and not no_repo and uses_agent(peer.context, method):
-        repo, repository_note = select_current_repository(options.is_remote)
+        repo, repository_note = select_current_repository(peer.context, options.is_remote)
         options = replace(options, repo=repo)
     assignee = predict_assignee(peer.context, request.text, method, options, key)
     blocker = describe_blocker(peer.context, method, options)
