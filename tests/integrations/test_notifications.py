@@ -13,8 +13,9 @@ import pytest
 
 from peer.core import settings
 from peer.core.context import Context
+from peer.core.notice import Notice
 from peer.core.notification_scan import is_scan_due
-from peer.integrations.notifications import targets
+from peer.integrations.notifications import content, targets
 from peer.integrations.notifications.sync import send_test_notification, sync_notifications
 from peer.sandbox.environment import allowed_environment
 from peer.storage.task_options import TaskOptions
@@ -232,3 +233,39 @@ def test_urls_in_the_environment_never_reach_a_task() -> None:
     environment = {"PEER_NOTIFY_URLS": SECRET}
     assert not allowed_environment(environment, ["PEER_*"])
     assert not settings.strip_privileged_variables(environment)
+
+
+def test_text_that_a_service_always_rejects_does_not_block_later_ones() -> None:
+    """NOTIFY-1: an agent chooses the text of its question."""
+    network = make_governed_network()
+    core = network.peers["core"]
+    for question in ("spam?", "more spam?"):
+        now_ms = core.clock.wall_ms()
+        homes.apply_task_event(core, start_task(core), "asked", now_ms, question=question)
+    homes.open_notice(core, "disk", "human", "the disk is full", "delete something")
+    accepted = []
+
+    def respond(body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+        if "spam" in body["message"]:
+            return 400, {}
+        accepted.append(body["message"])
+        return 200, {}
+
+    with serve_json(respond) as (url, _):
+        set_targets(core, url.replace("http", "json"))
+        for _ in range(4):
+            sync_notifications(core, retry_now=True)
+    assert ["disk is full" in text for text in accepted] == [True]
+    assert len(list_failures(core)) == 1
+
+
+def test_escalation_cannot_pass_for_the_question_of_a_task(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The key of an escalation is its author's name, here `task`, and a text of its choice."""
+    core = make_governed_network().peers["core"]
+    set_targets(core, service.url)
+    escalation = Notice("task:abcdefgh:question:1", "human", "task: help", "", "", "task", id="a")
+    monkeypatch.setattr(content, "list_pending_actions", lambda *_, **__: [escalation])
+    sync_notifications(core)
+    assert ["task: help" in text for text in service.texts] == [True]

@@ -42,7 +42,8 @@ def list_action_notifications(peer: Context) -> Iterator[Notification]:
         if action.level != "human":
             continue
         match action.key.split(":"):
-            case ["task", short_id, "question", _]:
+            # An escalation has a message ID, and its author chooses its key.
+            case ["task", short_id, "question", _] if action.id is None:
                 yield _build_question_notification(action.key, peer.home.tasks.get(short_id))
             case [subject, *_]:
                 text = one_line(_hide_encrypted_question(peer, action).text, _MAX_LINE_CHARS)

@@ -52,6 +52,7 @@ class _Backoff(NamedTuple):
     delay_ms: int = 0
     retry_at_ms: int = 0
     error: str = ""
+    failed_key: str = ""
 
 
 def deliver_notifications(
@@ -76,6 +77,9 @@ def deliver_notifications(
     sent = [key for key in canonical.decode(state.get_bytes(sent_key) or b"[]") if key in by_key]
     unsent = [key for key in by_key if key not in sent]
     backoff = _Backoff(*canonical.decode(state.get_bytes(backoff_key) or b"[]"))
+    if backoff.failed_key in unsent:  # The service may reject that one text forever.
+        position = unsent.index(backoff.failed_key) + 1
+        unsent = unsent[position:] + unsent[:position]
     is_waiting = 0 < backoff.retry_at_ms - peer.clock.wall_ms() <= backoff.delay_ms
 
     if retry_now or not is_waiting or not unsent:
@@ -88,7 +92,7 @@ def deliver_notifications(
             backoff = _Backoff()
         except SendError as error:
             delay_ms = min(2 * backoff.delay_ms or FIRST_RETRY_DELAY_MS, MAX_RETRY_DELAY_MS)
-            backoff = _Backoff(delay_ms, peer.clock.wall_ms() + delay_ms, str(error))
+            backoff = _Backoff(delay_ms, peer.clock.wall_ms() + delay_ms, str(error), key)
 
     unsent_count = len(by_key) - len(sent)
     with peer.home.transaction(durable=False):
