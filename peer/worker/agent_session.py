@@ -19,7 +19,7 @@ from peer.core.text import one_line
 from peer.core.version import PEER_COMMAND
 from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
-from peer.storage.tasks import Task
+from peer.storage.tasks import Task, TaskNote
 from peer.tasks import brain, budgets
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
@@ -105,10 +105,12 @@ class _AgentSession:
     def run(self) -> AttemptOutcome:
         """Run turns until one ends without new notes, and record the end of the session."""
         has_tools = not isinstance(self._choice.engine, CommandEngine)
+        new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
         prompt = build_prompt(self._attempt, self._choice.previous_session, has_tools=has_tools)
         agent = f"{self._choice.name} {self._choice.model}".rstrip()
         self._attempt.write_log(f"--- {agent}")
         append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
+        self._transcribe_notes(new_notes)
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
         while True:
@@ -256,13 +258,18 @@ class _AgentSession:
         if notes:
             with self._peer.home.transaction():
                 tasks.mark_notes_delivered(notes)
-        return [format_note(self._peer, self._attempt.task, note) for note in notes]
+        return self._transcribe_notes(notes)
+
+    def _transcribe_notes(self, notes: list[TaskNote]) -> list[str]:
+        """Add notes to the transcript, and return them as the agent sees them."""
+        texts = [format_note(self._peer, self._attempt.task, note) for note in notes]
+        append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in texts])
+        return texts
 
     def _deliver_notes(self, write: Callable[[str], bool]) -> bool:
         notes = self._take_new_notes()
         for text in notes:
             self._attempt.write_log(f"< {text}")
-            append_transcript(self._attempt.folder, [TranscriptEntry("note", text)])
         return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
 
     def _record_event(self, event: EngineEvent) -> None:

@@ -45,7 +45,9 @@ def test_answer_resumes_the_session_and_the_task_page_shows_both_turns(
     first, second = task.more["attempts"]
     assert first["session"] == second["session"]
 
-    calls = [step for step in build_transcript(task)["steps"] if step["kind"] == "call"]
+    steps = build_transcript(task)["steps"]
+    assert ["Cobalt blue." in step["text"] for step in steps if step["kind"] == "note"] == [True]
+    calls = [step for step in steps if step["kind"] == "call"]
     assert [call["result"].kind for call in calls] == ["result", "result", "error", "result"]
     assert "42" in calls[2]["result"].text
     for text in ("tee draft", "Which colour?", "I will wait.", "Cobalt blue.", "Good bye."):

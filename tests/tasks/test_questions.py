@@ -12,6 +12,7 @@ from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import dispatch, queue, submit
+from peer.tasks.transcript import read_transcript
 from peer.views.questions import omit_question_text
 from peer.views.report import build_report
 from peer.views.status import build_status
@@ -91,6 +92,9 @@ def test_answer_resumes_a_task_in_the_same_directory(
     shown = kay("task", "show", task_id, "--json").json
     assert (shown["question"], shown["result"], shown["tries"]) == (None, "painted", 0)
     assert run_git(repo, "show", f"{shown['made']['branch']}:draft.txt").strip() == "blue"
+    if runner == "core":
+        entries, _ = read_transcript(shown["folder"], 1 << 20)
+        assert ["ANSWER:blue" in entry.text for entry in entries if entry.kind == "note"] == [True]
     kay("task", "answer", task_id, "again", code=UsageError.exit_code)
 
 
@@ -100,6 +104,7 @@ def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_pat
     add_script_engine(kay, "painter", ASKING_AGENT)
     assert QUESTION in kay("do", "--wait", "Paint it.", code=HumanNeededError.exit_code).stderr
     [task] = kay("tasks", "--json").json
+    assert "peer task answer" in kay("task", "tell", task["id"], "blue").stdout
     cancelled = kay("task", "cancel", task["id"], "--json").json
     assert (cancelled["state"], cancelled["question"]) == ("cancelled", None)
 

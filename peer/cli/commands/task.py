@@ -125,6 +125,8 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
         if task.coordinator or not task.is_taken_by_user:
             remote = output.sanitize_line(task.coordinator or task.who)
             summary = f"{remote} receives the note at its next tick"
+    if task.state == "needs_input":
+        summary = f"note saved; to resume the task: `peer task answer {task.id[:8]} TEXT`"
     _print_task_change(invocation, task, summary)
 
 
