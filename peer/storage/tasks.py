@@ -747,11 +747,6 @@ class TaskStore:
         rows = self._db.read(f"{_SELECT_TASKS} WHERE cause = ? ORDER BY n", task.id)
         return [Task(*row) for row in rows]
 
-    def list_plan(self, plan: str) -> list[Task]:
-        """Return the tasks of the plan with the given id, oldest first."""
-        rows = self._db.read(f"{_SELECT_TASKS} WHERE plan = ? ORDER BY n", plan)
-        return [Task(*row) for row in rows]
-
     def list_dependencies(self, task: Task) -> list[Task]:
         """Return the tasks that a task depends on, finished or not, oldest first."""
         rows = self._db.read(

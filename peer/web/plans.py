@@ -24,7 +24,7 @@ Point = tuple[int, int]
 
 def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that shows a plan's tasks, each below the tasks that it depends on."""
-    rows = peer.home.tasks.list_plan(request.path["id"])
+    rows = peer.home.tasks.list_by_plan(request.path["id"])
     if not rows:
         raise NotFoundError("there is no such plan; its tasks may have been deleted")
     tasks = [summarize_task(peer.context, row) for row in rows]
