@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from peer.core.context import Context
+from peer.core.safe_call import call_safely
 from peer.core.text import truncate
 from peer.integrations.notifications.content import Notification
 from peer.integrations.notifications.delivery import Channel, SendError
@@ -78,12 +79,9 @@ def load_target(url: str) -> Any:
     logger.propagate = False
     logger.handlers = [logging.NullHandler()]
     target = apprise.Apprise()
-    try:
-        # A list keeps Apprise from splitting the URL at commas.
-        is_valid = target.add([url])
-    except Exception:  # noqa: BLE001 - A plugin's error may quote the URL.
-        is_valid = False
-    if not is_valid:
+    # A list keeps Apprise from splitting the URL at commas. A plugin's error may quote the URL.
+    is_valid = call_safely(target.add, [url])
+    if isinstance(is_valid, Exception) or not is_valid:
         raise SendError("Apprise does not accept the URL")
     return target
 
@@ -93,10 +91,9 @@ def _send_to_url(url: str, title: str, notification: Notification) -> None:
     # A service rejects a longer text at every retry, which would block all later notifications.
     max_chars = max(target[0].body_maxlen - len(title) - 2, 20)
     body = truncate(neutralize_markup(notification.text), max_chars)
-    try:
-        result = target.notify(body, title, body_format="text", timeout=TIMEOUT_S)
-    except Exception as error:  # noqa: BLE001 - A plugin's error may quote the URL.
-        raise SendError(f"Apprise failed with {type(error).__name__}") from None
+    result = call_safely(target.notify, body, title, body_format="text", timeout=TIMEOUT_S)
+    if isinstance(result, Exception):  # A plugin's error may quote the URL.
+        raise SendError(f"Apprise failed with {type(result).__name__}")
     if result:
         return
     log = " ".join(entry.message for entry in result.logs())
