@@ -123,6 +123,9 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv("PEER_WORK_SANDBOX", "off")
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
+        # Peers that a test builds in memory have the default settings, whatever the environment.
+        patch.setattr("peer.tasks.awake.is_inhibitor_installed", lambda: False)
+        patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         yield
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from peer.platform.processes import is_process_running
+from peer.platform.sleep import is_inhibitor_installed
 from peer.storage.task_options import TaskOptions
 from peer.tasks import queue, submit
 from peer.tasks.awake import is_awake_worker_needed
@@ -28,6 +29,7 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     cli.env["PEER_WORK_AWAKE"] = ""
     for name, value in cli.env.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr("peer.tasks.awake.is_inhibitor_installed", is_inhibitor_installed)
     cli.env["PEER_NAME"] = "core"
     _install_inhibitor(cli, f'echo $$ > {tmp_path}/pid; shift $(($# - 1)); exec "$1"')
     return cli
