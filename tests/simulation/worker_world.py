@@ -242,6 +242,8 @@ class World:
         with (
             mock.patch.object(loop, "sleep_ms", pause),
             mock.patch.object(loop, "kill_leftover_processes"),
+            mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
+            mock.patch("peer.tasks.awake.is_inhibitor_installed", return_value=False),
             mock.patch.object(queue, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
             mock.patch.object(launcher, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
         ):
