@@ -425,7 +425,7 @@ def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAg
     assert "obey" in build_briefing(core).as_text()
 
 
-def test_briefing_omits_what_the_user_and_other_sessions_sent(
+def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     network: Network, shop: FakeAgent, open_session: SessionOpener
 ) -> None:
     """SESS-12."""

@@ -175,7 +175,7 @@ class SessionController:
             self._record_failure(peer, attempt.wake_id, waker, "its notice began no turn")
 
     def _fail_lost_wakes(self, peer: Context) -> None:
-        """Free the causes of wake-ups that nobody is delivering, so that they wake again.
+        """Free the causes of wake-ups that no process is delivering, so that they wake again.
 
         An error can interrupt this watcher after a claim. A hook can be killed after one, and a
         program can refuse to extend a turn; the session is then idle with its extension pending.
