@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.storage.knowledge_index import KnowledgeIndex
     from peer.storage.mail_index import MailIndex
     from peer.storage.mentoring import MentoringStore
+    from peer.storage.merge_queues import MergeQueueStore
     from peer.storage.message_events import MessageEventStore
     from peer.storage.messages import MessageStore
     from peer.storage.misbehaviour import MisbehaviourStore
@@ -114,6 +115,7 @@ class Home:
     retention: _LazyStore[RetentionStore] = _LazyStore("retention", "RetentionStore")
     sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
+    merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
     votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")

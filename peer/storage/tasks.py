@@ -9,15 +9,17 @@ Times are wall-clock milliseconds. Setting the clock back never delays a task; s
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.statistics import LEASE_EXPIRED
 from peer.storage.task_options import TaskOptions
-from soma_protocol import tasks
+from soma_protocol import canonical, tasks, wire
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.tasks import Event, Lifecycle, State
+from soma_protocol.task_records import TaskCode
+from soma_protocol.tasks import Event, Lifecycle, Outcome, State
 
 HELD: Final = "held"  # The state of a session whose assignee waits for a steward's approval.
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
@@ -55,6 +57,14 @@ class Task(NamedTuple):
         name: Its name in its plan, or None.
         plan: The id of the batch in which it was submitted, or None.
         question: Its agent's unanswered question, or None. The text is untrusted.
+        submitter: The address of the peer that wrote it, or "" for the local peer.
+        coordinator: The address of the peer that owns its state, or "" for the local peer. In the
+            first case, this row is a replica.
+        term: Raised by the submitter whenever it gives the task to a coordinator again.
+        rev: Raised by the coordinator with every change.
+        code_json: The encoded `TaskCode`.
+        commands: The number of the submitter's commands that the coordinator has processed.
+        pending_json: On the submitter, the later commands, as a JSON list.
     """
 
     row_id: int
@@ -83,6 +93,29 @@ class Task(NamedTuple):
     name: str | None
     plan: str | None
     question: str | None
+    submitter: str
+    coordinator: str
+    term: int
+    rev: int
+    code_json: str
+    commands: int
+    pending_json: str
+
+    @property
+    def code(self) -> TaskCode:
+        """The task's merge queue and commits."""
+        return wire.trusted(TaskCode, canonical.decode(self.code_json.encode()))
+
+    @property
+    def pending_commands(self) -> list[dict[str, Any]]:
+        """The user's commands that the coordinator has not confirmed, oldest first."""
+        commands: list[dict[str, Any]] = json.loads(self.pending_json)
+        return commands
+
+    @property
+    def pending_action(self) -> str | None:
+        """The action of the latest command that the coordinator has not confirmed, or None."""
+        return None if self.pending_json == "[]" else str(self.pending_commands[-1]["action"])
 
     @property
     def options(self) -> TaskOptions:
@@ -107,6 +140,14 @@ class Task(NamedTuple):
     def is_finished(self) -> bool:
         """Whether the task is done, failed or cancelled."""
         return self.state in tasks.FINISHED_STATES
+
+
+class TaskAttempt(NamedTuple):
+    """One attempt at a task. `worker` is "" for the local peer; `outcome` is None if undecided."""
+
+    attempt: int
+    worker: str
+    outcome: Outcome | None
 
 
 class TaskNote(NamedTuple):
@@ -164,7 +205,7 @@ class SessionUsage(NamedTuple):
 _COLUMNS = (
     "n, id, key, text, method, options, priority, state, waits, held, not_before, since, attempt,"
     " tries, cuts, slot, cause, depth, result, made, why, added_at, worker, name, plan,"
-    " question"
+    " question, submitter, coordinator, term, rev, code, commands, pending"
 )
 _SELECT_TASKS = f"SELECT {_COLUMNS} FROM task"
 # An aggregate task waits until its dependencies finish; any other task until they succeed.
@@ -469,7 +510,9 @@ class TaskStore:
             now_ms,
             *row,
         )
-        return self.get_by_row_id(*row)
+        task = self.get_by_row_id(*row)
+        self.record_attempt(task, TaskAttempt(task.attempt, "", None))
+        return task
 
     def count_waiting_for_subtasks(self) -> int:
         """Count the running tasks that have unfinished subtasks."""
@@ -548,6 +591,36 @@ class TaskStore:
             )
         )
 
+    def set_code(self, task: Task, code: TaskCode) -> None:
+        """Replace a task's merge queue and commits."""
+        encoded = canonical.encode(wire.dump(code)).decode()
+        self._db.write("UPDATE task SET code = ? WHERE n = ?", encoded, task.row_id)
+
+    def list_by_queue(self, queue_id: str) -> list[Task]:
+        """Return the tasks of a merge queue, each after its dependencies."""
+        sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY n"
+        return [Task(*row) for row in self._db.read(sql, queue_id)]
+
+    def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
+        """Add or replace an attempt at a task."""
+        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
+        self._db.write(sql, task.row_id, *attempt)
+
+    def set_outcome(self, task: Task, outcome: Outcome) -> None:
+        """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
+        self._db.write(
+            "UPDATE task_attempt SET outcome = ? WHERE task = ? AND attempt = ?"
+            " AND outcome IS NULL",
+            outcome,
+            task.row_id,
+            task.attempt,
+        )
+
+    def list_attempts(self, task: Task) -> list[TaskAttempt]:
+        """Return the attempts at a task, oldest first."""
+        sql = "SELECT attempt, worker, outcome FROM task_attempt WHERE task = ? ORDER BY attempt"
+        return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
+
     def apply_event(self, task: Task, event: Event, now_ms: int, **columns: object) -> bool:
         """Move a task to its next state, and update its dependents if it has finished.
 
@@ -581,6 +654,8 @@ class TaskStore:
             task.state,
             task.attempt,
         )
+        if changed and event in tasks.EVENT_OUTCOMES:
+            self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
         if changed and state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
         return bool(changed)
@@ -944,6 +1019,8 @@ class TaskStore:
         for sql in (
             "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
             "DELETE FROM task_note WHERE task = ?",
+            "DELETE FROM task_attempt WHERE task = ?",
+            "DELETE FROM task_subscriber WHERE task = ?",
             "DELETE FROM task WHERE n = ?",
         ):
             self._db.write_many(sql, row_ids)

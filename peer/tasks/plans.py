@@ -49,12 +49,14 @@ def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], b
         return existing, False
     prepared = {}
     file_names = {}
+    queues: submit.QueueCache = {}
     with ExitStack() as staged_files:
         for name, task in plan.tasks.items():
             with plan.locate_errors(name):
                 prepared[name] = submit.prepare_task(
                     peer, task.text, task.method, task.options, task.priority, task.files, parent
                 )
+                prepared[name] = submit.prepare_repository(peer, prepared[name], queues)
             with plan.locate_errors(name, "attach"):
                 staging = submit.stage_input_files(peer, prepared[name].id, task.files)
                 file_names[name] = staged_files.enter_context(staging)
@@ -121,7 +123,9 @@ def cancel_plan(peer: Context, prefix: str, reason: str = "") -> list[Task]:
     with peer.home.transaction():
         # Dependents go first, because cancelling their dependency would mark them as failed.
         for task in reversed(_list_modifiable_tasks(peer, prefix)):
-            if store.apply_event(task, "cancelled", now_ms, why=reason or "stopped"):
+            if task.state != "done" and store.apply_event(
+                task, "cancelled", now_ms, why=reason or "stopped"
+            ):
                 cancelled.append(task)
                 if task.assignee:
                     notify_assignee(peer, task, "cancelled", "")

@@ -36,9 +36,18 @@ _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
-OPEN_STATES: tuple[State, ...] = (*PENDING_STATES, "running", "needs_input", "review")
+OPEN_STATES: tuple[State, ...] = (
+    *PENDING_STATES,
+    "submitted",
+    "running",
+    "needs_input",
+    "merging",
+    "review",
+)
 # The two halves of the error for an action that does not apply to a task's state.
 _STATE_DESCRIPTIONS: dict[State, str] = {
+    "submitted": "has not been accepted by its coordinator yet",
+    "merging": "is in the merge queue",
     "waiting": "is waiting",
     "open": "has not started",
     "running": "is running",
@@ -114,7 +123,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     Returns:
         False if the attempt is no longer current, in which case its result is not accepted.
     """
-    event: Event = "submitted" if task.options.review else "done"
+    event: Event = "needs review" if task.options.review else "done"
     if task.options.question:
         return send_auto_answer(peer, task, result, metadata)
     with peer.home.db.atomic(durable=True):
@@ -200,7 +209,7 @@ def reject_result(peer: Context, task: Task, result: str, metadata: str, reason:
     changes = {"tries": failures, "made": metadata, "why": one_line(reason, 300)}
     with home.transaction():
         if failures >= tasks.MAX_ATTEMPTS:
-            return home.tasks.apply_event(task, "submitted", now_ms, result=result, **changes)
+            return home.tasks.apply_event(task, "needs review", now_ms, result=result, **changes)
         if is_applied := home.tasks.apply_event(task, "refused", now_ms, result=None, **changes):
             home.tasks.add_note(
                 task, "", f"Your result was not accepted:\n{quote_untrusted(reason)}", now_ms
@@ -392,7 +401,8 @@ def _apply_user_event(
     sender = _identify_sender(peer, task) if note else ""
     with peer.home.transaction():
         task = peer.home.tasks.get_by_row_id(task.row_id)
-        if not peer.home.tasks.apply_event(task, event, now_ms, **changes):
+        is_final = task.state == "done" and (task.code.merged or not task.code.landed)
+        if is_final or not peer.home.tasks.apply_event(task, event, now_ms, **changes):
             raise wrong_state_error(task, event)
         if note:
             peer.home.tasks.add_note(task, sender, note, now_ms)

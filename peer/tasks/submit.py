@@ -19,17 +19,19 @@ from peer.governance.policy import PolicyDecision
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import permissions
+from peer.tasks import integration, permissions, repositories
 from peer.tasks.dispatch import validate_remote_task
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
-from peer.tasks.user_repository import UserRepository
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
+from soma_protocol.task_records import MergeQueueState, TaskCode
 from soma_protocol.tasks import BUILTIN_METHODS, THINK
+
+QueueCache = dict[tuple[str, str], MergeQueueState]  # By path and coordinator.
 
 
 class PreparedTask(NamedTuple):
@@ -42,6 +44,8 @@ class PreparedTask(NamedTuple):
     priority: int
     parent: Task | None
     decision: PolicyDecision
+    coordinator: str = ""
+    queue: MergeQueueState | None = None
 
 
 def add_task(
@@ -90,8 +94,7 @@ def add_task(
     if after and options.every:
         raise UsageError("a recurring task cannot depend on other tasks; remove --after")
     prepared = prepare_task(peer, text, method, options, priority, files, parent)
-    if options.repo:
-        UserRepository(prepared.options.repo)  # This raises if tasks cannot run there.
+    prepared = prepare_repository(peer, prepared, {})
     dependencies = [peer.home.tasks.get(prefix) for prefix in after]
     with stage_input_files(peer, prepared.id, files) as names, peer.home.transaction():
         if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
@@ -139,6 +142,25 @@ def prepare_task(
         priority = min(priority, max(parent.priority - 1, 0))
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
     return PreparedTask(task_id, text, method, options, priority, parent, decision)
+
+
+def prepare_repository(peer: Context, task: PreparedTask, queues: QueueCache) -> PreparedTask:
+    """Return a task with the merge queue of its repository, if it has one. This runs git.
+
+    Args:
+        peer: The local peer.
+        task: The result of `prepare_task`.
+        queues: The queues that were prepared for other tasks of the same submission.
+
+    Raises:
+        UsageError: Tasks cannot run in the repository.
+    """
+    if not task.options.repo:
+        return task
+    key = (task.options.repo, task.coordinator)
+    if key not in queues:
+        queues[key] = repositories.prepare_submission(peer, *key)
+    return task._replace(queue=queues[key])
 
 
 def insert_task(
@@ -195,6 +217,11 @@ def insert_task(
         name=name,
         plan=plan,
     )
+    if task.queue is not None:
+        integration.accept_submission(peer, "", task.queue, options.repo)
+        peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
+        integration.admit_task(peer, peer.home.tasks.get_by_row_id(added.row_id))
+        added = peer.home.tasks.get_by_row_id(added.row_id)
     if not needs_approval:
         return added
     permissions.request_run_approval(

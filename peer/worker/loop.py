@@ -17,7 +17,16 @@ from peer.integrations.notifications import telegram
 from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
 from peer.storage.tasks import Task
-from peer.tasks import auto_answer, awake, dispatch, permissions, queue, submit, updates
+from peer.tasks import (
+    auto_answer,
+    awake,
+    dispatch,
+    integration,
+    permissions,
+    queue,
+    submit,
+    updates,
+)
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
 from peer.worker.attempt import find_work_blocker, format_attempt_id
@@ -113,6 +122,8 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
             checked_ms = now_ms
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
+            if task is not None and not task.coordinator:
+                task = integration.fix_base(peer, task)
         if task is None:
             return count
         if task.options.question and not auto_answer.admit_answer_task(peer, task):

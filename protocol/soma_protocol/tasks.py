@@ -11,10 +11,12 @@ import re
 from typing import Final, Literal
 
 State = Literal[
+    "submitted",
     "waiting",
     "open",
     "running",
     "needs_input",
+    "merging",
     "review",
     "done",
     "failed",
@@ -28,7 +30,11 @@ Event = Literal[
     "failed",
     "failed permanently",
     "done",
-    "submitted",
+    "enqueued",
+    "landed",
+    "conflicted",
+    "baseline failed",
+    "needs review",
     "asked",
     "answered",
     "accepted",
@@ -38,6 +44,19 @@ Event = Literal[
     "retried",
     "reassigned",
 ]
+# The reason why an attempt ended.
+Outcome = Literal[
+    "landed",
+    "done",
+    "question",
+    "conflict",
+    "check_failed",
+    "returned",
+    "error",
+    "declined",
+    "lease_expired",
+    "cancelled",
+]
 Level = Literal["light", "normal", "hard"]
 # An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
 AccessLevel = Literal["answer", "folder", "own"]
@@ -45,7 +64,8 @@ AccessLevel = Literal["answer", "folder", "own"]
 # end, has exited, has been inactive for long, or has had its context compacted.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
 
-# A `waiting` task waits for its dependencies, a start time or a steward's approval.
+# A `waiting` task waits for its dependencies, a start time or a steward's approval. `submitted` is
+# the state of a replica whose coordinator has not answered yet, so no event applies to it.
 TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
@@ -55,7 +75,20 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("running", "failed"): "waiting",  # It waits for the retry backoff.
     ("running", "failed permanently"): "failed",
     ("running", "done"): "done",
-    ("running", "submitted"): "review",  # The user reviews the result.
+    ("running", "needs review"): "review",
+    ("running", "enqueued"): "merging",  # The result has to be checked or landed.
+    ("review", "enqueued"): "merging",  # It was accepted.
+    ("done", "enqueued"): "merging",  # The integration branch is rebuilt.
+    ("merging", "landed"): "done",
+    ("merging", "done"): "done",  # There was nothing to land.
+    ("merging", "needs review"): "review",
+    ("merging", "conflicted"): "open",
+    ("merging", "refused"): "open",  # The check failed.
+    ("merging", "failed permanently"): "failed",
+    ("merging", "cancelled"): "cancelled",
+    ("waiting", "baseline failed"): "needs_input",
+    ("done", "returned"): "open",  # Only until the user has merged the task.
+    ("done", "cancelled"): "cancelled",  # Likewise.
     ("running", "refused"): "open",  # The check failed, and the same agent continues.
     ("running", "asked"): "needs_input",  # Not a failed attempt; the slot and lease are free.
     ("needs_input", "answered"): "open",
@@ -76,6 +109,20 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("done", "reassigned"): "open",
     ("failed", "reassigned"): "open",
     ("cancelled", "reassigned"): "open",
+}
+# The outcome that an event gives to the current attempt, if that is still undecided.
+EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
+    "released": "declined",
+    "failed": "error",
+    "failed permanently": "error",
+    "done": "done",
+    "landed": "landed",
+    "conflicted": "conflict",
+    "refused": "check_failed",
+    "asked": "question",
+    "accepted": "done",
+    "returned": "returned",
+    "cancelled": "cancelled",
 }
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
 # In these states nothing more happens to a task until the user acts.

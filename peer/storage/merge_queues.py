@@ -1,0 +1,76 @@
+"""Store the merge queues that this peer coordinates, and its replicas of other peers' queues."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.storage.database import Database
+from soma_protocol import canonical, wire
+from soma_protocol.errors import NotFoundError
+from soma_protocol.task_records import MergeQueueState
+
+_SELECT_QUEUES = "SELECT submitter, coordinator, path, state FROM merge_queue"
+
+
+class MergeQueue(NamedTuple):
+    """A snapshot of a merge queue.
+
+    Attributes:
+        submitter: The full address of the repository's owner, or "" for the local peer.
+        coordinator: The full address of the peer that runs the queue, or "" for the local peer.
+        path: The user's repository, or "" if another peer is the submitter.
+        state: The part that is replicated.
+    """
+
+    submitter: str
+    coordinator: str
+    path: str
+    state: MergeQueueState
+
+    @property
+    def id(self) -> str:
+        """The queue's id, which is the same on every peer."""
+        return self.state.id
+
+
+class MergeQueueStore:
+    """The table `merge_queue`. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def find(self, queue_id: str | None) -> MergeQueue | None:
+        """Return the queue with this id, or None."""
+        row = self._db.read_one(f"{_SELECT_QUEUES} WHERE id = ?", queue_id)
+        return None if row is None else _load_queue(*row)
+
+    def get(self, queue_id: str | None) -> MergeQueue:
+        """Return the queue with this id, or raise NotFoundError."""
+        queue = self.find(queue_id)
+        if queue is None:
+            raise NotFoundError("this peer no longer has the task's merge queue; submit it again")
+        return queue
+
+    def list_all(self) -> list[MergeQueue]:
+        """Return all queues, ordered by id."""
+        return [_load_queue(*row) for row in self._db.read_cached(f"{_SELECT_QUEUES} ORDER BY id")]
+
+    def put(self, queue: MergeQueue) -> None:
+        """Add or replace a queue."""
+        self._db.write(
+            "INSERT OR REPLACE INTO merge_queue VALUES (?, ?, ?, ?, ?)",
+            queue.id,
+            queue.submitter,
+            queue.coordinator,
+            queue.path,
+            canonical.encode(wire.dump(queue.state)).decode(),
+        )
+
+    def delete(self, queue_id: str) -> None:
+        """Delete a queue that no task refers to."""
+        self._db.write("DELETE FROM merge_queue WHERE id = ?", queue_id)
+
+
+def _load_queue(submitter: str, coordinator: str, path: str, state_json: str) -> MergeQueue:
+    state = wire.trusted(MergeQueueState, canonical.decode(state_json.encode()))
+    return MergeQueue(submitter, coordinator, path, state)

@@ -1,0 +1,47 @@
+-- `submitter` and `coordinator` are full addresses, or '' for the local peer. The row of a task's
+-- coordinator is authoritative; every other row is a replica of the highest (`term`, `rev`) seen.
+ALTER TABLE task ADD COLUMN submitter TEXT NOT NULL DEFAULT '';
+ALTER TABLE task ADD COLUMN coordinator TEXT NOT NULL DEFAULT '';
+ALTER TABLE task ADD COLUMN term INTEGER NOT NULL DEFAULT 1;
+ALTER TABLE task ADD COLUMN rev INTEGER NOT NULL DEFAULT 0;
+-- The task's commits; see `TaskCode`.
+ALTER TABLE task ADD COLUMN code TEXT NOT NULL DEFAULT '{}';
+-- The number of the submitter's commands that the coordinator has processed, and on the submitter
+-- the later ones, as a JSON list.
+ALTER TABLE task ADD COLUMN commands INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE task ADD COLUMN pending TEXT NOT NULL DEFAULT '[]';
+CREATE INDEX task_merging ON task (since) WHERE state = 'merging';
+
+-- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
+CREATE TABLE task_attempt (
+    task    INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    worker  TEXT NOT NULL,
+    outcome TEXT,
+    PRIMARY KEY (task, attempt)
+) WITHOUT ROWID;
+
+-- The peers to which a coordinator sends a task's record, and the `rev` that each was sent last.
+CREATE TABLE task_subscriber (
+    task     INTEGER NOT NULL,
+    address  TEXT NOT NULL,
+    sent_rev INTEGER NOT NULL DEFAULT -1,
+    PRIMARY KEY (task, address)
+) WITHOUT ROWID;
+
+-- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers.
+CREATE TABLE merge_queue (
+    id          TEXT PRIMARY KEY,
+    submitter   TEXT NOT NULL,
+    coordinator TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    state       TEXT NOT NULL
+) WITHOUT ROWID;
+
+CREATE TRIGGER task_changed
+AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options ON task
+WHEN NEW.coordinator = ''
+BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
+
+CREATE TRIGGER task_note_added AFTER INSERT ON task_note
+BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.task AND coordinator = ''; END;

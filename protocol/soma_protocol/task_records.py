@@ -1,0 +1,87 @@
+"""The parts of a task's record that describe its repository and its commits.
+
+A coordinator sends them to the task's submitter and workers, and each peer stores them as JSON. A
+hash in a record is only a claim until the commit has been received and verified.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from soma_protocol import limits
+from soma_protocol.records import record
+from soma_protocol.wire import AddressText, AtMost, Between, Count, ItemId, Line, Matches, Text
+
+MAX_LANDED_COMMITS = 64  # Per task: its first commit and its follow-ups.
+MAX_CONFIG_ENTRIES = 64
+
+Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
+Baseline = Literal["pending", "passed", "failed", "skipped"]
+
+
+@record(kw_only=True)
+class RepositoryConfig:
+    """The content of a repository's `.peer.toml`.
+
+    Attributes:
+        setup: The shell command that prepares a checkout, before each attempt and each check.
+        check: The shell command that must succeed on every commit of the integration branch.
+        copy: The ignored files to copy into each checkout, relative to the top of the repository.
+        hosts: The hosts that the commands ask to reach.
+        ports: The local TCP ports that the commands ask to reach.
+    """
+
+    setup: Text = ""
+    check: Text = ""
+    copy: Annotated[tuple[Line, ...], AtMost(MAX_CONFIG_ENTRIES)] = ()
+    hosts: Annotated[tuple[Line, ...], AtMost(MAX_CONFIG_ENTRIES)] = ()
+    ports: Annotated[
+        tuple[Annotated[int, Between(1, 65_535)], ...], AtMost(MAX_CONFIG_ENTRIES)
+    ] = ()
+
+
+@record(kw_only=True)
+class MergeQueueState:
+    """The integration branch of one submitter, repository and target branch on one coordinator.
+
+    Attributes:
+        id: Identifies that combination.
+        repository: Identifies the repository among those of the submitter.
+        target: The name of the user's branch.
+        root: The user's commit at which the integration branch starts.
+        tip: The latest commit of the integration branch.
+        rev: Raised by the coordinator with every change. A replica keeps the highest.
+        baseline: The result of setup and the repository's check on `root`.
+        config: The `.peer.toml` of `root`.
+    """
+
+    id: ItemId
+    repository: ItemId
+    target: Line
+    root: Commit
+    tip: Commit
+    rev: Count = 0
+    baseline: Baseline = "pending"
+    config: RepositoryConfig = RepositoryConfig()
+
+
+@record(kw_only=True)
+class TaskCode:
+    """The commits of a task. A task without a repository has only the defaults.
+
+    Attributes:
+        queue: The id of its merge queue.
+        base: The commit on which the current attempt started.
+        saved: Its latest work that has not landed, as a commit whose only parent is the base on
+            which that work was done.
+        landed: Its commits on the integration branch, oldest first.
+        merged: Whether the user's branch has those commits.
+        authors: The peers that wrote the unmerged commits in `base`.
+    """
+
+    queue: ItemId | None = None
+    base: Commit | None = None
+    saved: Commit | None = None
+    landed: Annotated[tuple[Commit, ...], AtMost(MAX_LANDED_COMMITS)] = ()
+    merged: bool = False
+    authors: Annotated[tuple[AddressText, ...], AtMost(limits.held_tasks_max)] = ()
