@@ -29,12 +29,12 @@ from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
 from peer.tasks.methods import list_skills
 from peer.tasks.paths import FILES, LOG, SKILLS, get_task_dir
+from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.snapshot import Confine, run_unconfined
 from peer.tasks.workspace import locate_workspace
+from peer.tasks.wrap_command import check_wrap_command
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.process import TaskProcess
-from peer.worker.wrap_command import check_wrap_command
 from soma_protocol import HOUR_MS, canonical
 
 SKILL_INPUT = "skill"  # In the inputs directory.

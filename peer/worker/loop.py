@@ -29,10 +29,10 @@ from peer.tasks import (
 )
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
+from peer.tasks.process import kill_leftover_processes
 from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.methods import reload_settings
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.process import kill_leftover_processes
 
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000

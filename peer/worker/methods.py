@@ -23,11 +23,11 @@ from peer.tasks import brain
 from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import FILES
+from peer.tasks.process import TaskProcess
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.check import run_and_check
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.process import TaskProcess
 from peer.worker.select_engine import reject_task
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

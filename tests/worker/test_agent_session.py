@@ -20,6 +20,7 @@ from peer.storage.tasks import Task
 from peer.tasks import launcher, queue, submit
 from peer.tasks.environment import record_user_path, slot_lock_name
 from peer.tasks.paths import get_task_dir
+from peer.tasks.process import TaskProcess
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
 from peer.views.status import list_attention_items
@@ -27,7 +28,6 @@ from peer.worker import agent_session, attempt, process
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.process import TaskProcess
 from tests.support import homes
 from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli

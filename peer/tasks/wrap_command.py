@@ -12,7 +12,7 @@ from typing import Final
 
 from peer.core.text import one_line
 from peer.tasks.environment import TASK_VARIABLE
-from peer.worker.process import TaskProcess
+from peer.tasks.process import TaskProcess
 
 PROBE_TIMEOUT_S: Final = 60  # The wrapper may have to create a container.
 _IDLE_S: Final = 1.0

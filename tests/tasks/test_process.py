@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.worker.process import TaskProcess
+from peer.tasks.process import TaskProcess
 
 
 def test_output_printed_just_before_exit_is_not_lost(
