@@ -91,7 +91,7 @@ def run_campaign(
                     worker.receive_result() if worker.pipe in ready else worker.time_out(timeout_s)
                 )
                 on_done(result)
-                if not tasks.process.is_alive():
+                if not worker.process.is_alive():
                     pool.remove(worker)
                     pool.append(_Worker(run))
                 for plan in islice(pending, 1):

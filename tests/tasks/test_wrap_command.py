@@ -17,8 +17,7 @@ from peer.core.settings_editor import update_settings
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import submit
-from peer.worker import wrap_command
+from peer.tasks import submit, wrap_command
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.support import homes

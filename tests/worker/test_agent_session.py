@@ -17,14 +17,14 @@ from peer.core import lock, settings, settings_editor
 from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import launcher, queue, submit
+from peer.tasks import launcher, process, queue, submit
 from peer.tasks.environment import record_user_path, slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
 from peer.views.status import list_attention_items
-from peer.worker import agent_session, attempt, process
+from peer.worker import agent_session, attempt
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
