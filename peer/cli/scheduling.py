@@ -13,6 +13,7 @@ from peer.scheduling.install import (
     remove_schedule,
 )
 from peer.storage.paths import Identity
+from peer.tasks.environment import record_user_path
 from soma_protocol.errors import SomaError
 
 NEVER = "never"
@@ -44,7 +45,7 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
     Returns:
         The installed cron expression, or None if the peer is not scheduled.
     """
-    peer_invocation = _for_identity(invocation, identity)
+    peer_invocation = select_identity(invocation, identity)
     cron = None
     warnings = list[str]()
     try:
@@ -80,7 +81,8 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
     """
     cron = schedule_new_peer(invocation, identity, every)
     try:
-        with _for_identity(invocation, identity).open_peer() as peer:
+        with select_identity(invocation, identity).open_peer() as peer:
+            record_user_path(peer.context)  # Scheduled ticks need it to find the installed agents.
             warning = peer.tick().human
     except SomaError as error:
         warning = str(error)
@@ -89,7 +91,7 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
     return cron
 
 
-def _for_identity(invocation: Invocation, identity: Identity) -> Invocation:
+def select_identity(invocation: Invocation, identity: Identity) -> Invocation:
     """Return an invocation that selects this identity in the same home."""
     return Invocation(
         home=invocation.home, network=identity.share, name=identity.name, json=invocation.json

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -24,8 +24,8 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
+    COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
-    SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     LinkedCluster,
     Member,
@@ -184,41 +184,10 @@ def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bo
         The names of the members that lost the role, and whether there were any.
     """
     role = make_link_role(cluster, signing.identity.cluster)
-    return _change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
+    return change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
 
 
-def update_squad(
-    signing: SigningSession, squad: str, member_names: Collection[str], *, add: bool
-) -> tuple[list[str], bool]:
-    """Sign a roster that adds members to a squad or removes them from it.
-
-    Args:
-        signing: The steward's session.
-        squad: The squad's name.
-        member_names: The short names of the members.
-        add: True to add them, False to remove them.
-
-    Returns:
-        The names of the members whose roles changed, and whether there were any.
-
-    Raises:
-        NotFoundError: A peer to add is not an active member.
-    """
-    role = make_squad_role(squad)
-    _, draft = get_roster_and_draft(signing, signing.load_catalog())
-    active_names = {member.name for member in draft.members if member.active}
-    if add and (unknown := sorted({*member_names} - active_names)):
-        raise NotFoundError(
-            f"{unknown[0]} is not a member of this cluster; list the members with `peer network "
-            "show`"
-        )
-    change = add_role if add else remove_role
-    return _change_roles(
-        signing, lambda member: change(member, role) if member.name in member_names else member
-    )
-
-
-def _change_roles(
+def change_roles(
     signing: SigningSession, change: Callable[[Member], Member], *, unlinked: str = ""
 ) -> tuple[list[str], bool]:
     """Sign the result of applying `change` to every member; return the changed names and a flag."""
@@ -468,6 +437,9 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
         old_keys = [replace(entry, state="compromised") for entry in member.keys]
     if change in (None, "reuse"):  # A new owner does not inherit the previous owner's roles.
         member = replace(member, roles=(), reused=member.reused + 1)
+    elif not member.active:  # Revocation ended its coordinator roles; a new key does not undo that.
+        roles = [role for role in member.roles if not role.startswith(COORDINATOR_ROLE_PREFIX)]
+        member = replace(member, roles=tuple(roles))
     return replace(member, keys=(*old_keys, _make_member_key(card)))
 
 
@@ -489,18 +461,6 @@ def add_role(member: Member, role: str) -> Member:
 def remove_role(member: Member, role: str) -> Member:
     """Return a copy of a roster entry with a role removed."""
     return replace(member, roles=tuple(existing for existing in member.roles if existing != role))
-
-
-def make_squad_role(squad: str) -> str:
-    """Return the roster role that marks a member as part of a squad.
-
-    Raises:
-        UsageError: The squad name is invalid.
-    """
-    try:
-        return SQUAD_ROLE_PREFIX + names.check_name(squad)
-    except RuleError as error:
-        raise UsageError(f"invalid squad name {squad!r}: {error.reason}") from error
 
 
 def make_link_role(cluster: str, local_cluster: str) -> str:

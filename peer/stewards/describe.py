@@ -20,6 +20,7 @@ from peer.core.text import collapse_whitespace, format_exact_duration
 from soma_protocol.canonical import decode_base64
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
+    COORDINATOR_ROLE_PREFIX,
     INVITED_ROLE,
     LINK_ROLE_PREFIX,
     STEWARD_ROLE,
@@ -376,6 +377,8 @@ def _iter_member_statements(member: Member) -> Iterator[Statement]:
         note = _MEMBER_ROLE_NOTES.get(role, "")
         if role.startswith(LINK_ROLE_PREFIX):
             note = f", so it forwards knowledge from {role.removeprefix(LINK_ROLE_PREFIX)}"
+        elif role.startswith(COORDINATOR_ROLE_PREFIX):
+            note = ", so it assigns and merges that squad's tasks"
         permission = frozenset((role,)) & {STEWARD_ROLE}
         yield Statement((name, role), f"{name} has the role {role}{note}", allows=permission)
     if member.reused:

@@ -27,6 +27,7 @@ from typing import Any
 
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.delivery.local_epochs import count_active_epochs
+from peer.governance.authorization import apply_revocations
 from peer.governance.pinning import format_root_fingerprint
 from peer.stewards.admission import (
     add_role,
@@ -38,6 +39,7 @@ from peer.stewards.admission import (
 )
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.signing import SigningSession, get_roster_and_draft
+from peer.stewards.squads import check_squad_name, enrol_invited_member
 from peer.storage import open_home_in
 from peer.storage.paths import Identity, get_home_root, list_identities, read_private, write_private
 from soma_protocol import canonical, names
@@ -217,7 +219,12 @@ def _find_observed_epochs(home: str, identity: Identity) -> set[str]:
 
 
 def create_invitation(
-    signing: SigningSession, folder: str, name: str, ttl_ms: int, link: str | None = None
+    signing: SigningSession,
+    folder: str,
+    name: str,
+    ttl_ms: int,
+    link: str | None = None,
+    squad: str | None = None,
 ) -> tuple[InvitationCode, WaitingError | None]:
     """Add a member with a new key to the roster, and return the invitation code for that key.
 
@@ -227,14 +234,18 @@ def create_invitation(
         name: The name of the new member.
         ttl_ms: How long the code is valid.
         link: A cluster from which the new member may forward knowledge.
+        squad: A squad for the new member and the steward's mailbox. If it has no coordinator, the
+            new member becomes its coordinator.
 
     Returns:
         The code, and a WaitingError if it becomes valid only once other stewards have signed.
 
     Raises:
-        UsageError: The name belongs to an active member.
+        UsageError: The name belongs to an active member, or the squad's name is invalid.
     """
     role = None if link is None else make_link_role(link, signing.identity.cluster)
+    if squad is not None:
+        check_squad_name(squad)
     network = signing.identity.network
     cluster = signing.identity.cluster
     expires_ms = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # The code rounds down to minutes.
@@ -277,7 +288,11 @@ def create_invitation(
         invited = apply_card(member, card, None)
         invited = replace(invited, roles=tuple(dict.fromkeys((*invited.roles, INVITED_ROLE))))
         invited = invited if role is None else add_role(invited, role)
-        sign_member_changes(signing, current, draft, {name: invited})
+        changed = {name: invited}
+        if squad is not None:
+            roster = apply_revocations(catalog.trust, draft)
+            changed = enrol_invited_member(draft, roster, invited, squad, signing.identity.name)
+        sign_member_changes(signing, current, draft, changed)
         return None, True
 
     try:

@@ -36,6 +36,7 @@ from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.invitations import InvitationReminder, list_invitation_reminders
 from peer.stewards.move_network import list_unmoved_members
 from peer.stewards.signing import SigningSession, load_current_roster
+from peer.stewards.squads import describe_squads
 from peer.stewards.store import FolderArchive, load_first_root
 from peer.stewards.verify import format_halt_row, list_signed_goals, list_signed_halts
 from peer.storage import outages, statistics
@@ -50,7 +51,6 @@ from soma_protocol.errors import HomeError, ShareError
 from soma_protocol.governance.documents import (
     REVOCATION,
     ROSTER,
-    SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     Charter,
     Member,
@@ -530,6 +530,7 @@ def _describe_network(
         "roster": members.version if members else None,
         "members": [_member_row(member) for member in listed if STEWARD_ROLE not in member.roles],
         "mailboxes": [_member_row(member) for member in listed if STEWARD_ROLE in member.roles],
+        "squads": describe_squads(members) if members else {},
         "halts": sorted(halts, key=lambda row: str(row["at"])),
         "revoked": sorted(revoked, key=lambda row: str(row["fingerprint"])),
     }
@@ -559,11 +560,7 @@ def _member_row(member: Member) -> Row:
         "fingerprint": active[0] if active else None,
         "keys": len(member.keys),
         "reused": member.reused,
-        "squads": [
-            role.removeprefix(SQUAD_ROLE_PREFIX)
-            for role in member.roles
-            if role.startswith(SQUAD_ROLE_PREFIX)
-        ],
+        "squads": list(member.squads),
     }
 
 

@@ -6,9 +6,12 @@ from typing import Any
 
 from peer.core.context import Context
 from peer.core.text import format_timestamp
+from peer.governance.authorization import get_authorization
+from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import TaskOptions
 from peer.tasks.engine_status import COOLDOWN_KEY_PREFIX, clear_cooldown, get_cooldown
 from peer.tasks.launcher import start_worker
+from peer.tasks.squads import find_squad_coordinator
 from peer.worker import billing, select_engine
 from peer.worker.select_engine import is_engine_available, list_candidates
 from soma_protocol.tasks import LEVELS
@@ -59,4 +62,25 @@ def select_engines_by_level(peer: Context) -> dict[str, Any]:
             None,
         )
         for level in LEVELS
+    }
+
+
+def describe_squad_readiness(peer: Context) -> dict[str, Any] | None:
+    """Describe whether this machine can run its squads' tasks, or return None without a squad.
+
+    Returns:
+        A JSON object with the peer's `squads`, those that it `coordinates`, the installed `engines`
+        and the `sandbox_problem`, which is None if the sandbox works or is turned off.
+    """
+    member = get_authorization(peer).member
+    if member is None or not member.squads:
+        return None
+    problem = find_sandbox_problem(peer) if peer.settings.work.sandbox == "on" else None
+    return {
+        "squads": list(member.squads),
+        "coordinates": [
+            squad for squad in member.squads if find_squad_coordinator(peer, squad) == peer.address
+        ],
+        "engines": [engine["name"] for engine in describe_engines(peer) if engine["installed"]],
+        "sandbox_problem": None if problem is None else problem.description,
     }

@@ -51,7 +51,10 @@ def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     assert kay("squad", "add", "dev", "core", "--json").json == {"squad": "dev", "changed": []}
     kay("squad", "add", "ops", "core")
     kay("squad", "remove", "dev", "core")
-    assert kay("squad", "list", "--json").json == {"dev": ["scout"], "ops": ["core"]}
+    assert kay("squad", "list", "--json").json == {
+        "dev": {"members": ["scout"], "coordinator": None},
+        "ops": {"members": ["core"], "coordinator": None},
+    }
     assert "bob" in kay("squad", "add", "dev", "bob", code=3).stderr
     assert "a/b" in kay("squad", "add", "a/b", "core", code=2).stderr
     kay("tick", "--all")

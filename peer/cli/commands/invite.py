@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from peer.cli.arguments import parse_name
@@ -13,6 +15,7 @@ from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.platform.shell import quote_argument
 from peer.stewards import invitations
+from peer.stewards.squads import check_squad_name, describe_squads, load_draft_roster
 from peer.storage.paths import is_nats_url
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -20,6 +23,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @click.command(
     epilog=output.format_examples(
         "peer invite codex",
+        "peer invite server --squad dev",
         "peer invite codex --for 2h",
         "peer invite plant --link plant.eu",
         "peer invite --cancel codex",
@@ -27,6 +31,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 )
 @click.argument("name")
 @click.option("--for", "time", metavar="TIME", help="How long the code is valid  [default: 1d]")
+@click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
 @link_option
 @click.option("--cancel", is_flag=True, help="Cancel the unused code for NAME")
 @passphrase_option
@@ -36,6 +41,7 @@ def command(
     *,
     name: str,
     time: str | None,
+    squad: str | None,
     link: str | None,
     cancel: bool,
     passphrase_file: str | None,
@@ -45,12 +51,17 @@ def command(
     Until it is used, anyone who has the code can become NAME, so send it to one person over a
     private channel. It works for one machine, and `peer join` refuses it after a day. Its key stays
     valid until you next sign something after that; `peer status` reminds you.
+
+    With --squad, NAME runs your tasks. If the squad has no coordinator yet, NAME becomes it, so
+    first invite a machine that stays on.
     """
     name = parse_name(name)
-    if cancel and (time or link):
+    if cancel and (time or link or squad):
         raise UsageError(
-            "--for and --link apply only to a new code; remove them when using --cancel"
+            "--for, --squad and --link apply only to a new code; remove them when using --cancel"
         )
+    if squad is not None:
+        check_squad_name(squad)  # Check before the earlier code is cancelled.
     lifetime_ms = parse_duration_ms(time or "1d", "--for")
     folder, _ = invocation.steward()
     signing = open_signing(invocation, passphrase_file)
@@ -64,18 +75,32 @@ def command(
         summary = f"{name} no longer has a valid invitation code"
         output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
         return
-    code, pending_error = invitations.create_invitation(signing, folder, name, lifetime_ms, link)
+    code, pending_error = invitations.create_invitation(
+        signing, folder, name, lifetime_ms, link, squad
+    )
     share = signing.identity.share
     is_nats = is_nats_url(share)  # A NATS URL cannot be the current directory.
     join_command = f"peer join {f'{quote_argument(share)} ' if is_nats else ''}--code {code}"
-    value = {
+    value: dict[str, object] = {
         "name": name,
         "code": str(code),
         "until": format_timestamp(code.expires_ms),
         "command": join_command,
     }
+    if squad is not None:
+        details = describe_squads(load_draft_roster(signing))[squad]
+        value |= {"squad": squad, "coordinator": details["coordinator"]}
+        output.print_note(_format_squad(squad, details, name))
     location = "" if is_nats else ", in the shared folder"
     output.print_note(f"on the other machine{location}, within {time or '1d'}:")
     output.print_committed(invocation, value, lambda: [join_command])
     if pending_error is not None:
         raise pending_error
+
+
+def _format_squad(squad: str, details: dict[str, Any], invited_name: str) -> str:
+    """Describe the squad that a peer is invited to, given its entry from `describe_squads`."""
+    text = f"squad {squad}: {', '.join(details['members'])}"
+    if details["coordinator"] == invited_name:
+        return f"{text}\n{invited_name} will coordinate its tasks, so that machine should stay on"
+    return f"{text}; coordinator: {details['coordinator']}"

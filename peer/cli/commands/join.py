@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
 
 import click
 
@@ -12,7 +13,7 @@ from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.invocation import Invocation
 from peer.cli.networks import warn_unverified_root
 from peer.cli.options import common_options
-from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer
+from peer.cli.scheduling import EVERY_OPTION, schedule_and_tick, schedule_new_peer, select_identity
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.membership.join import JoinResult, join_by_code, join_network
@@ -22,7 +23,8 @@ from peer.scheduling.install import (
 )
 from peer.stewards.invitations import parse_code
 from peer.storage.paths import list_identities
-from soma_protocol.errors import UsageError
+from peer.worker.engine_overview import describe_squad_readiness
+from soma_protocol.errors import SomaError, UsageError
 
 
 @click.command(
@@ -107,11 +109,13 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     if joined.warning is not None:
         output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     cron = schedule_and_tick(invocation, joined.identity, every)
-    value = _join_to_json(joined) | {"every": cron}
+    readiness = None
+    with suppress(SomaError), select_identity(invocation, joined.identity).open_peer() as peer:
+        readiness = describe_squad_readiness(peer.context)  # The first tick reported any error.
+    value = _join_to_json(joined) | {"every": cron, "work": readiness}
+    link_options = _find_link_options(invocation.home, joined)
     output.print_committed(
-        invocation,
-        value,
-        lambda: _format_join(joined, cron, _find_link_options(invocation.home, joined)),
+        invocation, value, lambda: _format_join(joined, cron, link_options, readiness)
     )
 
 
@@ -155,7 +159,10 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
 
 
 def _format_join(
-    joined: JoinResult, cron: str | None = None, link_options: str | None = None
+    joined: JoinResult,
+    cron: str | None = None,
+    link_options: str | None = None,
+    readiness: dict[str, Any] | None = None,
 ) -> Iterator[str]:
     """Yield the new peer's address, its membership state and the next step."""
     name = joined.identity.name
@@ -165,6 +172,8 @@ def _format_join(
         if link_options is not None:
             share = quote_argument(joined.identity.share)
             yield f"next, to link the clusters: peer link add {share} {link_options}"
+        elif readiness is not None:
+            yield from _format_readiness(readiness)
         else:
             yield f"next: peer inbox --as {name}"
             yield "to connect this machine's agents: peer connect"
@@ -172,3 +181,19 @@ def _format_join(
         if cron:
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"
         yield f"next, a steward runs: {joined.admit}"
+
+
+def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
+    """Yield the peer's squads and anything that it still needs in order to run their tasks."""
+    for squad in readiness["squads"]:
+        if squad in readiness["coordinates"]:
+            yield f"it coordinates the squad {squad}, so leave this machine on"
+        else:
+            yield f"it is in the squad {squad}"
+    if readiness["engines"]:
+        yield f"agents for its tasks: {', '.join(readiness['engines'])}"
+    else:
+        yield "no agent is installed, so it cannot run agent tasks; see `peer engines`"
+    if readiness["sandbox_problem"] is not None:
+        yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
+        yield "checks and agents' commands need it; next: `peer doctor --fix`"

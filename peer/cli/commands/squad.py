@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import click
 
@@ -11,19 +12,27 @@ from peer.cli.networks import load_network_summary
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
 from peer.formatting import output
-from peer.stewards.admission import update_squad
+from peer.stewards.squads import (
+    describe_slow_coordinator,
+    load_draft_roster,
+    set_coordinator,
+    update_squad,
+)
 
 
 @click.group(
     invoke_without_command=True,
-    epilog=output.format_examples("peer squad add dev core scout", "peer squad list"),
+    epilog=output.format_examples(
+        "peer squad add dev core scout", "peer squad coordinator dev scout", "peer squad list"
+    ),
 )
 @common_options
 def command(invocation: Invocation) -> None:
     """Manage squads, whose members run each other's tasks.
 
     `peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
-    squad do not need a steward's approval.
+    squad do not need a steward's approval. If the squad has a coordinator, its tasks continue while
+    the submitter's machine is off.
     """
     context = click.get_current_context()
     if context.invoked_subcommand is None:
@@ -64,6 +73,7 @@ def _change_members(
 ) -> None:
     """Sign a roster that adds members to a squad or removes them."""
     signing = open_signing(invocation, passphrase_file)
+    coordinator = load_draft_roster(signing).get_squad_coordinator(squad)
     changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=joins))
     value = {"squad": squad, "changed": changed}
     summary = f"the squad {squad} is unchanged"
@@ -71,22 +81,56 @@ def _change_members(
         verb = "joined" if joins else "left"
         summary = f"{', '.join(changed)} {verb} {squad}; peers see it at their next tick"
     output.print_committed(invocation, value, lambda: [summary])
+    if not joins and coordinator in changed:
+        output.print_note(
+            f"peer: {squad} has no coordinator now; name one with `peer squad coordinator {squad} "
+            "NAME`"
+        )
+
+
+@command.command("coordinator", epilog=output.format_examples("peer squad coordinator dev scout"))
+@click.argument("squad")
+@click.argument("name")
+@passphrase_option
+@common_options
+def name_coordinator(
+    invocation: Invocation, squad: str, name: str, passphrase_file: str | None
+) -> None:
+    """Make the member NAME the coordinator of SQUAD, as a steward.
+
+    The coordinator assigns, checks, retries and merges the squad's tasks, so choose a machine that
+    stays on. Tasks that were already submitted keep their coordinator until `peer task move`.
+    """
+    signing = open_signing(invocation, passphrase_file)
+    previous = load_draft_roster(signing).get_squad_coordinator(squad)
+    changed, _ = signing.retry_on_conflict(lambda: set_coordinator(signing, squad, name))
+    warning = describe_slow_coordinator(signing, name)
+    value = {"squad": squad, "coordinator": name, "changed": changed, "warning": warning}
+    lines = [f"{name} coordinates new tasks for {squad}; peers see it at their next tick"]
+    if previous == name:
+        lines = [f"{name} is already the coordinator of {squad}"]
+    elif previous is not None:
+        lines.append(f"to move existing tasks: peer task move --from {previous} --to {name}")
+    output.print_committed(invocation, value, lambda: lines)
+    if warning is not None:
+        # The remedy is for another machine, so no local options are added to it.
+        output.print_line(f"peer: {warning}", err=True)
 
 
 @command.command("list", epilog=output.format_examples("peer squad list", "peer squad list --json"))
 @common_options
 def list_squads(invocation: Invocation) -> None:
-    """List the squads and their members."""
-    network = load_network_summary(invocation)
-    squads = dict[str, list[str]]()
-    for member in (*network["members"], *network["mailboxes"]):
-        for squad in member["squads"]:
-            squads.setdefault(squad, []).append(member["name"])
+    """List the squads with their members and coordinators."""
+    squads = load_network_summary(invocation)["squads"]
     output.print_result(invocation, squads, lambda: _format_squads(squads))
 
 
-def _format_squads(squads: dict[str, list[str]]) -> Iterator[str]:
+def _format_squads(squads: dict[str, dict[str, Any]]) -> Iterator[str]:
     if not squads:
         yield "No squads; a steward can create one with `peer squad add SQUAD NAME`"
-    for squad, names in sorted(squads.items()):
-        yield f"{output.bold(squad)}  {', '.join(sorted(names))}"
+    for squad, details in squads.items():
+        labels = [
+            f"{name} (coordinator)" if name == details["coordinator"] else name
+            for name in details["members"]
+        ]
+        yield f"{output.bold(squad)}  {', '.join(labels)}"

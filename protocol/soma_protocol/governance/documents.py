@@ -272,6 +272,7 @@ ROSTER: Final = "soma/roster/1"
 STEWARD_ROLE: Final = "steward"  # Marks a member as a steward's mailbox.
 LINK_ROLE_PREFIX: Final = "link/"  # `link/CLUSTER` lets a member forward items from that cluster.
 SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad.
+COORDINATOR_ROLE_PREFIX: Final = "coordinator/"  # `coordinator/NAME` coordinates that squad.
 INVITED_ROLE: Final = "invited"  # Marks a member whose first key came in an invitation code.
 KeyState = Literal["active", "retired", "compromised"]
 
@@ -312,6 +313,15 @@ class Member:
     def active(self) -> bool:
         """Whether the member has at least one active key."""
         return any(member_key.state == "active" for member_key in self.keys)
+
+    @property
+    def squads(self) -> tuple[str, ...]:
+        """The names of the squads that the member belongs to."""
+        return tuple(
+            role.removeprefix(SQUAD_ROLE_PREFIX)
+            for role in self.roles
+            if role.startswith(SQUAD_ROLE_PREFIX)
+        )
 
 
 @record(kw_only=True)
@@ -357,6 +367,15 @@ class Roster:
     def get_linked_root(self, cluster: str) -> str | None:
         """Return the root fingerprint of a linked cluster, or None if this roster lists none."""
         return next((link.root for link in self.linked or () if link.cluster == cluster), None)
+
+    def get_squad_coordinator(self, squad: str) -> str | None:
+        """Return the short name of a squad's coordinator, or None if it has none (SQUAD-1).
+
+        The caller must already have marked revoked keys as compromised.
+        """
+        roles = {SQUAD_ROLE_PREFIX + squad, COORDINATOR_ROLE_PREFIX + squad}
+        holders = (member for member in self.members if roles.issubset(member.roles))
+        return next((member.name for member in holders if member.active), None)
 
     def get_member(self, name: str) -> Member | None:
         """Return the member with this short name, or None."""
