@@ -164,7 +164,9 @@ def _format_task_counts(status: Status) -> str:
     waiting = current.get("open", 0) + current.get("waiting", 0)
     unfinished = {
         "running": current.get("running", 0),
+        "being checked": current.get("merging", 0),
         "waiting": waiting,
+        "submitted": current.get("submitted", 0),
         "to answer": current.get("needs_input", 0),
         "to review": current.get("review", 0),
     }

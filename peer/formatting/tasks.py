@@ -20,7 +20,7 @@ from peer.formatting.output import (
 from peer.formatting.terminal import truncate_line
 from peer.tasks.budgets import format_dollars
 from soma_protocol.records import replace
-from soma_protocol.tasks import FINISHED_STATES
+from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -30,6 +30,8 @@ _COLUMNS = 80
 STALE_HEARTBEAT_S = 1_800  # An assignee's last heartbeat is shown once it is older than this.
 # The `peer task` subcommands to suggest in each state.
 _ACTIONS_BY_STATE = {
+    "submitted": ("watch", "cancel"),
+    "merging": ("watch", "cancel"),
     "running": ("watch", "tell {} TEXT", "cancel"),
     "open": ("watch", "cancel"),
     "waiting": ("watch", "cancel"),
@@ -43,42 +45,55 @@ _ACTIONS_BY_STATE = {
 
 def describe_task_state(task: Task) -> str:
     """Describe a task's state as a phrase to print after its ID, such as "is done"."""
+    description = _describe_confirmed_state(task)
+    if task.pending_action in (None, "merged"):
+        return description
+    coordinator = sanitize_line(task.coordinator)
+    return f'{description}; {coordinator} has not confirmed your "{task.pending_action}" yet'
+
+
+def _describe_confirmed_state(task: Task) -> str:
     start_time = f"{format_minute(task.starts_at)} UTC" if task.starts_at else ""
     if task.state == "waiting":
         return _describe_waiting(task, start_time)
     if task.state == "open":
         return _describe_open(task)
+    if task.state == "done" and task.commit:
+        return "is done and merged" if task.merged else "is done, but not merged yet"
+    if task.state == "needs_input" and task.question is None:
+        return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
-    progress = f"{sanitize_line(task.who)} {activity}" if task.agent else "is running"
+    progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
     if task.is_taken_by_user:
         progress = "you are working on this task"
     elif task.lease_renewed_at:
         progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
-    elif "@" in (task.agent or ""):
-        progress = f"was assigned to {sanitize_line(task.who)}"
-    reason = f": {sanitize_line(task.why)}" if task.why else ""
-    if task.coordinator and task.state == "cancelled":
+    elif task.runner == task.worker:
+        progress = f"was assigned to {sanitize_line(task.runner)}"
+    reason = f": {sanitize_line(task.reason)}" if task.reason else ""
+    if not task.is_own and task.state == "cancelled":
         return f"is no longer assigned to this peer{reason}"
-    return _STATE_TEXTS[task.state].format(progress=progress, start_time=start_time, reason=reason)
+    return _STATE_TEXTS[task.state].format(
+        progress=progress,
+        start_time=start_time,
+        reason=reason,
+        coordinator=sanitize_line(task.coordinator),
+    )
 
 
 def _describe_open(task: Task) -> str:
     """Describe which worker or peer a ready task is waiting for."""
     if task.is_unassigned:
-        return (
-            f"{sanitize_line(task.coordinator or '')} submitted the task, and no eligible peer is "
-            "free"
-        )
+        return f"{sanitize_line(task.submitter)} submitted the task, and no eligible peer is free"
     if task.is_taken_by_user:
         return (
-            f"{sanitize_line(task.coordinator or '')} was asked to assign the task to you and "
+            f"{sanitize_line(task.coordinator)} was asked to assign the task to you and "
             "replies at its next tick"
         )
-    is_local = task.who in (task.agent, task.method)
-    reason = f"; {sanitize_line(task.why)}" if task.why and not is_local else ""
-    return (
-        f"starts as soon as {'a worker' if is_local else sanitize_line(task.who)} is free{reason}"
-    )
+    is_local = task.runner in (task.agent, task.method)
+    reason = f"; {sanitize_line(task.reason)}" if task.reason and not is_local else ""
+    runner = "a worker" if is_local else sanitize_line(task.runner)
+    return f"starts as soon as {runner} is free{reason}"
 
 
 _LIFECYCLE_TEXTS = {
@@ -87,6 +102,8 @@ _LIFECYCLE_TEXTS = {
     "dead": "crashed; the next tick resumes the task",
 }
 _STATE_TEXTS = {
+    "submitted": "waits for {coordinator} to accept it",
+    "merging": "has a result that {coordinator} is checking",
     "scheduled": "repeats on a schedule; next run at {start_time}",
     "running": "{progress}",
     "needs_input": "has a question and waits for the answer",
@@ -100,13 +117,15 @@ _STATE_TEXTS = {
 def _describe_waiting(task: Task, start_time: str) -> str:
     """Describe the approval, dependencies or start time that a task is waiting for."""
     if task.held:
-        return sanitize_line(task.why) or "waits for a steward's approval: `peer approvals`"
+        return (
+            sanitize_line(task.reason or "") or "waits for a steward's approval: `peer approvals`"
+        )
     if task.waits_for:
         return f"waits for {', '.join(task_id[:ID_CHARS] for task_id in task.waits_for)}"
     if not start_time:
-        return sanitize_line(task.why) or "is waiting"
-    if task.why:
-        return f"{sanitize_line(task.why)}; resumes at {start_time}"
+        return sanitize_line(task.reason or "") or "is waiting"
+    if task.reason:
+        return f"{sanitize_line(task.reason)}; resumes at {start_time}"
     return f"starts at {start_time}"
 
 
@@ -120,7 +139,7 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
     cells = [
         (
             task.id[:ID_CHARS],
-            format_state_name(task.state),
+            "to merge" if task.is_unmerged and task.is_own else format_state_name(task.state),
             _format_assignee(task),
             format_age(_seconds_since(task.since)),
             task.text or task.method,
@@ -134,9 +153,13 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
 def _format_assignee(task: Task) -> str:
     """Format the agent or peer that runs a task, noting a problem or a stale heartbeat."""
     if task.lifecycle in (*_LIFECYCLE_TEXTS, "paused"):
-        return f"{task.who}, {task.lifecycle}"
+        return f"{task.runner}, {task.lifecycle}"
     age_s = _seconds_since(task.lease_renewed_at) if task.lease_renewed_at else 0
-    return f"{task.who}, last seen {format_age(age_s)}" if age_s > STALE_HEARTBEAT_S else task.who
+    return (
+        f"{task.runner}, last seen {format_age(age_s)}"
+        if age_s > STALE_HEARTBEAT_S
+        else task.runner
+    )
 
 
 def _seconds_since(timestamp: str) -> float:
@@ -153,19 +176,21 @@ def format_task_details(task: Task) -> Iterator[str]:
     options = {name: details[name] for name in _DISPLAYED_OPTIONS if name in details}
     settings = [
         task.method,
-        *(name if value is True else f"{name} {value}" for name, value in options.items()),
+        *(
+            name if value is True else f"{name.removesuffix('_command')} {value}"
+            for name, value in options.items()
+        ),
     ]
     settings += [f"priority {task.priority}"] if task.priority != 2 else []
     yield f"  method     {sanitize_line(', '.join(settings))}"
     yield f"  added      {format_minute(task.added)} UTC"
-    if task.coordinator:
-        yield (
-            f"  for        {sanitize_line(task.coordinator)}, whose ID for this task is "
-            f"{_get_coordinator_task_id(details['key'])}"
-        )
+    if not task.is_own:
+        yield f"  for        {sanitize_line(task.submitter)}"
+    if task.coordinator != task.submitter:
+        yield f"  through    {sanitize_line(task.coordinator)} (coordinator)"
     if task.labels:
         yield f"  labels     {sanitize_line(' '.join(task.labels))}"
-    for dependency in details["after"]:
+    for dependency in task.after:
         yield (
             "  after      "
             f"{dependency[:ID_CHARS]}{' (not done yet)' * (dependency in task.waits_for)}"
@@ -188,10 +213,15 @@ def format_task_details(task: Task) -> Iterator[str]:
     if task.result is not None:
         yield "  result"
         yield from format_quoted_text(task.result)
+    if task.commit:
+        yield f"  commit     {task.commit[:12]}"
     for name, value in details["made"].items():
         yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
-        if name == "check" and value["status"]:
-            yield from format_quoted_text(value["said"])
+        if name == "check" and details["check"] and details["check"]["status"]:
+            yield from format_quoted_text(details["check"]["output"])
+    if conflicts := details.get("conflicts"):
+        yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
+        yield "             `peer task rebase` lets the agent resolve them"
     yield from _format_next_actions(task)
 
 
@@ -207,37 +237,46 @@ def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
     """
     short_id = task.id[:ID_CHARS]
     metadata = task.more["made"]
-    state = describe_task_state(replace(task, why=""))
+    state = describe_task_state(replace(task, reason=None))
     lines = [f"{short_id}  task: {state}", *format_quoted_text(one_line(task.text, _COLUMNS))]
-    has_ended = task.state in (*FINISHED_STATES, "review")
-    parts = [task.why, task.result or ""] if has_ended else [task.why, task.question or ""]
+    has_ended = task.state in SETTLED_STATES and task.question is None
+    parts = [task.reason, task.result or ""] if has_ended else [task.reason, task.question or ""]
     for name, value in metadata.items() if has_ended else ():
         parts.append(f"{name}: {_format_metadata(name, value)}")
-        if name == "check" and value["status"]:
-            parts.append(value["said"])
+        if name == "check" and task.more["check"] and task.more["check"]["status"]:
+            parts.append(task.more["check"]["output"])
     outcome = "\n".join(filter(None, parts))
     end = start + max_chars
     if outcome[start:end]:
         is_reported = task.result or task.question
-        lines.append(f"  reported by {sanitize_line(task.who)}:" if is_reported else "  reason:")
+        lines.append(f"  reported by {sanitize_line(task.runner)}:" if is_reported else "  reason:")
         lines += format_quoted_text(outcome[start:end])
     if len(outcome) > end:
         lines.append(f"{len(outcome) - end} more characters: call read_result with start {end}")
     if task.state == "review":
         lines.append(f"ask your user to review it: `peer task show {short_id}`")
+    elif task.state == "needs_input" and task.question is None:
+        lines.append(f"its setup or check fails before any change; see `peer task show {short_id}`")
+    elif task.is_unmerged:
+        lines.append(f"ask your user to merge it: `peer task merge {short_id}`")
     elif task.state == "needs_input":
         lines.append(f"ask your user to answer it: `peer task answer {short_id} TEXT`")
-    elif task.state == "done" and metadata.get("files"):
+    if task.state == "done" and metadata.get("files"):
         lines.append(f"copy its files with `peer task fetch {short_id}`")
     return lines
 
 
-def _get_coordinator_task_id(key: str) -> str:
-    """Extract the short ID that the submitting peer uses from a remote task's key."""
-    return key.partition("/")[2][:ID_CHARS]
-
-
-_DISPLAYED_OPTIONS = ("on", "squad", "engine", "model", "level", "repo", "check", "review", "every")
+_DISPLAYED_OPTIONS = (
+    "on",
+    "squad",
+    "engine",
+    "model",
+    "level",
+    "repo",
+    "check_command",
+    "review",
+    "every",
+)
 SANDBOX_MODES = {
     "off": "off: commands ran unconfined",
     "unavailable": "unavailable: commands ran unconfined",
@@ -249,27 +288,32 @@ def _format_metadata(name: str, value: Any) -> str:
     """Format one field of a result's metadata, such as its files or the check's outcome."""
     if name == "sandbox":
         return SANDBOX_MODES.get(value, str(value))
-    if name != "check":
+    if name != "check" or not isinstance(value, dict):
         if isinstance(value, list):
-            return ", ".join(value) or "nothing"
+            return ", ".join(map(str, value)) or "nothing"
         return str(value)
-    outcome = f"failed with status {value['status']}" if value["status"] else "passed"
+    outcome = f"failed with status {value['status']}" if value.get("status") else "passed"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
-    changed_inputs = f"; the task changed files that affect the check: {', '.join(value['judges'])}"
-    return outcome + changed_inputs if value["judges"] else outcome
+    if paths := value.get("judges"):
+        outcome += f"; the task changed files that affect the check: {_format_metadata('', paths)}"
+    return outcome
 
 
 def _format_attempt(attempt: Row) -> str:
-    """Format one attempt: its engine, start time, usage and reason for ending."""
-    engine = sanitize_line(f"{attempt['engine']} {attempt['model']}".rstrip())
-    cost = f", {format_dollars(round(attempt['cost'] * 1_000_000))}" if attempt["cost"] else ""
-    reason = f": {sanitize_line(attempt['why'])}" if attempt["why"] else ""
-    usage = f"{format_count(attempt['tokens'], 'token')}{cost}"
-    return (
-        f"  attempt {attempt['attempt']:<2} {engine}, {format_minute(attempt['started'])} UTC, "
-        f"{usage}{reason}"
-    )
+    """Format one attempt: its agent or worker, start time, usage and outcome."""
+    parts = [attempt["worker"]]
+    if attempt["engine"] and "@" not in attempt["engine"]:
+        parts = [f"{attempt['engine']} {attempt['model']}".rstrip()]
+    if attempt["started"]:
+        parts.append(f"{format_minute(attempt['started'])} UTC")
+        parts.append(format_count(attempt["tokens"], "token"))
+    if attempt["cost"]:
+        parts.append(format_dollars(round(attempt["cost"] * 1_000_000)))
+    if attempt["outcome"] not in (None, "done"):
+        parts.append(attempt["outcome"].replace("_", " "))
+    reason = f": {attempt['reason']}" if attempt["reason"] else ""
+    return f"  attempt {attempt['attempt']:<2} {sanitize_line(', '.join(parts) + reason)}"
 
 
 def format_taken_task(task: Task) -> Iterator[str]:
@@ -287,8 +331,14 @@ def _format_next_actions(task: Task) -> Iterator[str]:
         actions = ("take",)
     elif task.is_taken_by_user and task.state == "running":
         actions = ("done {} TEXT", "fail {} WHY")
-    elif task.coordinator and task.state in FINISHED_STATES:
-        actions = ()
+    elif not task.is_own:
+        actions = () if task.state in SETTLED_STATES else ("watch", "cancel")
+    elif task.is_unmerged:
+        actions = ("diff", "merge", "return {} WHY")
+    elif task.state == "needs_input" and task.question is None:
+        actions = ("rebase {}", "retry {} --no-baseline", "cancel")
+    elif task.state == "review" and task.more.get("repo"):
+        actions = ("diff", *actions)
     commands = [
         f"peer task {action.format(short_id) if '{}' in action else f'{action} {short_id}'}"
         for action in actions

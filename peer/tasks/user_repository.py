@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import PurePosixPath
 
 from peer.core.deletion import is_real_directory
@@ -21,6 +20,11 @@ _BRANCH_PREFIX = "peer/"
 def name_branch(task_id: str) -> str:
     """Return the name of the branch that holds a task's commits."""
     return f"{_BRANCH_PREFIX}{task_id[:8]}"
+
+
+def name_integration_branch(coordinator: str, target: str) -> str:
+    """Return the name under which the user's repository has a coordinator's unmerged commits."""
+    return f"{_BRANCH_PREFIX}{coordinator}/{target}"
 
 
 class UserRepository:
@@ -183,16 +187,6 @@ def count_uncommitted_files(path: str) -> int:
     # Looking inside a submodule would run the filters that it configures.
     status = git.query("status", "--porcelain", "--no-renames", "--ignore-submodules=dirty")
     return len(status.splitlines())
-
-
-def list_branches_containing(path: str, commit: str) -> list[str]:
-    """Return the user's own branches that contain a commit; none if the repository is gone."""
-    with suppress(SomaError):
-        branches = Git.with_user_config(path).run(
-            "for-each-ref", "--format=%(refname:lstrip=2)", f"--contains={commit}", "refs/heads"
-        )
-        return [branch for branch in branches.split() if not branch.startswith(_BRANCH_PREFIX)]
-    return []
 
 
 def _find_obstacle(top: str, path: str) -> PurePosixPath | None:

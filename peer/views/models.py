@@ -11,7 +11,7 @@ from soma_protocol.records import record
 if TYPE_CHECKING:
     from peer.knowledge.mentoring.relations import MentoringStatus
 
-# The two values of `Task.who` that are not names.
+# The two values of `Task.runner` that are not names.
 LOCAL_USER = "you"
 UNASSIGNED = "nobody"
 
@@ -121,15 +121,21 @@ class Task(JsonModel):
     """A snapshot of a background task.
 
     Attributes:
-        state: One of scheduled, waiting, open, running, needs_input, review, done, failed or
-            cancelled.
+        state: One of submitted, scheduled, waiting, open, running, needs_input, merging, review,
+            done, failed or cancelled.
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
-        question: Its agent's question, in the state `needs_input`. The text is untrusted.
-        why: The reason for the current state.
+        question: Its agent's question, in the state `needs_input`. The text is untrusted. It is
+            None if the task is in that state because its repository failed the baseline.
+        reason: The reason for the current state.
+        submitter: The peer that wrote the task.
+        coordinator: The peer that owns its state.
+        worker: The peer of its latest attempt.
+        after: The ids of its dependencies.
+        commit: Its latest commit on the integration branch, or None if it has changed nothing.
+        merged: Whether the user's branch has that commit.
+        pending_action: The user's latest command, until the coordinator has confirmed it.
         agent: The agent that last ran the task.
-        who: The past, current or planned runner: an agent, a peer, a squad, "you" or "nobody".
-        coordinator: The coordinator, if the task was received from another peer.
         lease_renewed_at: The time at which a remote assignee last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
@@ -138,8 +144,11 @@ class Task(JsonModel):
         waits_for: The ids of its unfinished dependencies.
         held: Whether it is waiting for a steward's approval, here or on its assignee.
         cost: The cost of all attempts, in US dollars.
-        more: Details that only `Peer.task` fills in: the options, `attempts`, `notes`, the result
-            metadata (`made`) and the `folder` with its files and log.
+        more: Details that only `Peer.task` fills in: the options, `attempts`, `check`, `notes`,
+            the result metadata (`made`) and the `folder` with its files and log.
+        runner: A label for the past, current or planned runner: an agent, a peer, a squad, "you"
+            or "nobody". It is not part of the JSON.
+        is_own: Whether the local peer is the submitter. It is not part of the JSON.
     """
 
     id: str
@@ -149,11 +158,16 @@ class Task(JsonModel):
     name: str | None
     plan: str | None
     question: str | None
-    why: str
+    reason: str | None
     result: str | None
+    submitter: str
+    coordinator: str
+    worker: str | None
+    after: tuple[str, ...]
+    commit: str | None
+    merged: bool
+    pending_action: str | None
     agent: str | None
-    who: str
-    coordinator: str | None
     lease_renewed_at: str | None
     lifecycle: str | None
     priority: int
@@ -166,21 +180,28 @@ class Task(JsonModel):
     tokens: int
     cost: float
     more: Row
+    runner: str
+    is_own: bool
+
+    @property
+    def is_unmerged(self) -> bool:
+        """Whether the task is done and has a commit that the user's branch lacks."""
+        return self.state == "done" and self.commit is not None and not self.merged
 
     @property
     def is_taken_by_user(self) -> bool:
         """Whether the local user has claimed the task, or has asked the owning peer for it."""
-        return self.who == LOCAL_USER
+        return self.runner == LOCAL_USER
 
     @property
     def is_unassigned(self) -> bool:
         """Whether the task belongs to another peer, which has opened it for anyone to claim."""
-        return self.who == UNASSIGNED
+        return self.runner == UNASSIGNED
 
     def to_json(self) -> Row:
         """Return the task's JSON fields, with the details from `more` at the top level."""
         row = JsonModel.to_json(self)
-        del row["more"]
+        del row["more"], row["runner"], row["is_own"]
         return row | self.more
 
 

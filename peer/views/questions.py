@@ -14,6 +14,7 @@ from peer.core.notice import Notice
 from peer.core.text import format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.messages import StoredMessage
+from peer.storage.tasks import Task
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Encrypted, Question, load_stored_item
 from soma_protocol.records import replace
@@ -25,16 +26,24 @@ _READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply
 _SEPARATOR = " asks: "
 
 
+def is_awaiting_user(task: Task) -> bool:
+    """Return whether a task that has stopped is the local user's, who has not acted on it yet."""
+    actions = {command["action"] for command in task.pending_commands}
+    return not task.submitter and actions <= {"tell"}
+
+
 def list_task_questions(peer: Context) -> list[Notice]:
     """Return a notice for each task that is waiting for an answer, oldest task first."""
     notices = []
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+        if task.question is None or not is_awaiting_user(task):
+            continue
         short_id = task.id[:8]
         notices.append(
             Notice(
                 key=f"task:{short_id}:question:{task.attempt}",
                 level="human",
-                text=_describe_question(f"task {short_id}", task.question or ""),
+                text=_describe_question(f"task {short_id}", task.question),
                 remedy=(
                     f"read it with `peer task show {short_id}`, then run `peer task answer "
                     f"{short_id} TEXT`"

@@ -190,7 +190,7 @@ def _list_task_rows(
         if (
             task.method not in ROUTINE_METHODS
             and not task.awaiting_approval
-            and (include_received or not task.options.coordinator)
+            and (include_received or not task.submitter)
         ):
             state, reason = get_displayed_state(peer, task)
             yield {

@@ -23,7 +23,7 @@ def format_note(peer: Context, task: Task, note: TaskNote) -> str:
         return note.text
     ancestors = peer.home.tasks.list_ancestry(task)[1:]
     is_from_parent = any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
-    if is_from_parent or note.sender in (task.options.coordinator, peer.address):
+    if is_from_parent or note.sender in (task.submitter, task.coordinator, peer.address):
         heading = f"{note.sender} adds this to the task. {LIMITS_REMINDER}"
     else:
         heading = f"The agent of {note.sender} reports this. {UNTRUSTED_NOTICE}"

@@ -11,19 +11,21 @@ from peer.core.notice import Notice
 from peer.core.text import Row, format_timestamp, one_line
 from peer.storage import statistics
 from peer.storage.task_options import decode_options
-from peer.storage.tasks import Session, Task
+from peer.storage.tasks import Session, Task, TaskAttempt
 from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import PACKED
-from peer.tasks.user_repository import list_branches_containing
+from peer.tasks.user_repository import name_integration_branch
 from peer.views import models
 from peer.views.models import LOCAL_USER, UNASSIGNED
-from peer.views.questions import list_task_questions
+from peer.views.questions import is_awaiting_user, list_task_questions
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
-from soma_protocol.tasks import FINISHED_STATES, Lifecycle, State
+from soma_protocol.tasks import Lifecycle, State
 
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
+# The fields `question` and `check` are the agent's question and the result of the check.
+_RENAMED_OPTIONS = {"question": "question_id", "check": "check_command"}
 
 
 def summarize_task(peer: Context, task: Task, details: Row | None = None) -> models.Task:
@@ -35,10 +37,10 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         details: Additional values, which become the model's `more` field.
     """
     sessions = peer.home.tasks.list_sessions(task)
+    attempts = peer.home.tasks.list_attempts(task)
+    dependencies = peer.home.tasks.list_dependencies(task)
     is_waiting = task.state == "waiting"
-    dependencies = (
-        peer.home.tasks.list_dependencies(task) if task.open_dependencies and is_waiting else []
-    )
+    code = task.code
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
     return models.Task(
@@ -49,11 +51,16 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         name=task.name,
         plan=task.plan,
         question=task.question if task.state == "needs_input" else None,
-        why=reason,
+        reason=reason or None,
         result=task.result,
+        submitter=_name_peer(peer, task.submitter),
+        coordinator=_name_peer(peer, task.coordinator),
+        worker=_name_peer(peer, attempts[-1].worker) if attempts else None,
+        after=tuple(dependency.id for dependency in dependencies),
+        commit=code.landed[-1] if code.landed else None,
+        merged=code.merged and bool(code.landed),
+        pending_action=task.pending_action,
         agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
-        who=_describe_assignee(peer, task, sessions),
-        coordinator=task.options.coordinator or None,
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, sessions),
         priority=task.priority,
@@ -61,12 +68,19 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         added=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
-        waits_for=tuple(other.id for other in dependencies if other.state not in FINISHED_STATES),
+        waits_for=tuple(other.id for other in dependencies if is_waiting and not other.is_finished),
         held=bool(task.awaiting_approval) or state != task.state,
         tokens=sum(session.tokens for session in sessions),
         cost=sum(session.micro_usd for session in sessions) / 1_000_000,
         more=details or {},
+        runner=_describe_runner(peer, task),
+        is_own=not task.submitter,
     )
+
+
+def _name_peer(peer: Context, address: str) -> str:
+    """Return the short name of a peer, given its address or "" for the local peer."""
+    return peer.short_name(address or peer.address)
 
 
 def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
@@ -99,17 +113,22 @@ def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> 
     )
 
 
-def _describe_assignee(peer: Context, task: Task, sessions: list[Session]) -> str:
+def _describe_runner(peer: Context, task: Task) -> str:
     """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
     options = task.options
-    runner = task.assignee
-    if task.state == "open" and runner not in (None, "", peer.address):
+    if task.assignee == peer.address:
+        return LOCAL_USER
+    if task.state == "open" and task.submitter and task.coordinator and task.assignee:
         return UNASSIGNED  # The coordinator has only advertised the task.
-    if runner == "" and not task.is_finished:
-        return options.on or f"squad {options.squad}"
-    if not runner:
-        runner = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
-    return LOCAL_USER if runner == peer.address else peer.short_name(runner)
+    attempts = peer.home.tasks.list_attempts(task)
+    is_pending = not attempts or task.state in ("submitted", "waiting", "open")
+    if is_pending and task.assignee is not None and (options.on or options.squad):
+        return peer.short_name(options.on) or f"squad {options.squad}"
+    if attempts and attempts[-1].worker not in ("", peer.address):
+        return peer.short_name(attempts[-1].worker)
+    sessions = peer.home.tasks.list_sessions(task)
+    engine = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
+    return LOCAL_USER if engine == peer.address else peer.short_name(engine)
 
 
 def _get_last_renewal(peer: Context, task: Task) -> str | None:
@@ -125,24 +144,23 @@ def _get_last_renewal(peer: Context, task: Task) -> str | None:
 
 
 def get_task_details(peer: Context, task: Task) -> Row:
-    """Return a task's non-default options, dependencies, attempts, notes and result metadata."""
+    """Return a task's non-default options, attempts, check, notes and result metadata."""
     options = decode_options(task.options_json)
     metadata = canonical.decode(task.metadata_json.encode())
-    has_commits = task.state == "done" and metadata.get("changed") and not task.options.coordinator
-    if has_commits and (
-        branches := list_branches_containing(task.options.repo, metadata["commit"])
-    ):
-        metadata["merged"] = branches
-    details = {name: options[name] for name in field_names(type(task.options)) if name in options}
-    if "question" in details:  # The field `question` is the one that the task's agent asks.
-        details["question_id"] = details.pop("question")
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is not None and not task.submitter and not task.code.merged:
+        coordinator = _name_peer(peer, queue.coordinator)
+        metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
+    details = {
+        _RENAMED_OPTIONS.get(name, name): options[name]
+        for name in field_names(type(task.options))
+        if name in options and name != "coordinator"
+    }
     return details | {
-        "after": [dependency.id for dependency in peer.home.tasks.list_dependencies(task)],
         "tries": task.failed_attempts,
         "key": task.key,
-        "attempts": [
-            _summarize_session(session) for session in peer.home.tasks.list_sessions(task)
-        ],
+        "attempts": _summarize_attempts(peer, task),
+        "check": get_check_result(task),
         "notes": [
             {
                 "at": format_timestamp(note.timestamp_ms),
@@ -157,17 +175,47 @@ def get_task_details(peer: Context, task: Task) -> Row:
     }
 
 
-def _summarize_session(session: Session) -> Row:
-    return {
-        "attempt": session.attempt,
-        "engine": session.engine,
-        "model": session.model,
-        "session": session.handle,
-        "started": format_timestamp(session.started_ms),
-        "ended": format_timestamp(session.ended_ms) if session.ended_ms else None,
-        "tokens": session.tokens,
-        "cost": session.micro_usd / 1_000_000,
-        "why": session.reason,
+def get_check_result(task: Task) -> Row | None:
+    """Return the exit `status` and the `output` of a task's latest check, or None."""
+    check = canonical.decode(task.metadata_json.encode()).get("check")
+    if not isinstance(check, dict):
+        return None
+    return {"status": check.get("status"), "output": str(check.get("said", ""))}
+
+
+def _summarize_attempts(peer: Context, task: Task) -> list[Row]:
+    sessions = peer.home.tasks.list_sessions(task)
+    # The attempts of a task from an older version are known only by their sessions.
+    attempts = {
+        session.attempt: TaskAttempt(
+            session.attempt, session.engine if "@" in session.engine else "", None
+        )
+        for session in sessions
+    }
+    attempts |= {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
+    return [
+        {"attempt": number, "worker": _name_peer(peer, worker), "outcome": outcome}
+        | _summarize_sessions([session for session in sessions if session.attempt == number])
+        for number, worker, outcome in sorted(attempts.values())
+    ]
+
+
+def _summarize_sessions(sessions: list[Session]) -> Row:
+    """Return the agent, times and total usage of an attempt, which may have had no agent."""
+    usage = {
+        "tokens": sum(session.tokens for session in sessions),
+        "cost": sum(session.micro_usd for session in sessions) / 1_000_000,
+    }
+    if not sessions:
+        return dict.fromkeys(("engine", "model", "session", "started", "ended", "reason")) | usage
+    last = sessions[-1]
+    return usage | {
+        "engine": last.engine,
+        "model": last.model,
+        "session": last.handle,
+        "started": format_timestamp(sessions[0].started_ms),
+        "ended": format_timestamp(last.ended_ms) if last.ended_ms else None,
+        "reason": last.reason or None,
     }
 
 
@@ -189,28 +237,26 @@ def summarize_last_day(peer: Context) -> Row:
 
 
 def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notice]:
-    """Return the task notices: questions, reviews, failures and unresponsive assignees.
+    """Return the task notices: questions, failures, reviews and unresponsive workers.
 
     A task that failed only because of a dependency is omitted, since it is retried with it.
     """
     items = list[Notice]()
     since_ms = 0
-    for task in peer.home.tasks.list_by_state(("review", "failed")):
+    for task in peer.home.tasks.list_by_state(("failed",)) + peer.home.tasks.list_by_state(
+        ("review",)
+    ):
+        if not is_awaiting_user(task):
+            continue
         short_id = task.id[:8]
         title = one_line(task.text or task.method, 60)
         if task.state == "review":
             text = f"the result of task {short_id} needs your review: {title}"
-            if task.reason:  # Every attempt failed its check.
-                text = (
-                    f"task {short_id} failed its check on every attempt: {title}: "
-                    f"{one_line(task.reason, 100)}"
-                )
             remedy = (
                 f"review it with `peer task show {short_id}`, then run `peer task accept "
                 f"{short_id}` or `peer task return {short_id} REASON`"
             )
-        elif task.open_dependencies or task.options.coordinator:
-            # The dependency or the coordinator determines the next step.
+        elif task.open_dependencies:
             continue
         else:
             text = f"task {short_id} failed: {title}: {one_line(task.reason, 100)}"
@@ -225,7 +271,29 @@ def list_attention_items(peer: Context, *, summarize: bool = True) -> list[Notic
         items[MAX_LISTED_TASKS:] = [
             _build_attention_item(peer, "more", text, "list them with `peer tasks`", since_ms)
         ]
-    return [*list_task_questions(peer), *items, *_list_expired_leases(peer)]
+    return [
+        *list_task_questions(peer),
+        *_list_failed_baselines(peer),
+        *items,
+        *_list_expired_leases(peer),
+    ]
+
+
+def _list_failed_baselines(peer: Context) -> Iterator[Notice]:
+    """Yield one notice for each merge queue whose tasks wait because its baseline failed."""
+    tasks_by_queue: dict[str | None, list[Task]] = {}
+    for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+        if task.question is None and is_awaiting_user(task):
+            tasks_by_queue.setdefault(task.code.queue, []).append(task)
+    for first, *others in tasks_by_queue.values():
+        short_id = first.id[:8]
+        subject = f"task {short_id} and {len(others)} more" if others else f"task {short_id}"
+        text = f"{subject} cannot start: {one_line(first.reason, 140)}"
+        remedy = (
+            f"read the output with `peer task show {short_id}`; commit a fix and run `peer task "
+            f"rebase`, or start anyway with `peer task retry {short_id} --no-baseline`"
+        )
+        yield _build_attention_item(peer, f"{short_id}:baseline", text, remedy, first.since_ms)
 
 
 def _list_expired_leases(peer: Context) -> Iterator[Notice]:
@@ -234,8 +302,10 @@ def _list_expired_leases(peer: Context) -> Iterator[Notice]:
     progress = {"done": "has finished it", "running": "is running it"}
     for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
         task = peer.home.tasks.get_by_row_id(row_id)
+        if task.submitter:
+            continue
         if task.state in progress and not peer.home.tasks.is_held_by_assignee(task):
-            runner = _describe_assignee(peer, task, peer.home.tasks.list_sessions(task))
+            runner = _describe_runner(peer, task)
             status = f"{runner} {progress[task.state]}"
         elif task.state in ("open", "waiting"):
             status = "the task has not been reassigned yet"

@@ -134,7 +134,7 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
     first, second = details["attempts"]
     assert (task.result, details["tries"]) == ("Done by Codex.", 0)
     assert (first["engine"], second["engine"]) == ("claude", "codex")
-    assert first["why"]
+    assert first["reason"]
     assert elapsed_s < 60
 
 
@@ -146,7 +146,7 @@ def test_login_error_or_rate_limit_notice_suggests_a_command(
     answers: list[ModelResponse] = [ErrorResponse(status)]
     with open_core_peer(account, lambda request: answers[-1]) as peer:
         task = peer.do("Do it.", options=TaskOptions(engine=agent))
-        while not (task := peer.task(task.id)).why:
+        while not (task := peer.task(task.id)).reason:
             time.sleep(0.2)
         attention = account("attention", "--as", "core").stdout
         answers.append("Done.")

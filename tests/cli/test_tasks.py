@@ -172,7 +172,7 @@ def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
     wait_for_condition(lambda: "begun" in peer("task", "tail", task).stdout)
     peer("export", str(peer.base / "moved.peer"))
     wait_for_condition(lambda: get_state(peer, task) == "waiting")
-    assert "moved to another machine" in show_task(peer, task)["why"]
+    assert "moved to another machine" in show_task(peer, task)["reason"]
     assert "peer export" in peer("do", "echo here", code=6).stderr
 
 

@@ -93,9 +93,9 @@ def test_remote_task_with_a_verification_command_is_declined_without_a_sandbox(
     join_squad(user)
     user("config", "set", "work.sandbox", "off")
     task = run_task(
-        user, "--on", "scout", "--check", "true", "Fix it.", until=lambda task: task["why"]
+        user, "--on", "scout", "--check", "true", "Fix it.", until=lambda task: task["reason"]
     )
-    assert "peer doctor --fix" in task["why"]
+    assert "peer doctor --fix" in task["reason"]
     assert task["result"] is None
     assert "peer doctor --fix" in user.run(["attention", "--as", "scout"]).stdout
     assert not (user_home(user) / "prompt").exists()
@@ -108,8 +108,8 @@ def test_remote_task_for_a_custom_engine_is_declined_without_a_sandbox(user: Pee
     settings = {"engines.mark": f"touch {marker}", "work.normal": "mark", "work.wrap": "env"}
     for name, value in settings.items():
         user("config", "set", name, value, "--as", "scout")
-    task = run_task(user, "--on", "scout", "Fix it.", until=lambda task: task["why"])
-    assert "peer doctor --fix" in task["why"]
+    task = run_task(user, "--on", "scout", "Fix it.", until=lambda task: task["reason"])
+    assert "peer doctor --fix" in task["reason"]
     assert not marker.exists()
 
 
@@ -254,7 +254,7 @@ def test_codex_running_a_remote_task_ignores_the_owners_rules_and_mcp_servers(
 def test_codex_is_not_started_for_a_remote_task_if_its_config_is_unparsable(user: PeerCli) -> None:
     """SANDBOX-3."""
     configure_codex(user, "[mcp_servers.mail\n")
-    run_task(user, "--on", "scout", "Look.", until=lambda task: task["why"])
+    run_task(user, "--on", "scout", "Look.", until=lambda task: task["reason"])
     assert not (user_home(user) / "arguments").exists()
 
 

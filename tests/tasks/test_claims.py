@@ -52,7 +52,7 @@ class Squad(Network):
     def get_status(self, task: Task) -> tuple[str, str]:
         """Return the state and the assignee of one of core's tasks."""
         row = tasks.summarize_task(self.peers["core"], homes.get_task(self.peers["core"], task.id))
-        return row.state, row.who
+        return row.state, row.runner
 
 
 @pytest.fixture

@@ -267,7 +267,7 @@ def test_task_goes_to_a_remote_peer_that_advertises_its_method() -> None:
     for method, expected_assignee in (("agent", "librarian"), ("count", "scout")):
         task = dispatch_task(network, "do it", method, squad="dev")
         assert (
-            tasks.summarize_task(network.peers["core"], _reload_task(network, task)).who
+            tasks.summarize_task(network.peers["core"], _reload_task(network, task)).runner
             == expected_assignee
         )
     task = dispatch_task(network, "do it", "count", on="librarian")

@@ -264,7 +264,7 @@ def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None
     mode = peer.task(task.id).more["made"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(
-            f"the sandbox on {output.sanitize_line(task.who)} is {SANDBOX_MODES[mode]}"
+            f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"
         )
 
 
@@ -301,6 +301,6 @@ def _print_result(invocation: Invocation, task: Task) -> None:
         raise HumanNeededError(f"task {short_id} needs a steward's approval; see `peer approvals`")
     if task.state != "done":
         raise SomaError(
-            f"task {short_id} {task.state}: {task.why or 'no reason given'}; to run it again: "
+            f"task {short_id} {task.state}: {task.reason or 'no reason given'}; to run it again: "
             f"`peer task retry {short_id}`"
         )

@@ -14,7 +14,7 @@ from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.diff import format_diff
-from peer.formatting.tasks import format_taken_task, format_task_details
+from peer.formatting.tasks import describe_task_state, format_taken_task, format_task_details
 from peer.platform.shell import quote_argument
 from peer.tasks import queue
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS
@@ -119,13 +119,11 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     """Send TEXT as a note to the agent that runs or will run a task."""
     task = invocation.open_peer().tell_task(id, require_text(text))
     summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
-    # The task runs on another peer, or a user took it.
-    if task.state == "running" and "@" in (task.agent or ""):
+    if task.state == "running" and task.is_taken_by_user:
         summary = "note saved"
-        if task.coordinator or not task.is_taken_by_user:
-            remote = output.sanitize_line(task.coordinator or task.who)
-            summary = f"{remote} receives the note at its next tick"
-    if task.state == "needs_input":
+    elif task.state == "running" and task.runner == task.worker:
+        summary = f"{output.sanitize_line(task.runner)} receives the note at its next tick"
+    elif task.question is not None:
         summary = f"note saved; to resume the task: `peer task answer {task.id[:8]} TEXT`"
     _print_task_change(invocation, task, summary)
 
@@ -235,12 +233,9 @@ def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
 
 
 def _format_sync_note(task: Task) -> str:
-    """Return a suffix that says when the submitting peer is notified, if there is one."""
-    return (
-        f"; {output.sanitize_line(task.coordinator)} is notified at its next tick"
-        if task.coordinator
-        else ""
-    )
+    """Return a suffix that says when the coordinator of another peer's task is notified."""
+    coordinator = output.sanitize_line(task.coordinator)
+    return "" if task.is_own else f"; {coordinator} is notified at its next tick"
 
 
 @command.command("accept", epilog=output.format_examples("peer task accept k3vab2c7"))
@@ -248,7 +243,8 @@ def _format_sync_note(task: Task) -> str:
 @common_options
 def accept_result(invocation: Invocation, id: str) -> None:
     """Accept a result that is waiting for your review."""
-    _print_task_change(invocation, invocation.open_peer().accept_task(id), "is done")
+    task = invocation.open_peer().accept_task(id)
+    _print_task_change(invocation, task, describe_task_state(task))
 
 
 @command.command(
@@ -326,12 +322,18 @@ def fetch_task_result(
 
 def _print_plan_change(invocation: Invocation, tasks: list[Task], summary: str) -> None:
     """Print the ID and name of each changed task of a plan, and a summary of the change."""
-    lines = [f"{output.bold(task.id[: output.ID_CHARS])}  {task.name} {summary}" for task in tasks]
+    lines = [_format_change(task, f"{task.name} {summary}") for task in tasks]
     output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
 
 
 def _print_task_change(invocation: Invocation, task: Task, summary: str) -> None:
     """Print the task's ID and a summary of the change that was saved."""
-    output.print_committed(
-        invocation, task, lambda: [f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"]
-    )
+    output.print_committed(invocation, task, lambda: [_format_change(task, summary)])
+
+
+def _format_change(task: Task, summary: str) -> str:
+    """Return a task's ID with the summary, unless the command still has to reach a coordinator."""
+    if task.pending_action:
+        coordinator = output.sanitize_line(task.coordinator)
+        summary = f'"{task.pending_action}" takes effect when {coordinator} receives it'
+    return f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"

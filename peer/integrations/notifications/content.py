@@ -85,7 +85,7 @@ def list_report_notifications(peer: Context) -> list[Notification]:
     return [
         Notification(task.id, task.result or "")
         for task in peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
-        if task.method == "report" and task.state == "done" and not task.options.coordinator
+        if task.method == "report" and task.state == "done" and not task.submitter
     ][:1]
 
 
