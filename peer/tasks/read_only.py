@@ -16,6 +16,7 @@ from __future__ import annotations
 import codecs
 import os
 import re
+import tempfile
 from collections.abc import Collection, Sequence
 
 from peer.tasks.git import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
@@ -24,10 +25,11 @@ from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
+REGULAR_FILE_MODES = ("100644", "100755")
+
 _MAX_NAMED_PATHS = 5
 _MAX_PATH_CHARS = 80
 _ATTRIBUTES_FILE = ".gitattributes"
-_REGULAR_FILE_MODES = ("100644", "100755")
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_BE, codecs.BOM_UTF16_LE)
 
 
@@ -91,15 +93,13 @@ def check_read_only_paths(
         if SUBMODULE_MODE in (change.old_mode, change.new_mode) or change.path == ".gitmodules"
     ]
     if submodules:
-        raise ChangeRefusedError(
-            f"submodules are read-only in tasks; undo the changes to {format_paths(submodules)}"
-        )
+        raise refuse_submodule_changes(submodules)
     for change in changes:
         _check_attributes_file(staging.git, change)
     paths = [change.path for change in changes]
     filtered: set[str] = set()
     for source in {parent, tree, *references}:
-        filtered.update(_read_filters(staging, source, paths))
+        filtered.update(read_filters(staging.git, source, paths))
     if repository is not None:
         filtered.update(repository.list_filtered_paths(paths))
     if filtered:
@@ -116,6 +116,31 @@ def check_read_only_paths(
                 "the result would overwrite ignored files in the submitter's working tree; "
                 f"delete or rename these new files that you added: {format_paths(colliding)}"
             )
+
+
+def refuse_submodule_changes(paths: Collection[str]) -> ChangeRefusedError:
+    """Return the error for changed submodules, or for changed files inside them."""
+    return ChangeRefusedError(
+        f"submodules are read-only in tasks; undo the changes to {format_paths(paths)}"
+    )
+
+
+def read_filters(git: Git, source: str, paths: Sequence[str]) -> dict[str, str]:
+    """Return the git filter of each path that has one, without changing the repository's index.
+
+    Args:
+        git: A runner at the top of the repository, whose uncommitted attribute rules also apply.
+        source: The tree or commit whose `.gitattributes` files apply.
+        paths: The paths, which need not exist.
+    """
+    with tempfile.TemporaryDirectory(prefix="peer-attributes-") as folder:
+        index = os.path.join(folder, "index")
+        # A split index would leave its shared part in the git directory.
+        git.run("-c", "core.splitIndex=false", "read-tree", source, GIT_INDEX_FILE=index)
+        arguments = ("check-attr", "--cached", "-z", "--stdin", "filter")
+        fields = split_paths(git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index))
+    filters = zip(fields[::3], fields[2::3], strict=True)
+    return {path: name for path, name in filters if name not in NO_FILTER}
 
 
 def format_paths(paths: Collection[str]) -> str:
@@ -135,7 +160,7 @@ def _check_attributes_file(git: Git, change: Change) -> None:
     """Refuse a `.gitattributes` that git could read differently from an index and from a disk."""
     if int(change.new_mode) == 0 or _ATTRIBUTES_FILE not in change.path.lower().split("/"):
         return
-    if change.path.split("/")[-1] == _ATTRIBUTES_FILE and change.new_mode in _REGULAR_FILE_MODES:
+    if change.path.split("/")[-1] == _ATTRIBUTES_FILE and change.new_mode in REGULAR_FILE_MODES:
         content = os.fsencode(git.run("cat-file", "blob", change.new_hash))
         if b"\0" not in content and not content.startswith(_BYTE_ORDER_MARKS):
             return
@@ -148,22 +173,11 @@ def _check_attributes_file(git: Git, change: Change) -> None:
 def _check_filters_unchanged(staging: StagingRepository, parent: str, tree: str) -> None:
     """Refuse new attributes that would make the user's git store an existing file differently."""
     paths = split_paths(staging.git.run("ls-tree", "-r", "-z", "--name-only", parent))
-    before = _read_filters(staging, parent, paths)
-    after = _read_filters(staging, tree, paths)
+    before = read_filters(staging.git, parent, paths)
+    after = read_filters(staging.git, tree, paths)
     affected = [path for path in paths if before.get(path) != after.get(path)]
     if affected:
         raise ChangeRefusedError(
             "git filters are read-only in tasks; undo the changes to .gitattributes that affect"
             f" {format_paths(affected)}"
         )
-
-
-def _read_filters(staging: StagingRepository, source: str, paths: Sequence[str]) -> dict[str, str]:
-    """Return the filter of each path that has one according to the tree or commit `source`."""
-    index = os.path.join(staging.path, "attributes-index")
-    staging.git.run("read-tree", source, GIT_INDEX_FILE=index)
-    arguments = ("check-attr", "--cached", "-z", "--stdin", "filter")
-    output = staging.git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index)
-    fields = split_paths(output)
-    filters = zip(fields[::3], fields[2::3], strict=True)
-    return {path: name for path, name in filters if name not in NO_FILTER}

@@ -4,19 +4,33 @@ This is the only git operation that reads paths an agent can write, so it runs a
 process. That process uses the peer's git directory and index, never the agent's. It can write only
 to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
 output and are checked like those of another peer.
+
+Submodules and Git LFS files may have been filled in, by `peer.tasks.expand` or by a setup command.
+They are compared with the hashes in the parent commit, so the snapshot needs only the mirror. Each
+submodule that is checked out takes one more confined process, which reads the submodule's objects
+but not its configuration or index. No object of a submodule becomes part of the result.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 from peer.core.deletion import delete_tree, is_real_directory
 from peer.tasks.bundles import store_pack
-from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_paths, split_paths
+from peer.tasks.external_content import TreeEntry, list_external_content
+from peer.tasks.file_matcher import FileMatcher
+from peer.tasks.git import SUBMODULE_MODE, Git, find_git, join_paths, split_paths
 from peer.tasks.mirror import Mirror, StagingRepository, borrow_objects
-from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax
+from peer.tasks.read_only import (
+    ChangeRefusedError,
+    format_paths,
+    list_changes,
+    mask_syntax,
+    refuse_submodule_changes,
+)
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
@@ -45,17 +59,31 @@ _STARTED = b"snapshot started\n"
 _OUTPUT = re.compile(
     rb"(?P<new>(?:[^\0]+\0)*+)\0(?P<ignored>(?:[^\0]+\0)*+)\0(?P<tree>[0-9a-f]+)\n"
 )
-# As an alias, the script runs in git's own shell, which also exists on Windows. It avoids
-# `git add`, which runs the programs that a nested repository configures. Deletions come first
-# because a link or file may have replaced a directory. New files are listed against an index
-# without submodules, so that files inside a submodule are noticed.
-_SCRIPT = r"""!set -e
+_SUBMODULE_OUTPUT = re.compile(rb"(?P<entries>(?:[^\0]+\0)*+)\0(?P<modified>(?:[^\0]+\0)*+)")
+_MARKER = ".peer-submodule"
+# As an alias, a script runs in git's own shell, which also exists on Windows.
+_PREAMBLE = r"""!set -e
 echo snapshot started
 cd "$GIT_WORK_TREE"
 ulimit -f 2097152 2>/dev/null || :
 pipe=$(find . -type p -ipath '*/.git*' 2>/dev/null | head -n 1)
 if [ -n "$pipe" ]; then echo "fatal: $pipe is a named pipe" >&2; exit 1; fi
+"""
+# This script prints nothing if the directory is no repository with the submodule's commit.
+_SUBMODULE_SCRIPT = r"""
+GIT_OBJECT_DIRECTORY=$(git rev-parse --resolve-git-dir "$PWD/.git")/objects || exit 0
+rm -f "$GIT_INDEX_FILE"
+git read-tree "$SNAPSHOT_PARENT" || exit 0
+git ls-files -z --stage
+printf '\000'
+git ls-files -z --modified
+"""
+# This script avoids `git add`, which runs the programs that a nested repository configures.
+# Deletions come first because a link or file may have replaced a directory. New files are listed
+# against an index that has each submodule's files in its place, so that additions are noticed.
+_SCRIPT = r"""
 names=$SNAPSHOT_SCRATCH/names
+git update-index -z --assume-unchanged --stdin <"$SNAPSHOT_SCRATCH/expanded"
 git diff-files -z --name-only --diff-filter=D --ignore-submodules=dirty >"$names"
 git update-index -z --force-remove --stdin <"$names"
 git ls-files -z --modified >"$names"
@@ -63,7 +91,7 @@ git update-index -z --add --remove --replace --stdin <"$names"
 (
   cp "$GIT_INDEX_FILE" "$GIT_INDEX_FILE.files"
   GIT_INDEX_FILE=$GIT_INDEX_FILE.files
-  git update-index -z --force-remove --stdin <"$SNAPSHOT_SCRATCH/submodules"
+  git update-index -z --index-info <"$SNAPSHOT_SCRATCH/submodules"
   git ls-files -z --others --exclude-standard >"$names"
 )
 git update-index -z --add --remove --replace --stdin <"$names"
@@ -91,6 +119,48 @@ class Snapshot:
     reserved_paths: tuple[str, ...] = ()
 
 
+@record
+class _ConfinedReader:
+    """Runs scripts that read an agent's files. `prefix` is the command that starts the sandbox."""
+
+    staging: StagingRepository
+    scratch: str
+    prefix: Sequence[str]
+
+    def write_list(self, name: str, lines: Sequence[str]) -> None:
+        """Write a NUL-separated list to a new file in the scratch directory."""
+        # An earlier script could write here, so an existing name may be a link.
+        with open(os.path.join(self.scratch, name), "xb") as file:
+            file.write(os.fsencode(join_paths(lines)))
+
+    def run(self, script: str, working_tree: str, index_name: str, **variables: str) -> bytes:
+        """Run a script in a directory, with an index in the scratch directory; return its output.
+
+        Raises:
+            ChangeRefusedError: The script failed or could not read everything.
+            SomaError: The sandbox did not start.
+        """
+        self.staging.git.run("config", "alias.snapshot", _PREAMBLE + script)
+        # The sandbox's own programs run unconfined, so they must not start in `working_tree`.
+        git = Git.isolated(
+            self.staging.path,
+            GIT_DIR=self.staging.path,
+            GIT_WORK_TREE=working_tree,
+            GIT_INDEX_FILE=os.path.join(self.scratch, index_name),
+            GIT_OBJECT_DIRECTORY=os.path.join(self.scratch, "objects"),
+            SNAPSHOT_SCRATCH=self.scratch,
+            **variables,
+        )
+        output = git.run_bounded("snapshot", max_bytes=MAX_SNAPSHOT_BYTES, prefix=self.prefix)
+        if not output.stdout.startswith(_STARTED):
+            raise SomaError(f"cannot start git to save the working directory: {output.error}")
+        # Git only warns about a directory that it cannot read, whose files would be lost silently.
+        skipped = re.search(r"could not open directory.*", output.stderr)
+        if error := output.error or (skipped[0] if skipped else ""):
+            raise _refuse_unreadable(error)
+        return output.stdout.removeprefix(_STARTED)
+
+
 def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
     """Return an empty command prefix, so that git runs directly and not inside a sandbox.
 
@@ -112,32 +182,45 @@ def take_snapshot(
         confine: Provides the sandbox for the process that reads `directory`.
 
     Raises:
-        ChangeRefusedError: The directory holds a nested repository, is too large or is unreadable.
+        ChangeRefusedError: The directory holds a nested repository or changes inside a submodule,
+            is too large or is unreadable.
         SomaError: The sandbox did not start.
     """
     if not is_real_directory(directory):
         raise ChangeRefusedError("the working directory was deleted or replaced; redo the work")
-    output = _run_script(directory, parent, mirror, staging, confine)
-    if not output.stdout.startswith(_STARTED):
-        raise SomaError(f"cannot start git to save the working directory: {output.error}")
-    # Git only warns about a directory that it cannot read, and its files would be lost silently.
-    skipped = re.search(r"could not open directory.*", output.stderr)
-    error = output.error or (skipped[0] if skipped else "")
-    header = _OUTPUT.match(output.stdout, len(_STARTED))
-    if error or header is None:
-        raise _refuse_unreadable(error or "git did not report the hash of the saved files")
+    content = list_external_content(staging.git, parent)
+    files = FileMatcher(directory)
+    with _open_reader(directory, mirror, staging, confine) as reader:
+        staging.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(reader.scratch, "index"))
+        submodule_files = _verify_submodules(reader, files, directory, content.submodules)
+        # Mode 0 removes an entry.
+        index_changes = [f"0 {entry.hash}\t{entry.path}" for entry in content.submodules]
+        index_changes += [f"{entry.mode} {entry.hash}\t{entry.path}" for entry in submodule_files]
+        reader.write_list("submodules", index_changes)
+        expanded = [file.entry.path for file in content.lfs_files if files.has_content(file)]
+        reader.write_list("expanded", expanded)
+        parent_tree = staging.git.resolve_tree(parent)
+        output = reader.run(_SCRIPT, directory, "index", SNAPSHOT_PARENT=parent_tree)
+    header = _OUTPUT.match(output)
+    if header is None:
+        raise _refuse_unreadable("git did not report the hash of the saved files")
+    new_paths = split_paths(os.fsdecode(header["new"]))
+    prefixes = tuple(f"{entry.path}/" for entry in content.submodules)
+    if added_to_submodules := [path for path in new_paths if path.startswith(prefixes)]:
+        raise refuse_submodule_changes(added_to_submodules)
     nested_repositories = [
         path
-        for path in split_paths(os.fsdecode(header["new"]))
+        for path in new_paths
         if path.endswith("/") and path.partition("/")[0] not in PLACEHOLDERS
     ]
     if nested_repositories:
         raise ChangeRefusedError(
-            "a result cannot contain nested repositories or checked-out submodules; delete the"
-            f" content or the .git directory of {format_paths(nested_repositories)}"
+            "a result cannot contain nested repositories; delete the .git directory of"
+            f" {format_paths(nested_repositories)}, or add the directory to .gitignore if it is not"
+            " part of your work"
         )
     try:
-        store_pack(staging, output.stdout[header.end() :], strict=True)
+        store_pack(staging, output[header.end() :], strict=True)
     except SomaError as failure:
         raise _refuse_unreadable(str(failure)) from failure
     snapshot = Snapshot(header["tree"].decode(), tuple(split_paths(os.fsdecode(header["ignored"]))))
@@ -151,36 +234,70 @@ def _refuse_unreadable(reason: str) -> ChangeRefusedError:
     )
 
 
-def _run_script(
-    directory: str, parent: str, mirror: Mirror, staging: StagingRepository, confine: Confine
-) -> BoundedOutput:
+@contextmanager
+def _open_reader(
+    directory: str, mirror: Mirror, staging: StagingRepository, confine: Confine
+) -> Iterator[_ConfinedReader]:
     scratch = os.path.join(os.path.dirname(staging.path), _SCRATCH)
     delete_tree(scratch)
     try:
         borrow_objects(os.path.join(scratch, "objects"), mirror)
-        staging.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(scratch, "index"))
-        with open(os.path.join(scratch, "submodules"), "wb") as file:
-            file.write(os.fsencode(join_paths(_list_submodules(staging.git, parent))))
-        staging.git.run("config", "alias.snapshot", _SCRIPT)
-        # The sandbox's own programs run unconfined, so they must not start in `directory`.
-        git = Git.isolated(
-            staging.path,
-            GIT_DIR=staging.path,
-            GIT_WORK_TREE=directory,
-            GIT_INDEX_FILE=os.path.join(scratch, "index"),
-            GIT_OBJECT_DIRECTORY=os.path.join(scratch, "objects"),
-            SNAPSHOT_SCRATCH=scratch,
-            SNAPSHOT_PARENT=staging.git.resolve_tree(parent),
-        )
-        prefix = confine([directory, staging.path, mirror.objects, find_git()], [scratch])
-        return git.run_bounded("snapshot", max_bytes=MAX_SNAPSHOT_BYTES, prefix=prefix)
+        # `git submodule update` stores the objects of a submodule in the clone's git directory.
+        readable = [directory, f"{directory}.git", staging.path, mirror.objects, find_git()]
+        yield _ConfinedReader(staging, scratch, confine(readable, [scratch]))
     finally:
         delete_tree(scratch)
 
 
-def _list_submodules(git: Git, commit: str) -> list[str]:
-    entries = split_paths(git.run("ls-tree", "-r", "-z", commit))
-    return [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
+def _verify_submodules(
+    reader: _ConfinedReader, files: FileMatcher, directory: str, submodules: Sequence[TreeEntry]
+) -> list[TreeEntry]:
+    """Verify the files of the submodules that are checked out, including nested ones.
+
+    Returns:
+        Their entries, with paths relative to `directory`. A submodule whose commit cannot be read
+        has none, so any file in its directory counts as new.
+
+    Raises:
+        ChangeRefusedError: A file in a submodule was changed or deleted.
+    """
+    pending = list(submodules)
+    entries = []
+    changed_paths = []
+    while pending:
+        submodule = pending.pop()
+        listing = _list_submodule(reader, directory, submodule)
+        if listing is None:
+            continue
+        # Git looks for new files only in a directory that has an entry.
+        entries.append(TreeEntry(f"{submodule.path}/{_MARKER}", "100644", submodule.hash))
+        for entry, is_modified in listing:
+            (pending if entry.mode == SUBMODULE_MODE else entries).append(entry)
+            if is_modified and not files.is_unchanged(entry):
+                changed_paths.append(entry.path)
+    if changed_paths:
+        raise refuse_submodule_changes(changed_paths)
+    return entries
+
+
+def _list_submodule(
+    reader: _ConfinedReader, directory: str, submodule: TreeEntry
+) -> list[tuple[TreeEntry, bool]] | None:
+    """Return a submodule's entries and whether git finds each modified, or None if it is absent."""
+    path = os.path.normpath(os.path.join(os.path.realpath(directory), submodule.path))
+    if os.path.realpath(path) != path or not os.path.lexists(os.path.join(path, ".git")):
+        return None
+    output = reader.run(_SUBMODULE_SCRIPT, path, "submodule-index", SNAPSHOT_PARENT=submodule.hash)
+    fields = _SUBMODULE_OUTPUT.fullmatch(output)
+    if fields is None:
+        return None
+    modified = set(split_paths(os.fsdecode(fields["modified"])))
+    listing = []
+    for line in split_paths(os.fsdecode(fields["entries"])):
+        summary, _, name = line.partition("\t")
+        mode, object_hash, _ = summary.split()
+        listing.append((TreeEntry(f"{submodule.path}/{name}", mode, object_hash), name in modified))
+    return listing
 
 
 def _remove_placeholders(git: Git, parent: str, snapshot: Snapshot) -> Snapshot:
