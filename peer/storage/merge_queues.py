@@ -57,6 +57,13 @@ class MergeQueueStore:
 
     def put(self, queue: MergeQueue) -> None:
         """Add or replace a queue."""
+        previous = self.find(queue.id)
+        if queue.path and previous is not None and previous.state.tip != queue.state.tip:
+            self._db.write(
+                "INSERT INTO merge_queue_change (queue) VALUES (?)"
+                " ON CONFLICT (queue) DO UPDATE SET changes = changes + 1",
+                queue.id,
+            )
         self._db.write(
             "INSERT OR REPLACE INTO merge_queue VALUES (?, ?, ?, ?, ?)",
             queue.id,
@@ -65,6 +72,19 @@ class MergeQueueStore:
             queue.path,
             canonical.encode(wire.dump(queue.state)).decode(),
         )
+
+    def list_changed(self) -> dict[str, int]:
+        """Return the queues whose tip has moved or whose tasks were merged since `clear_changes`.
+
+        Returns:
+            The number of changes, by queue id.
+        """
+        return dict(self._db.read_cached("SELECT queue, changes FROM merge_queue_change"))
+
+    def clear_changes(self, queue_id: str, changes: int) -> None:
+        """Record that a number of changes has been handled, unless there are more by now."""
+        sql = "DELETE FROM merge_queue_change WHERE queue = ? AND changes = ?"
+        self._db.write(sql, queue_id, changes)
 
     def delete(self, queue_id: str) -> None:
         """Delete a queue that no task refers to."""

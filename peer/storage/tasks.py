@@ -214,6 +214,7 @@ _SET_OPEN_DEPENDENCIES = (
     " WHERE link.task = task.n AND other.state <> 'done'"
     " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled')))"
 )
+_NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
 _RECEIVED = "json_extract(options, '$.keeper') IS NOT NULL"
 _FINISHED = "state IN ('done', 'failed', 'cancelled')"  # Must match the index `task_over`.
@@ -434,7 +435,7 @@ class TaskStore:
         """
         rows = self._db.read_cached(
             "SELECT min(not_before), max(since) FROM task WHERE state = 'waiting'"
-            " AND waits + held = 0 UNION ALL"
+            f" AND waits + held = 0 AND NOT {_NEEDS_BASELINE} UNION ALL"
             " SELECT min(not_before), max(since) FROM task WHERE state = 'scheduled'"
         )
         return min(
@@ -453,7 +454,7 @@ class TaskStore:
         """
         return self._db.write(
             "UPDATE task SET state = 'open', since = ? WHERE state = 'waiting' AND waits + held = 0"
-            " AND (not_before <= ? OR since > ?)",
+            f" AND NOT {_NEEDS_BASELINE} AND (not_before <= ? OR since > ?)",
             now_ms,
             now_ms,
             now_ms + _CLOCK_SKEW_MS,
@@ -601,6 +602,20 @@ class TaskStore:
         sql = f"{_SELECT_TASKS} WHERE json_extract(code, '$.queue') = ? ORDER BY n"
         return [Task(*row) for row in self._db.read(sql, queue_id)]
 
+    def list_awaiting_merge_queue(self) -> list[Task]:
+        """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE state = 'merging' AND coordinator = '' UNION ALL"
+            f" {_SELECT_TASKS} WHERE state = 'waiting' AND waits + held = 0 AND coordinator = ''"
+            f" AND {_NEEDS_BASELINE} ORDER BY since, n"
+        )
+        return [Task(*row) for row in rows]
+
+    def postpone(self, task: Task, reason: str, until_ms: int, interruptions: int) -> None:
+        """Set the reason and the end of a task's delay, and its number of interruptions."""
+        sql = "UPDATE task SET why = ?, not_before = ?, cuts = ? WHERE n = ?"
+        self._db.write(sql, reason, until_ms, interruptions, task.row_id)
+
     def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
         """Add or replace an attempt at a task."""
         sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
@@ -656,6 +671,14 @@ class TaskStore:
         )
         if changed and event in tasks.EVENT_OUTCOMES:
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
+        if changed and task.state == "done":
+            self._db.write("UPDATE task SET day = NULL WHERE n = ?", task.row_id)
+            self._recount_dependents(task)
+        if changed and (task.state == "done" or state == "open"):
+            self._db.write(
+                "UPDATE task SET state = 'waiting' WHERE state = 'open' AND coordinator = ''"
+                f" AND (waits + held > 0 OR {_NEEDS_BASELINE})"
+            )
         if changed and state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
         return bool(changed)

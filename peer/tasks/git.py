@@ -34,7 +34,7 @@ NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a pat
 BOUNDED_TIMEOUT_S = 300
 COMMAND_TIMEOUT_S = 1_800  # This leaves time to copy the history of a very large repository.
 
-_MIN_VERSION = (2, 32)  # Older versions ignore GIT_CONFIG_GLOBAL.
+_MIN_VERSION = (2, 38)  # Older versions cannot merge without a working tree.
 _SETTINGS = {
     "core.hooksPath": os.devnull,
     "core.fsmonitor": "false",
@@ -107,8 +107,16 @@ class Git:
         overrides = _override_programs(probe.run("config", "--list", "--show-scope", "-z"))
         return cls(directory, _build_environment(os.environ, _SETTINGS | overrides) | variables)
 
-    def run(self, *arguments: str, stdin: str | bytes = "", **variables: str) -> str:
+    def run(
+        self, *arguments: str, stdin: str | bytes = "", max_status: int = 0, **variables: str
+    ) -> str:
         """Run a command and return its output without the final newline.
+
+        Args:
+            arguments: The arguments of git.
+            stdin: The standard input.
+            max_status: The highest exit status that is not a failure.
+            variables: Further environment variables.
 
         Raises:
             GitError: The command failed.
@@ -132,7 +140,7 @@ class Git:
             ) from error
         except OSError as error:
             raise UsageError(f"cannot run git in {self._directory}: {error.strerror}") from error
-        if process.returncode:
+        if not 0 <= process.returncode <= max_status:
             reason = _describe_failure(process.stderr.decode(errors="replace"), process.returncode)
             raise GitError(f"git {arguments[0]}: {reason}")
         return os.fsdecode(process.stdout).removesuffix("\n")
@@ -213,7 +221,7 @@ class Git:
             for field in ("NAME", "EMAIL")
         }
         options = [argument for parent in parents for argument in ("-p", parent)]
-        return self.run("commit-tree", tree, *options, "-m", message, **identity)
+        return self.run("commit-tree", tree, *options, "-m", message, max_status=0, **identity)
 
     def fetch(self, source: str, refspec: str, *options: str) -> None:
         """Fetch one commit or ref, and nothing else, from a repository on this machine."""
@@ -241,8 +249,13 @@ def find_git() -> str:
     if path is None:
         raise UsageError("git is not installed; install it to run tasks in a repository")
     if _read_version(path) < _MIN_VERSION:
-        raise UsageError(f"{path} is too old; install git 2.32 or newer")
+        raise UsageError(f"{path} is too old; install git 2.38 or newer")
     return path
+
+
+def infer_object_format(object_hash: str) -> str:
+    """Return the hash function, `sha1` or `sha256`, that produced the name of a git object."""
+    return "sha1" if len(object_hash) == 40 else "sha256"
 
 
 def split_paths(output: str) -> list[str]:

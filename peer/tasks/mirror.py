@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import glob
 import hashlib
+import json
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping
@@ -25,15 +26,17 @@ from contextlib import contextmanager, suppress
 
 from peer.core import lock
 from peer.core.deletion import delete_tree
-from peer.storage.paths import make_private_folder
+from peer.storage.paths import make_private_folder, write_private
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record
+from soma_protocol.records import field_names, record
 
 _STAGING_REPOSITORY = "staging.git"  # In a task's folder.
+_KEPT_REFS = "refs/kept/"
+_RULES_FILE = "rules.json"
 _TASK_REFS = "refs/tasks/"
 
 
@@ -61,6 +64,62 @@ class Mirror:
         self.objects = os.path.join(self.path, "objects")
         self.git = Git.isolated(self._parent, GIT_DIR=self.path)
         self._lock_name = f"{name}.lock"
+
+    @property
+    def exists(self) -> bool:
+        """Whether the repository has been created."""
+        return os.path.isdir(self.path)
+
+    def create(self, object_format: str) -> None:
+        """Create an empty repository with the hash function `sha1` or `sha256`, if none exists."""
+        if self.exists:
+            return
+        make_private_folder(self._parent)
+        with self._lock():
+            if not self.exists:
+                _create_bare_repository(f"{self.path}.tmp", object_format)
+                os.rename(f"{self.path}.tmp", self.path)
+
+    def read_rules(self) -> GitRules:
+        """Return the submitter's git rules that no commit contains."""
+        try:
+            with open(os.path.join(self.path, _RULES_FILE), encoding="ascii") as file:
+                fields = json.load(file)
+        except FileNotFoundError:
+            return GitRules()
+        return GitRules(**fields | {"settings": tuple(map(tuple, fields["settings"]))})
+
+    def write_rules(self, rules: GitRules) -> None:
+        """Store the submitter's git rules, which apply to all later checkouts and results."""
+        if rules != self.read_rules():
+            fields = {name: getattr(rules, name) for name in field_names(GitRules)}
+            with self._lock():
+                # Git reads this file when it merges in the mirror.
+                make_private_folder(os.path.join(self.path, "info"))
+                attributes = os.fsencode(rules.info_attributes)
+                write_private(os.path.join(self.path, "info", "attributes"), attributes)
+                write_private(os.path.join(self.path, _RULES_FILE), json.dumps(fields).encode())
+
+    def keep_commits(self, owner_id: str, *commits: str) -> None:
+        """Protect commits from garbage collection for as long as a task or a merge queue exists."""
+        commands = "".join(
+            f"update {_KEPT_REFS}{owner_id}/{commit} {commit}\n" for commit in set(commits)
+        )
+        with self._lock():
+            self.git.run("update-ref", "--stdin", stdin=commands)
+
+    def collect_garbage(self, is_needed: Callable[[str], bool]) -> None:
+        """Release the commits of deleted tasks and merge queues, and let git repack if necessary.
+
+        Args:
+            is_needed: Returns whether the task or merge queue with a given ID still exists.
+        """
+        with self._lock():
+            refs = self.git.run("for-each-ref", "--format=%(refname)", _KEPT_REFS).split()
+            if obsolete := [ref for ref in refs if not is_needed(ref.split("/")[2])]:
+                commands = "".join(f"delete {ref}\n" for ref in obsolete)
+                self.git.run("update-ref", "--stdin", stdin=commands)
+            self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
     def register_task(self, task_id: str, object_format: str) -> None:
         """Create this private repository if needed, and keep it while the task's folder exists."""

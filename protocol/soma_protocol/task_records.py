@@ -76,7 +76,15 @@ class TaskCode:
             which that work was done.
         landed: Its commits on the integration branch, oldest first.
         merged: Whether the user's branch has those commits.
-        authors: The peers that wrote the unmerged commits in `base`.
+        authors: The peers that wrote the unmerged commits in `base`, and its saved work.
+        needs_baseline: Whether it must wait until its commands have been tried without an agent.
+        is_withdrawn: Whether `saved` had landed, and has to land again on a rebuilt branch.
+        parent: The tip of the branch before its first commit landed.
+        first_rev: The queue's `rev` when its first commit landed, or 0 if the branch was started
+            again without it. This orders the commits of different tasks.
+        last_rev: The same for its last commit.
+        conflicts: The number of conflicts since it last landed or was retried.
+        failed_checks: The same for failed checks.
     """
 
     queue: ItemId | None = None
@@ -85,3 +93,10 @@ class TaskCode:
     landed: Annotated[tuple[Commit, ...], AtMost(MAX_LANDED_COMMITS)] = ()
     merged: bool = False
     authors: Annotated[tuple[AddressText, ...], AtMost(limits.held_tasks_max)] = ()
+    needs_baseline: bool = False
+    is_withdrawn: bool = False
+    parent: Commit | None = None
+    first_rev: Count = 0
+    last_rev: Count = 0
+    conflicts: Count = 0
+    failed_checks: Count = 0

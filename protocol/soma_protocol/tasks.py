@@ -33,6 +33,7 @@ Event = Literal[
     "enqueued",
     "landed",
     "conflicted",
+    "baseline pending",
     "baseline failed",
     "needs review",
     "asked",
@@ -86,7 +87,11 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("merging", "refused"): "open",  # The check failed.
     ("merging", "failed permanently"): "failed",
     ("merging", "cancelled"): "cancelled",
+    ("merging", "failed"): "waiting",  # The result cannot be read.
     ("waiting", "baseline failed"): "needs_input",
+    ("merging", "baseline failed"): "needs_input",  # The user's new commit is broken.
+    ("needs_input", "enqueued"): "merging",  # The baseline is run again, or skipped.
+    ("open", "baseline pending"): "waiting",
     ("done", "returned"): "open",  # Only until the user has merged the task.
     ("done", "cancelled"): "cancelled",  # Likewise.
     ("running", "refused"): "open",  # The check failed, and the same agent continues.

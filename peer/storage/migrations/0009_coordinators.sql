@@ -38,6 +38,21 @@ CREATE TABLE merge_queue (
     state       TEXT NOT NULL
 ) WITHOUT ROWID;
 
+-- The merge queues whose branch in the user's repository, or whose working directories, may be out
+-- of date on this machine. `changes` grows with every change.
+CREATE TABLE merge_queue_change (
+    queue   TEXT PRIMARY KEY,
+    changes INTEGER NOT NULL DEFAULT 1
+) WITHOUT ROWID;
+
+CREATE TRIGGER task_merged AFTER UPDATE OF code ON task
+WHEN json_extract(NEW.code, '$.merged') IS 1 AND json_extract(OLD.code, '$.merged') IS NOT 1
+    AND json_extract(NEW.code, '$.queue') IS NOT NULL
+BEGIN
+    INSERT INTO merge_queue_change (queue) VALUES (json_extract(NEW.code, '$.queue'))
+    ON CONFLICT (queue) DO UPDATE SET changes = changes + 1;
+END;
+
 CREATE TRIGGER task_changed
 AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, options ON task
 WHEN NEW.coordinator = ''
