@@ -5,9 +5,10 @@ Code and Codex enforce it with their own sandboxes, so that their logins stay ou
 command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 
 - `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
+- `ports` connects a sandbox to the approved ports of this machine.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
-- `files` reads files that a sandboxed process may have tampered with.
+- `files` reads and writes files that a sandboxed process may have tampered with.
 
 `peer.tasks.confinement` decides which tasks run in the sandbox. `docs/security.md` has the
 threat model.

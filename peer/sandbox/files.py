@@ -1,4 +1,4 @@
-"""Read files from a directory that an agent can write.
+"""Read and write files in a directory that an agent can write.
 
 An agent can replace any component of a path with a link, a FIFO or a device at any moment, so
 checking a path and then opening it by name is never safe. This module opens one component at a
@@ -12,6 +12,7 @@ import errno
 import os
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import PurePath
 from typing import IO
 
@@ -72,6 +73,58 @@ def copy_untrusted_file(root: str, path: str, target: IO[bytes], max_bytes: int)
                     f"{path} is larger than {max_bytes >> 20} MiB; compress or split it"
                 )
             target.write(chunk)
+
+
+def write_untrusted_file(root: str, path: str, content: bytes, mode: int) -> None:
+    """Create or replace a file below a directory, with its parents, without following any link.
+
+    Args:
+        root: The absolute path of the agent's directory.
+        path: A path relative to `root`.
+        content: The file's content.
+        mode: Its permission bits.
+
+    Raises:
+        UsageError: The path leaves `root`, or a link or a directory is in the way.
+    """
+    components = _split_below(root, path)
+    try:
+        if os.open in os.supports_dir_fd:
+            descriptor = _create_by_descriptor(root, components, mode)
+        else:
+            descriptor = _create_and_compare(root, components)
+    except OSError as error:
+        raise UsageError(
+            f"cannot write {path} ({error.strerror}); remove the link or directory in its way"
+        ) from error
+    with os.fdopen(descriptor, "wb") as file:
+        file.write(content)
+
+
+def _create_by_descriptor(root: str, components: Sequence[str], mode: int) -> int:
+    directory_flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+    directory = os.open(root, directory_flags)
+    try:
+        for name in components[:-1]:
+            with suppress(FileExistsError):
+                os.mkdir(name, dir_fd=directory)
+            child = os.open(name, directory_flags, dir_fd=directory)
+            os.close(directory)
+            directory = child
+        with suppress(FileNotFoundError):
+            os.unlink(components[-1], dir_fd=directory)
+        return os.open(components[-1], os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory)
+    finally:
+        os.close(directory)
+
+
+def _create_and_compare(root: str, components: Sequence[str]) -> int:
+    """Create a file on Windows, where no untrusted process can race the check for links."""
+    path = os.path.join(os.path.realpath(root), *components)
+    if os.path.normcase(os.path.realpath(path)) != os.path.normcase(path):
+        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_BINARY", 0))
 
 
 def _split_below(root: str, path: str) -> Sequence[str]:

@@ -18,6 +18,7 @@ from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_command, quote_argument
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
+from peer.sandbox.ports import build_listener_script
 from peer.sandbox.toolchains import program_paths, system_directories
 from peer.storage.paths import get_default_home
 from soma_protocol.errors import UsageError
@@ -138,7 +139,10 @@ def _extract_proxy_settings(environment: dict[str, str]) -> dict[str, str]:
 
 
 def export_statements(sandbox: Sandbox) -> str:
-    """Return shell statements that set the policy's variables, but keep the sandbox's proxy."""
+    """Return shell statements that set the policy's variables and open its ports.
+
+    The sandbox's own proxy variables are kept.
+    """
     variables = {
         name: value
         for name, value in sandbox.environment.items()
@@ -147,7 +151,8 @@ def export_statements(sandbox: Sandbox) -> str:
     # Loopback addresses lead to the sandbox itself, unless the owner has allowed the host's.
     direct_hosts = ",".join(host for host in _LOOPBACK_HOSTS if host not in sandbox.hosts)
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
-    return "".join(f"export {name}={quote_argument(value)}\n" for name, value in variables.items())
+    exports = [f"export {name}={quote_argument(value)}\n" for name, value in variables.items()]
+    return "".join(exports) + build_listener_script(sandbox.control, sandbox.ports)
 
 
 def in_directory(directory: str) -> list[str]:
@@ -187,6 +192,7 @@ def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence
         readable=(*readable, sandbox.control),
         writable=(*writable, sandbox.scratch),
         hosts=(),
+        ports=(),
     )
     launch = launch_in_sandbox(narrowed, [], {})
     variables = [f"{name}={value}" for name, value in srt_variables(sandbox).items()]

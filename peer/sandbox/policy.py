@@ -2,7 +2,7 @@
 
 A sandbox can write its working directory, the git directory of its private clone and a scratch
 directory. It can read the system's programs, the user's toolchains and its task's inputs. It can
-connect only to the allowed hosts, through a proxy.
+connect only to the allowed hosts, through a proxy, and to approved ports, through `ports`.
 
 Private directories stay hidden even if they are on PATH or lie inside a readable directory, such as
 a shared folder under `/opt`. The peer's home and the shared folder stay hidden whatever the
@@ -22,6 +22,7 @@ from peer.core.deletion import delete_tree
 from peer.platform.shell import split_command
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.environment import allowed_environment
+from peer.sandbox.ports import relay_ports
 from peer.storage.paths import get_default_home, get_home_root, list_identities
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
@@ -42,7 +43,8 @@ class Sandbox:
 
     Attributes:
         directory: The working directory.
-        scratch: A writable directory that serves as HOME and TMPDIR, and is deleted afterwards.
+        scratch: A writable directory that serves as TMPDIR, and by default as HOME. It is deleted
+            afterwards.
         control: A read-only directory for start-up scripts and the proxy's sockets. Its
             parent is private to this run and hidden.
         writable: All writable paths, including `directory` and `scratch`.
@@ -50,6 +52,7 @@ class Sandbox:
         readable: Further paths that can be read.
         hidden: Paths inside `readable` that cannot be read.
         hosts: The host names that can be reached. `*.example.org` matches subdomains.
+        ports: The TCP ports of this machine that can be reached.
         environment: The environment variables of commands in the sandbox.
     """
 
@@ -61,7 +64,28 @@ class Sandbox:
     readable: tuple[str, ...]
     hidden: tuple[str, ...]
     hosts: tuple[str, ...]
+    ports: tuple[int, ...] = ()
     environment: Mapping[str, str]
+
+
+@record(kw_only=True)
+class SandboxAdditions:
+    """The parts of a policy that a repository's commands need beyond the default.
+
+    Attributes:
+        home: An existing directory that serves as HOME and outlives the run, or "".
+        writable: Further existing directories that can be written.
+        hosts: Further hosts that the owner has approved.
+        ports: The TCP ports of this machine that the owner has approved.
+    """
+
+    home: str = ""
+    writable: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+
+
+NO_ADDITIONS = SandboxAdditions()
 
 
 @contextmanager
@@ -73,6 +97,7 @@ def open_sandbox(
     git_directory: str | None = None,
     inputs: Sequence[str] = (),
     programs: Sequence[str] = (),
+    additions: SandboxAdditions = NO_ADDITIONS,
 ) -> Iterator[Sandbox]:
     """Build the policy for a run and create its temporary directories.
 
@@ -84,6 +109,7 @@ def open_sandbox(
         git_directory: The git directory that belongs to `directory`, if it is a private clone.
         inputs: Read-only paths of this task. Unlike other paths, they may be in the peer's home.
         programs: Absolute paths of programs and scripts that may lie outside the toolchains.
+        additions: The directories, hosts and ports of the task's repository.
 
     Raises:
         OSError: The temporary directories cannot be created.
@@ -105,17 +131,36 @@ def open_sandbox(
         control = os.path.join(temporary, "s")
         os.mkdir(scratch)
         os.mkdir(control)
-        yield Sandbox(
+        home = _resolve_parent(additions.home) if additions.home else scratch
+        writable = [directory, *git_directories, scratch, home]
+        writable += map(_resolve_parent, additions.writable)
+        sandbox = Sandbox(
             directory=directory,
             scratch=scratch,
             control=control,
-            writable=(directory, *git_directories, scratch),
+            writable=tuple(dict.fromkeys(writable)),
             write_protected=(*git_files, *inputs),
             readable=(*readable, *inputs, control),
             hidden=tuple(hidden),
-            hosts=tuple(dict.fromkeys([*hosts, *work.hosts.split()])),
-            environment=environment | {"HOME": scratch, "TMPDIR": scratch},
+            hosts=tuple(dict.fromkeys([*hosts, *work.hosts.split(), *additions.hosts])),
+            ports=additions.ports,
+            environment=environment | _build_home_variables(home) | {"TMPDIR": scratch},
         )
+        with relay_ports(control, additions.ports):
+            yield sandbox
+
+
+def _build_home_variables(home: str) -> dict[str, str]:
+    """Return HOME, and the settings of package managers that expect hard links to work there."""
+    # HOME and the working directory are separate mounts. pnpm would react by putting its store into
+    # the working directory, and uv by printing a warning.
+    pnpm_store = os.path.join(home, ".cache", "pnpm-store")
+    return {
+        "HOME": home,
+        "UV_LINK_MODE": "copy",
+        "npm_config_store_dir": pnpm_store,
+        "pnpm_config_store_dir": pnpm_store,
+    }
 
 
 def _select_readable_paths(

@@ -41,6 +41,7 @@ class TaskOptions:
         lease: For a received task, the lease duration in milliseconds.
         tokens: For a received task, the token limit that its coordinator set.
         no_sandbox: Whether the user wants this local task to run unconfined.
+        send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
         submitter_checks: Whether the peer that submitted the task will run a check on its result.
         submitter_answers: Whether the peer that submitted the task can receive questions.
@@ -65,6 +66,7 @@ class TaskOptions:
     lease: int = 0
     tokens: int = 0
     no_sandbox: bool = False
+    send_copies: bool = False
     by_agent: bool = False
     submitter_checks: bool = False
     submitter_answers: bool = False

@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
@@ -21,6 +20,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple
 from peer.core.validation import validate_text, validate_topics
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.tasks.toml_source import decode_source, find_line, parse_toml
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import Level
@@ -28,8 +28,6 @@ from soma_protocol.wire import AtMost, Between, Matches
 
 MAX_PLAN_BYTES = 1 << 20
 MAX_PLAN_TASKS = 200
-
-KeyPath = tuple[str | int, ...]
 
 # A shorter prefix could be a misspelt name that happens to match an unrelated task.
 _is_task_id = re.compile(r"[a-z2-7]{8,26}").fullmatch
@@ -105,7 +103,7 @@ class Plan(NamedTuple):
         except (UsageError, NotFoundError, HumanNeededError) as error:
             if not key and isinstance(error, NotFoundError):
                 key = "on" if self.tasks[name].options.on else "squad"
-            line = _find_line(self.source, ("task", list(self.tasks).index(name), key))
+            line = find_line(self.source, ("task", list(self.tasks).index(name), key))
             raise type(error)(f"{self.path}, line {line}: task {name}: {error}") from error
 
     def sort_by_dependencies(self) -> list[str]:
@@ -136,13 +134,7 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
         UsageError: The file cannot be read or is invalid.
     """
     source = _read_source(path)
-    try:
-        values = tomllib.loads(source)
-    except tomllib.TOMLDecodeError as error:
-        match = re.fullmatch(r"(.*) \(at line (\d+), column \d+\)", str(error))
-        # An unclosed string or list is noticed only at the end of the file.
-        reason, line = match.groups() if match else (error, _scan_statements(source)[1])
-        raise UsageError(f"{path}, line {line}: invalid TOML: {reason}") from error
+    values = parse_toml(path, source)
     document = _validate_document(path, source, values)
     if not document.task:
         raise UsageError(f"{path}, line 1: the plan has no tasks; add a [[task]] table")
@@ -150,7 +142,7 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
     plan = Plan(path, source, {})
     for index, table in enumerate(document.task):
         if table.name in plan.tasks:
-            line = _find_line(source, ("task", index, "name"))
+            line = find_line(source, ("task", index, "name"))
             raise UsageError(f"{path}, line {line}: two tasks are named {table.name}; rename one")
         given = {*values["task"][index], "budget"}
         if given & {"on", "squad"}:  # Either key replaces the default target.
@@ -172,11 +164,7 @@ def _read_source(path: str) -> str:
         raise UsageError(f"cannot read {path} ({error.strerror or error})") from error
     if len(data) > MAX_PLAN_BYTES:
         raise UsageError(f"{path} is larger than 1 MiB; move long texts into attached files")
-    try:
-        return data.decode().removeprefix("\ufeff").replace("\r\n", "\n")
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise UsageError(f"{path}, line {line}: invalid text; save the file as UTF-8") from error
+    return decode_source(path, data)
 
 
 def _validate_document(path: str, source: str, values: dict[str, Any]) -> _Document:
@@ -197,7 +185,7 @@ def _validate_document(path: str, source: str, values: dict[str, Any]) -> _Docum
             known = [field.name for field in fields(_TaskTable if location[1:] else _Document)]
             choices = get_close_matches(key, known, 1) or known
             reason = f"unknown key {key[:40]!r}; use {', '.join(choices)}"
-        raise UsageError(f"{path}, line {_find_line(source, location)}: {reason}") from error
+        raise UsageError(f"{path}, line {find_line(source, location)}: {reason}") from error
 
 
 def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> TaskRequest:
@@ -242,45 +230,3 @@ def unknown_dependency_error(dependency: str) -> UsageError:
         f"unknown dependency {dependency[:40]!r}; use a name from this file, or at least 8 "
         "characters of a task's ID"
     )
-
-
-def _find_line(source: str, location: KeyPath) -> int:
-    """Return the line of a key, or else of its top-level default, or else of its table."""
-    lines = _scan_statements(source)[0]
-    candidates = (location[:3], location[2:3], location[:2], location[:1])
-    return next((lines[path] for path in candidates if path in lines), 1)
-
-
-def _scan_statements(source: str) -> tuple[dict[KeyPath, int], int]:
-    """Return the line of each key and table, and the line at which the last statement starts.
-
-    tomllib reports no positions, so each statement is found as the shortest run of lines that it
-    accepts. Text inside a multi-line string is therefore never mistaken for a key.
-    """
-    lines = source.split("\n")
-    positions: dict[KeyPath, int] = {}
-    table: KeyPath = ()
-    task_count = 0
-    start = 0
-    for end, line in enumerate(lines):
-        if end > start and not re.search(r"\"\"\"|'''|[]}]", line):
-            continue  # This line cannot end a multi-line value.
-        try:
-            statement = tomllib.loads("\n".join(lines[start : end + 1]))
-        except tomllib.TOMLDecodeError:
-            continue
-        for key, value in statement.items():
-            if not lines[start].lstrip().startswith("["):
-                positions.setdefault((*table, key), start + 1)
-                continue
-            if key == "task" and isinstance(value, list):
-                table = (key, task_count)
-                task_count += 1
-            elif key == "task" and task_count and value:
-                table = (key, task_count - 1, *value)
-            else:
-                table = (key,)
-            positions.setdefault(table, start + 1)
-            positions.setdefault(table[:1], start + 1)
-        start = end + 1
-    return positions, start + 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
@@ -14,37 +14,39 @@ from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
-from peer.core.settings import strip_privileged_variables
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
-from peer.platform.programs import require_program, restrict_search_path
-from peer.platform.shell import split_command
-from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
-from peer.sandbox.policy import Sandbox, open_sandbox
+from peer.sandbox.policy import NO_ADDITIONS, Sandbox, open_sandbox
 from peer.storage.paths import get_home_root, list_identities, make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import confinement, permissions
+from peer.tasks import confinement, permissions, setup
+from peer.tasks.checks import prepare_additions
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
 from peer.tasks.methods import list_skills
 from peer.tasks.paths import FILES, LOG, SKILLS, get_task_dir
 from peer.tasks.process import TaskProcess
 from peer.tasks.result_files import locate_working_directory
+from peer.tasks.runner import (
+    CheckBlockedError,
+    CheckStoppedError,
+    CommandRunner,
+    build_unconfined_environment,
+    start_process,
+)
 from peer.tasks.snapshot import Confine, run_unconfined
-from peer.tasks.workspace import locate_workspace
-from peer.tasks.wrap_command import check_wrap_command
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS, canonical
+from soma_protocol.errors import SomaError
 
 SKILL_INPUT = "skill"  # In the inputs directory.
+SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.
 _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
 POLL_INTERVAL_S = 0.5
 _HALT_CHECK_INTERVAL_MS = 5_000
 _LOCK_RETRY_MS = 100
 MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
-# If a git hook runs `peer do`, the git variables name the hook's repository.
-_DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
 
 
 class Attempt:
@@ -125,6 +127,48 @@ class Attempt:
             source = os.path.join(self.peer.folder or "", SKILLS, self.task.method)
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
+    def run_setup(self) -> AttemptOutcome | None:
+        """Copy files into the workspace and run the repository's setup. Call `prepare_inputs` first.
+
+        Returns:
+            An outcome if the agent must not start. It starts despite a failed setup if its own work
+            may be the cause, or if the user has skipped the baseline.
+        """
+        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        if queue is None:
+            return None
+        interruption = None
+
+        def should_stop() -> bool:
+            nonlocal interruption
+            interruption = self.check_interrupt()
+            return interruption is not None
+
+        runner = CommandRunner(
+            peer=self.peer,
+            name=self.name,
+            lock_fd=self.lock_fd,
+            sandbox_mode=self.sandbox_mode,
+            is_trusted=self.is_trusted,
+            timeout_minutes=queue.state.config.timeout,
+            log=self.write_log,
+            should_stop=should_stop,
+        )
+        try:
+            result = setup.run_setup(runner, queue, self.task)
+        except CheckStoppedError:
+            return interruption
+        except CheckBlockedError as error:
+            return AttemptOutcome(error=str(error), retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS)
+        except (OSError, SomaError) as error:
+            return AttemptOutcome(error=f"cannot set up the working directory: {error}")
+        if result.status == 0:
+            return None
+        if self.task.code.saved is None and queue.state.baseline != "skipped":
+            return AttemptOutcome(error=result.describe())
+        Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
+        return None
+
     def write_log(self, text: str) -> None:
         """Append a line to the task's log, which the user may be following."""
         with suppress(OSError):  # A full disk must not abort the task.
@@ -182,18 +226,8 @@ class Attempt:
         }
 
     def unconfined_environment(self) -> dict[str, str]:
-        """Return the environment for a program that runs outside the sandbox.
-
-        A trusted task inherits nearly all variables. Any other task gets only the allowlist.
-        """
-        if not self.is_trusted:
-            return allowed_environment(os.environ, self.peer.settings.work.env.split())
-        return {
-            name: value
-            for name, value in strip_privileged_variables(os.environ).items()
-            if name not in (*_DROPPED_VARIABLES, self.peer.settings.telegram.token)
-            and "PASSPHRASE" not in name.upper()
-        }
+        """Return the environment for a program that runs outside the sandbox."""
+        return build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
 
     @contextmanager
     def open_sandbox(
@@ -212,8 +246,12 @@ class Attempt:
         if self.sandbox_mode in ("off", "unavailable"):
             yield None
             return
+        additions = NO_ADDITIONS
         if directory is None and self.task.options.repo:
-            git_directory = locate_workspace(self.folder).git_directory
+            workspace = setup.locate_workspace(self.folder)
+            git_directory = workspace.git_directory
+            queue = self.peer.home.merge_queues.get(self.task.code.queue)
+            additions = prepare_additions(self.peer, queue, workspace)
         with open_sandbox(
             self.peer,
             self.task.id[:8],
@@ -221,6 +259,7 @@ class Attempt:
             git_directory=git_directory,
             inputs=[self.inputs_directory],
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
+            additions=additions,
         ) as sandbox:
             yield sandbox
 
@@ -264,20 +303,7 @@ class Attempt:
         Raises:
             OSError: The program or the `work.wrap` command cannot be started.
         """
-        environment = restrict_search_path({**launch.environment, TASK_VARIABLE: self.name})
-        wrap = _resolve_program(split_command(self.peer.settings.work.wrap), environment)
-        if wrap and self.lock_fd is not None:
-            check_wrap_command(wrap, launch.directory, environment, self.lock_fd)
-        # No argument can contain a NUL character.
-        command = [word.replace("\0", "") for word in _resolve_program(launch.command, environment)]
-        return TaskProcess([*wrap, *command], launch.directory, environment, self.lock_fd, wrap)
-
-
-def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Replace a command's program by its absolute path; the working directory is not searched."""
-    if not command:
-        return []
-    return [require_program(command[0], environment.get("PATH")), *command[1:]]
+        return start_process(self.peer, launch, self.name, self.lock_fd)
 
 
 def find_work_blocker(peer: Context) -> str:

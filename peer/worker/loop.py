@@ -27,6 +27,7 @@ from peer.tasks import (
     submit,
     updates,
 )
+from peer.tasks.check_slots import clean_up_checks
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
 from peer.tasks.process import kill_leftover_processes
@@ -151,6 +152,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
     The workers of all slots (places for parallel tasks) are checked, because no other worker may
     ever use the dead worker's slot.
     """
+    clean_up_checks(peer)
     for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
             for task in peer.home.tasks.list_running(slot) if is_orphaned else ():

@@ -14,6 +14,7 @@ from soma_protocol.wire import AddressText, AtMost, Between, Count, ItemId, Line
 
 MAX_LANDED_COMMITS = 64  # Per task: its first commit and its follow-ups.
 MAX_CONFIG_ENTRIES = 64
+MAX_CHECK_MINUTES = 720
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
 Baseline = Literal["pending", "passed", "failed", "skipped"]
@@ -29,6 +30,7 @@ class RepositoryConfig:
         copy: The ignored files to copy into each checkout, relative to the top of the repository.
         hosts: The hosts that the commands ask to reach.
         ports: The local TCP ports that the commands ask to reach.
+        timeout: The time limit for one run of setup and the checks together, in minutes.
     """
 
     setup: Text = ""
@@ -38,6 +40,7 @@ class RepositoryConfig:
     ports: Annotated[
         tuple[Annotated[int, Between(1, 65_535)], ...], AtMost(MAX_CONFIG_ENTRIES)
     ] = ()
+    timeout: Annotated[int, Between(1, MAX_CHECK_MINUTES)] = 60
 
 
 @record(kw_only=True)

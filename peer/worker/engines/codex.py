@@ -23,6 +23,7 @@ from peer.platform.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
+from peer.sandbox.ports import build_listener_script
 from peer.tasks.environment import TASK_VARIABLE
 from peer.tasks.transcript import TranscriptEntry, format_tool_input, format_tool_output
 from peer.worker.engines.base import EngineEvent, Turn
@@ -196,6 +197,8 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
         name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
     }
     variables[TASK_VARIABLE] = turn.server_environment[TASK_VARIABLE]
+    overrides = {"HOME": sandbox.environment["HOME"], "TMPDIR": sandbox.scratch}
+    overrides |= _install_port_script(sandbox)
     return {
         "default_permissions": "peer",
         "permissions.peer.filesystem": filesystem,
@@ -210,10 +213,19 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
             "dangerously_allow_all_unix_sockets": sys.platform == "linux",
         },
         "allow_login_shell": False,
-        "shell_environment_policy.include_only": list(variables),
+        "shell_environment_policy.include_only": list(variables | overrides),
         "shell_environment_policy.ignore_default_excludes": True,
-        "shell_environment_policy.set": {"HOME": sandbox.scratch, "TMPDIR": sandbox.scratch},
+        "shell_environment_policy.set": overrides,
     }
+
+
+def _install_port_script(sandbox: Sandbox) -> dict[str, str]:
+    """Return the variables that make bash and zsh open the approved ports before each command."""
+    if not sandbox.ports:
+        return {}
+    script = Path(sandbox.control, ".zshenv")
+    script.write_bytes(os.fsencode(build_listener_script(sandbox.control, sandbox.ports)))
+    return {"BASH_ENV": str(script), "ZDOTDIR": sandbox.control}
 
 
 def _locate_package() -> str:

@@ -1,0 +1,109 @@
+"""Create the private checkouts in which agents and checks run.
+
+A checkout holds one commit and its history. It shares no file with the mirror and does not name it.
+Once a command has run in a checkout, all of its directories are hostile.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.storage.merge_queues import MergeQueue
+from peer.tasks.expand import expand_checkout
+from peer.tasks.git import Git
+from peer.tasks.git_rules import GitRules, install_rules
+from peer.tasks.mirror import Mirror
+from peer.tasks.snapshot import PLACEHOLDERS
+from soma_protocol.records import record, replace
+
+_NO_RULES = GitRules()
+
+
+@record
+class Checkout:
+    """A working directory and its separate git directory, to which the file `.git` points."""
+
+    directory: str
+    git_directory: str
+
+    @property
+    def home(self) -> str:
+        """The directory that serves as HOME in the sandbox, where setup leaves its packages."""
+        return f"{self.directory}.home"
+
+    @property
+    def setup_directory(self) -> str:
+        """The directory with the record of the files that setup has created."""
+        return f"{self.directory}.setup"
+
+
+def locate_checkout(parent: str, name: str) -> Checkout:
+    """Return the paths of a checkout in a trusted directory. It may not exist yet."""
+    return Checkout(os.path.join(parent, name), os.path.join(parent, f"{name}.git"))
+
+
+def create_checkout(
+    peer: Context,
+    queue: MergeQueue,
+    mirror: Mirror,
+    commit: str,
+    checkout: Checkout,
+    *,
+    branch: str = "peer",
+    rules: GitRules = _NO_RULES,
+    depth: int = 0,
+) -> None:
+    """Replace a checkout with a new one of a commit.
+
+    Args:
+        peer: The local peer.
+        queue: The merge queue of the repository.
+        mirror: The mirror that has the commit.
+        commit: The hash of the commit. No ref has to point to it.
+        checkout: The paths of the checkout.
+        branch: The name of its only branch.
+        rules: The user's ignore patterns, attributes and line ending settings.
+        depth: The number of commits of history to copy, or 0 for all of them.
+
+    Raises:
+        OSError: The old checkout cannot be deleted.
+        SomaError: Git failed.
+    """
+    delete_checkout(checkout)
+    Git.isolated(os.path.dirname(checkout.directory)).run(
+        "init",
+        "--quiet",
+        "--template=",
+        f"--initial-branch={branch}",
+        f"--object-format={'sha1' if len(commit) == 40 else 'sha256'}",
+        f"--separate-git-dir={checkout.git_directory}",
+        checkout.directory,
+    )
+    placeholders = "".join(f"/{name}\n" for name in PLACEHOLDERS)
+    identity = (("user.name", peer.address), ("user.email", peer.address))
+    install_rules(
+        replace(rules, excludes=rules.excludes + placeholders, settings=rules.settings + identity),
+        checkout.git_directory,
+    )
+    git = Git.isolated(
+        checkout.directory, GIT_DIR=checkout.git_directory, GIT_WORK_TREE=checkout.directory
+    )
+    # A fetch straight into the branch would record the mirror's path in the reflog.
+    git.fetch(mirror.path, commit, f"--depth={depth}" if depth else "--update-shallow")
+    git.run("update-ref", "HEAD", commit)
+    git.run("read-tree", "--reset", "-u", "HEAD")
+    expand_checkout(peer, queue, commit, checkout.directory)
+
+
+def delete_checkout(checkout: Checkout) -> None:
+    """Delete all directories of a checkout that exist.
+
+    Raises:
+        OSError: Something could not be deleted.
+    """
+    delete_tree(checkout.directory)
+    delete_tree(checkout.git_directory)
+    delete_tree(checkout.home)
+    delete_tree(checkout.setup_directory)
