@@ -18,8 +18,6 @@ from peer.tasks.mirror import Mirror
 from peer.tasks.snapshot import PLACEHOLDERS
 from soma_protocol.records import record, replace
 
-_NO_RULES = GitRules()
-
 
 @record
 class Checkout:
@@ -52,7 +50,7 @@ def create_checkout(
     checkout: Checkout,
     *,
     branch: str = "peer",
-    rules: GitRules = _NO_RULES,
+    rules: GitRules | None = None,
     depth: int = 0,
 ) -> None:
     """Replace a checkout with a new one of a commit.
@@ -64,7 +62,8 @@ def create_checkout(
         commit: The hash of the commit. No ref has to point to it.
         checkout: The paths of the checkout.
         branch: The name of its only branch.
-        rules: The user's ignore patterns, attributes and line ending settings.
+        rules: The user's ignore patterns, attributes and line ending settings, if they differ from
+            those in the mirror.
         depth: The number of commits of history to copy, or 0 for all of them.
 
     Raises:
@@ -81,6 +80,7 @@ def create_checkout(
         f"--separate-git-dir={checkout.git_directory}",
         checkout.directory,
     )
+    rules = rules or mirror.read_rules()
     placeholders = "".join(f"/{name}\n" for name in PLACEHOLDERS)
     identity = (("user.name", peer.address), ("user.email", peer.address))
     install_rules(

@@ -32,7 +32,7 @@ from peer.tasks.checkout import Checkout, create_checkout, locate_checkout
 from peer.tasks.copies import CopiedFile, install_copies, load_copies
 from peer.tasks.package_cache import PackageCache
 from peer.tasks.paths import get_task_dir
-from peer.tasks.repositories import open_mirror
+from peer.tasks.repositories import open_mirror, require_mirror
 from peer.tasks.repository_data import PASSES, locate_repository_data
 from peer.tasks.runner import (
     TIMEOUT_STATUS,
@@ -131,7 +131,7 @@ def run_checks(
         copies = load_copies(peer, queue, task)
     except UsageError as error:
         raise CheckBlockedError(str(error)) from error
-    tree = open_mirror(peer, queue).git.resolve_tree(commit)
+    tree = require_mirror(peer, queue).git.resolve_tree(commit)
     locate_pass = partial(_locate_pass, peer, queue, tree, copies)
     if (passed := _load_pass(locate_pass(task_check), commands)) is not None:
         log("--- these files have passed already")

@@ -12,6 +12,7 @@ MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
 LOG = "log"  # In a task's directory: the output of its agent or command.
 TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
+WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
 SKILLS = os.path.join("brain", "skills")
 
 

@@ -14,6 +14,7 @@ from peer.storage.merge_queues import MergeQueue
 from peer.tasks.git import infer_object_format
 from peer.tasks.git_rules import read_rules
 from peer.tasks.mirror import Mirror
+from peer.tasks.repo_config import read_repository_config
 from peer.tasks.user_repository import UserRepository
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -45,6 +46,7 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
         target=target,
         root=repository.head,
         tip=repository.head,
+        config=read_repository_config(repository.git, repository.head),
     )
     mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
     _fill_mirror(mirror, repository, state)

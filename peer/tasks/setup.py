@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
+from peer.core.context import Context
 from peer.core.deletion import delete_tree, make_accessible
 from peer.platform.shell import quote_argument
 from peer.sandbox.files import open_untrusted_file
@@ -103,6 +104,12 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     )
     _record_changes(runner, workspace, listings)
     return CheckResult(end.status, end.output, command, True, runner.sandbox_mode)
+
+
+def has_saved_changes(peer: Context, queue: MergeQueue, task: Task) -> bool:
+    """Return whether an earlier attempt has changed files, which may be why setup fails."""
+    saved = task.code.saved
+    return bool(saved and open_mirror(peer, queue).list_changed_files(f"{saved}^", saved))
 
 
 def list_excluded_paths(task_folder: str) -> list[str]:

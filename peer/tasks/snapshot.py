@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from peer.core.deletion import delete_tree, is_real_directory
+from peer.platform.shell import join_command
 from peer.tasks.bundles import store_pack
 from peer.tasks.external_content import TreeEntry, list_external_content
 from peer.tasks.file_matcher import FileMatcher
@@ -32,7 +33,7 @@ from peer.tasks.read_only import (
     refuse_submodule_changes,
 )
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 # Maps the readable and the writable paths to the sandbox arguments that precede a command.
 Confine = Callable[[Sequence[str], Sequence[str]], Sequence[str]]
@@ -92,7 +93,8 @@ git update-index -z --add --remove --replace --stdin <"$names"
   cp "$GIT_INDEX_FILE" "$GIT_INDEX_FILE.files"
   GIT_INDEX_FILE=$GIT_INDEX_FILE.files
   git update-index -z --index-info <"$SNAPSHOT_SCRATCH/submodules"
-  git ls-files -z --others --exclude-standard >"$names"
+  eval "set -- $(cat "$SNAPSHOT_SCRATCH/exclusions")"
+  git ls-files -z --others --exclude-standard "$@" >"$names"
 )
 git update-index -z --add --remove --replace --stdin <"$names"
 tree=$(git write-tree)
@@ -111,7 +113,8 @@ class Snapshot:
     Attributes:
         tree: The hash of the tree.
         ignored_paths: The paths that git ignores.
-        reserved_paths: The new files with content that have the name of a placeholder.
+        reserved_paths: The paths that were left out although git does not ignore them: excluded
+            paths, and new files with content that have the name of a placeholder.
     """
 
     tree: str
@@ -129,9 +132,13 @@ class _ConfinedReader:
 
     def write_list(self, name: str, lines: Sequence[str]) -> None:
         """Write a NUL-separated list to a new file in the scratch directory."""
+        self.write_text(name, join_paths(lines))
+
+    def write_text(self, name: str, text: str) -> None:
+        """Write a new file in the scratch directory."""
         # An earlier script could write here, so an existing name may be a link.
         with open(os.path.join(self.scratch, name), "xb") as file:
-            file.write(os.fsencode(join_paths(lines)))
+            file.write(os.fsencode(text))
 
     def run(self, script: str, working_tree: str, index_name: str, **variables: str) -> bytes:
         """Run a script in a directory, with an index in the scratch directory; return its output.
@@ -170,7 +177,12 @@ def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence
 
 
 def take_snapshot(
-    directory: str, parent: str, mirror: Mirror, staging: StagingRepository, confine: Confine
+    directory: str,
+    parent: str,
+    mirror: Mirror,
+    staging: StagingRepository,
+    confine: Confine,
+    excluded_paths: Sequence[str] = (),
 ) -> Snapshot:
     """Save an agent's working directory as a git tree in a temporary repository.
 
@@ -180,6 +192,7 @@ def take_snapshot(
         mirror: The peer's private repository, which has `parent`.
         staging: The repository that receives the objects.
         confine: Provides the sandbox for the process that reads `directory`.
+        excluded_paths: Untracked paths to leave out, whatever `.gitignore` says.
 
     Raises:
         ChangeRefusedError: The directory holds a nested repository or changes inside a submodule,
@@ -199,6 +212,7 @@ def take_snapshot(
         reader.write_list("submodules", index_changes)
         expanded = [file.entry.path for file in content.lfs_files if files.has_content(file)]
         reader.write_list("expanded", expanded)
+        reader.write_text("exclusions", join_command(map(_format_exclusion, excluded_paths)))
         parent_tree = staging.git.resolve_tree(parent)
         output = reader.run(_SCRIPT, directory, "index", SNAPSHOT_PARENT=parent_tree)
     header = _OUTPUT.match(output)
@@ -224,7 +238,19 @@ def take_snapshot(
     except SomaError as failure:
         raise _refuse_unreadable(str(failure)) from failure
     snapshot = Snapshot(header["tree"].decode(), tuple(split_paths(os.fsdecode(header["ignored"]))))
-    return _remove_placeholders(staging.git, parent, snapshot)
+    snapshot = _remove_placeholders(staging.git, parent, snapshot)
+    ignored_directories = tuple(path for path in snapshot.ignored_paths if path.endswith("/"))
+    unignored = [
+        path
+        for path in excluded_paths
+        if path not in snapshot.ignored_paths and not path.startswith(ignored_directories)
+    ]
+    return replace(snapshot, reserved_paths=(*snapshot.reserved_paths, *unignored))
+
+
+def _format_exclusion(path: str) -> str:
+    """Return the option that excludes one path. It takes precedence over all ignore files."""
+    return "--exclude=/" + re.sub(r"[\\*?\[]", r"\\\g<0>", path)
 
 
 def _refuse_unreadable(reason: str) -> ChangeRefusedError:

@@ -128,7 +128,7 @@ class Attempt:
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
     def run_setup(self) -> AttemptOutcome | None:
-        """Copy files into the workspace and run the repository's setup. Call `prepare_inputs` first.
+        """Copy files into the workspace and run the repository's setup, after `prepare_inputs`.
 
         Returns:
             An outcome if the agent must not start. It starts despite a failed setup if its own work
@@ -164,7 +164,9 @@ class Attempt:
             return AttemptOutcome(error=f"cannot set up the working directory: {error}")
         if result.status == 0:
             return None
-        if self.task.code.saved is None and queue.state.baseline != "skipped":
+        if queue.state.baseline != "skipped" and not setup.has_saved_changes(
+            self.peer, queue, self.task
+        ):
             return AttemptOutcome(error=result.describe())
         Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
         return None
