@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
     from peer.storage.tasks import TaskStore
+    from peer.storage.transfers import TransferStore
     from peer.storage.vectors import VectorStore
     from peer.storage.votes import VoteStore
     from peer.storage.wakes import WakeStore
@@ -117,6 +118,7 @@ class Home:
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
+    transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
     votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")
     wakes: _LazyStore[WakeStore] = _LazyStore("wakes", "WakeStore")

@@ -110,7 +110,14 @@ class Git:
     def run(
         self, *arguments: str, stdin: str | bytes = "", max_status: int = 0, **variables: str
     ) -> str:
-        """Run a command and return its output without the final newline.
+        """Run a command like `run_binary`, and return its output without the final newline."""
+        output = self.run_binary(*arguments, stdin=stdin, max_status=max_status, **variables)
+        return os.fsdecode(output).removesuffix("\n")
+
+    def run_binary(
+        self, *arguments: str, stdin: str | bytes = "", max_status: int = 0, **variables: str
+    ) -> bytes:
+        """Run a command and return its output.
 
         Args:
             arguments: The arguments of git.
@@ -143,7 +150,7 @@ class Git:
         if not 0 <= process.returncode <= max_status:
             reason = _describe_failure(process.stderr.decode(errors="replace"), process.returncode)
             raise GitError(f"git {arguments[0]}: {reason}")
-        return os.fsdecode(process.stdout).removesuffix("\n")
+        return process.stdout
 
     def query(self, *arguments: str) -> str:
         """Run a command that fails when it finds nothing, and return an empty string then."""

@@ -10,12 +10,14 @@ import json
 import os
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, get_args
 
 from peer.tasks.paths import TRANSCRIPT
 
 MAX_ENTRY_CHARS = 6_000
 MAX_TRANSCRIPT_BYTES = 64 << 20  # Per task. Further entries are discarded.
+
+EntryKind = Literal["session", "message", "note", "call", "result", "error"]
 
 
 class TranscriptEntry(NamedTuple):
@@ -29,7 +31,7 @@ class TranscriptEntry(NamedTuple):
         tool: The name of the called tool.
     """
 
-    kind: Literal["session", "message", "note", "call", "result", "error"]
+    kind: EntryKind
     text: str
     call_id: str = ""
     tool: str = ""
@@ -72,11 +74,18 @@ def read_transcript(task_folder: str, max_bytes: int) -> tuple[list[TranscriptEn
             lines = file.read(max_bytes).splitlines()
     except OSError:  # No agent has run on this machine.
         return [], False
+    return parse_entries(lines[1:] if offset else lines), offset > 0
+
+
+def parse_entries(lines: Iterable[bytes]) -> list[TranscriptEntry]:
+    """Parse the lines of a transcript, skipping those that a crash or another peer has damaged."""
     entries = []
-    for line in lines[1:] if offset else lines:
-        with suppress(TypeError, ValueError):  # A crash can leave an incomplete line.
-            entries.append(TranscriptEntry(*json.loads(line)))
-    return entries, offset > 0
+    for line in lines:
+        with suppress(RecursionError, TypeError, ValueError):
+            entry = TranscriptEntry(*json.loads(line))
+            if entry.kind in get_args(EntryKind) and all(isinstance(text, str) for text in entry):
+                entries.append(entry)
+    return entries
 
 
 def _shorten(text: str) -> str:

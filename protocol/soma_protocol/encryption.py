@@ -15,6 +15,7 @@ its signing seed, so there is no second secret to store. Callers supply the rand
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from hashlib import sha256
 from typing import Annotated
 
 from cryptography.exceptions import InvalidTag
@@ -50,6 +51,7 @@ chunk_bytes = 64 * 1024
 tag_bytes = 16
 _KEY_DERIVATION_INFO = b"soma/encryption-key/1"
 _BOX_KEY_INFO = b"soma/encrypted/1"
+_FILE_KEY_INFO = b"soma/encrypted-file/1"
 _NONCE = bytes(12)  # A fixed nonce is safe because each key encrypts only one box.
 # These fields of an item's head, like its kind, are moved into the ciphertext.
 _HIDDEN_FIELDS = ("re", "thread", "to_session", "from_session", "repository", "wake_depth")
@@ -243,6 +245,43 @@ def _derive_box_key(
     return hkdf_sha256(
         private_key.exchange(remote_key), ephemeral + (recipient_key or remote_key), _BOX_KEY_INFO
     )
+
+
+def encrypt_file(plaintext: bytes, context: bytes, recipient_key: str, signer: Signer) -> bytes:
+    """Encrypt an attachment of an unencrypted item for one recipient (XFER-9).
+
+    The ephemeral key is derived from the author's secret and all other inputs. Equal inputs
+    therefore give the same file, which is stored once, and no key encrypts two plaintexts.
+
+    Args:
+        plaintext: The content.
+        context: The bytes that the recipient must supply too, so that nobody can replay the file.
+        recipient_key: The recipient's X25519 public key in base64url.
+        signer: The author's signing key.
+    """
+    recipient = canonical.decode_base64(recipient_key, 32)
+    digests = sha256(context).digest() + sha256(plaintext).digest()
+    ephemeral = DecryptionKey(signer.derive_secret(_FILE_KEY_INFO + recipient + digests))
+    salt = ephemeral.public + recipient
+    key = hkdf_sha256(ephemeral.exchange(recipient), salt, _FILE_KEY_INFO + context)
+    return ephemeral.public + b"".join(encrypt_parts(key, [plaintext]))
+
+
+def decrypt_file(data: bytes, context: bytes, decryption_keys: Iterable[DecryptionKey]) -> bytes:
+    """Decrypt the output of `encrypt_file` with the first key that works.
+
+    Raises:
+        RuleError: The file is damaged, or was encrypted for another key or context.
+    """
+    ephemeral = data[:32]
+    for private_key in decryption_keys:
+        try:
+            salt = ephemeral + private_key.public
+            key = hkdf_sha256(private_key.exchange(ephemeral), salt, _FILE_KEY_INFO + context)
+            return b"".join(decrypt_parts(key, [data[32:]]))
+        except (ValueError, RuleError):
+            continue
+    raise RuleError("XFER-9", "an attachment is damaged or was not encrypted for this peer")
 
 
 def encrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:

@@ -60,3 +60,52 @@ BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
 
 CREATE TRIGGER task_note_added AFTER INSERT ON task_note
 BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.task AND coordinator = ''; END;
+
+-- The tables of `peer.storage.transfers`. A `channel` is another peer and a repository.
+CREATE TABLE transfer_pending (
+    n           INTEGER PRIMARY KEY,
+    item        TEXT NOT NULL,
+    sender      TEXT NOT NULL,
+    purpose     TEXT NOT NULL,
+    channel     TEXT NOT NULL,
+    task        TEXT NOT NULL,
+    term        INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    base        TEXT NOT NULL,
+    attachments TEXT NOT NULL
+);
+
+CREATE TABLE transfer_commit (
+    channel   TEXT NOT NULL,
+    hash      TEXT NOT NULL,
+    sent      INTEGER NOT NULL DEFAULT 0,
+    confirmed INTEGER NOT NULL DEFAULT 0,
+    verified  INTEGER NOT NULL DEFAULT 0,
+    used      INTEGER NOT NULL,
+    PRIMARY KEY (channel, hash)
+) WITHOUT ROWID;
+
+CREATE TABLE transfer_bundle (
+    n        INTEGER PRIMARY KEY,
+    channel  TEXT NOT NULL,
+    heads    TEXT NOT NULL,
+    parts    TEXT NOT NULL,
+    reusable INTEGER NOT NULL
+);
+
+-- `subject` is the id of a task or a merge queue.
+CREATE TABLE transfer_claim (
+    subject TEXT NOT NULL,
+    hash    TEXT NOT NULL,
+    role    TEXT NOT NULL,
+    channel TEXT NOT NULL,
+    PRIMARY KEY (subject, hash, role)
+) WITHOUT ROWID;
+
+-- `subject` is the id of a task, or a channel.
+CREATE TABLE transfer_error (
+    subject  TEXT PRIMARY KEY,
+    attempt  INTEGER NOT NULL,
+    reason   TEXT NOT NULL,
+    fixable  INTEGER NOT NULL
+) WITHOUT ROWID;
