@@ -1,54 +1,510 @@
-"""Pack and unpack the commits, files and transcripts that travel with a task's messages."""
+"""Pack and unpack the commits, files and transcripts that travel with a task's messages.
+
+A tick only notes what has arrived (`record_received`). Workers and user commands do the rest, and
+call `unpack_received` before they use a task's commits or files. A message leaves the queue, and
+its attachments are released, once it has been unpacked or refused; an interrupted unpack is
+repeated.
+
+Each message carries all that its recipient needs, so only the latest one about a task matters:
+
+    submission   submitter to coordinator   root, saved work, attributes, copied files, input files
+    assignment   coordinator to worker      base, saved work, attributes, copied files, input files
+    result       worker to coordinator      saved work, result files, the attempt's transcript
+    replica      coordinator to submitter   tip, the task's commits, result files, transcripts
+
+`commit_transfer` leaves out the history that the recipient has. `commit_verification` decides which
+commits to accept.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Literal
 
 from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.core.text import one_line
+from peer.mail.attachments import AttachmentSource, make_file_source, store_attachments
+from peer.mail.save_attachments import sanitize_filename
 from peer.storage.merge_queues import MergeQueue
+from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
-from soma_protocol.errors import SomaError
+from peer.storage.transfers import Channel, CommitClaim, CommitRole, PendingTransfer, TransferError
+from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives
+from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError
+from peer.tasks.commit_verification import import_result, verify_claims
+from peer.tasks.git import infer_object_format
+from peer.tasks.git_rules import GitRules
+from peer.tasks.paths import FILES, RESULT_DIR, get_task_dir
+from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.repositories import open_mirror
+from soma_protocol import canonical, limits
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment, Item
+from soma_protocol.records import replace
 
 Purpose = Literal["submission", "assignment", "result", "replica"]
 
+# The names of attachments. A message can be about several tasks, so these name their task.
+_FILE_PREFIX = "files/{}/"
+_TRANSCRIPTS = "transcripts/{}"
+_COPIES = "copies"
+_ATTRIBUTES = "attributes"  # The submitter's git attributes that no commit contains.
+_MAX_REASON_CHARS = 600
 
-class CommitsMissingError(SomaError):
-    """Commits have not arrived. They have been requested, so a later call can succeed."""
+_Commits = list[tuple[str, CommitRole]]
 
 
 def list_file_names(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
     """Return the sanitized names of a task's input or result files among some attachments."""
-    return ()
+    return tuple(_select_files(attachments, task_id))
 
 
 def list_file_hashes(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
-    """Return the signed SHA-256 hashes of the same files."""
-    return ()
+    """Return the signed SHA-256 hashes of the files that `list_file_names` returns."""
+    return tuple(file.sha256 for file in _select_files(attachments, task_id).values())
+
+
+def _select_files(attachments: Sequence[Attachment], task_id: str) -> dict[str, Attachment]:
+    prefix = _FILE_PREFIX.format(task_id)
+    files: dict[str, Attachment] = {}
+    for attachment in attachments:
+        if attachment.name.startswith(prefix):
+            name = sanitize_filename(attachment.name)
+            while name.casefold() in map(str.casefold, files):
+                name = f"_{name}"
+            files[name] = attachment
+    return files
 
 
 def needs_packing(peer: Context, task: Task, purpose: Purpose) -> bool:
-    """Return whether a message about a task has attachments, which only a worker may pack."""
-    return False
+    """Return whether a message about a task may have attachments, which a tick must not pack."""
+    if peer.folder is None:
+        return False
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if purpose in ("submission", "assignment"):
+        return queue is not None or bool(task.options.files)
+    return task.attempt > 0 or (queue is not None and queue.state.tip != queue.state.root)
 
 
 def pack_artifacts(
     peer: Context, task: Task, recipient: str, purpose: Purpose
 ) -> tuple[Attachment, ...]:
-    """Store everything that the recipient of a message about a task needs as attachments."""
-    return ()
+    """Store everything that the recipient of a message about a task needs as attachments.
+
+    The task's current row counts. It can be newer than `task`, because this unpacks first.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        recipient: The full address of the peer that the message is for.
+        purpose: The kind of message. An assignment to the task's submitter is packed as a replica.
+
+    Raises:
+        CommitsMissingError: The local peer lacks some of the commits itself.
+        UsageError: The attachments do not fit into a message, or cannot be encrypted.
+        SomaError: A commit is refused, or git failed.
+    """
+    if peer.folder is None:
+        return ()
+    if purpose == "assignment" and recipient == task.submitter:
+        purpose = "replica"
+    is_input = purpose in ("submission", "assignment")
+    task = unpack_received(peer, task) if is_input else unpack_pending(peer, task)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    sources = _list_file_sources(peer, task, is_input=is_input)
+    if not is_input:
+        sources += _pack_transcripts(peer, task, recipient, purpose)
+    elif queue is not None:
+        sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, recipient)]
+    attachments = [entry.attachment for entry in store_attachments(peer, sources, encrypted=False)]
+    if queue is None:
+        return tuple(attachments)
+    max_parts = limits.attachments_max - len(attachments)
+    if purpose == "result":
+        return (*attachments, *_pack_result(peer, task, queue, max_parts))
+    mirror = open_mirror(peer, queue)
+    channel = commit_transfer.name_channel(peer, queue, recipient)
+    commits = {queue.state.root, *(commit for commit, _ in _list_task_commits(task, purpose))}
+    with commit_transfer.lock_transfers(peer):
+        if purpose == "replica":  # The submitter must learn the state even if commits are lost.
+            commits = commit_transfer.filter_stored_commits(mirror, {*commits, queue.state.tip})
+        parts = commit_transfer.pack_commits(peer, mirror, channel, commits, max_parts)
+    return (*attachments, *parts)
+
+
+def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
+    """Return the commits of a task that the recipient of its record uses."""
+    code = task.code
+    commits: list[tuple[str | None, CommitRole]] = [(code.base, "base"), (code.saved, "change")]
+    if purpose == "replica":
+        commits += [(code.parent, "base"), *((commit, "change") for commit in code.landed)]
+    return [(commit, role) for commit, role in commits if commit]
+
+
+def _list_file_sources(peer: Context, task: Task, *, is_input: bool) -> list[AttachmentSource]:
+    folder = os.path.join(get_task_dir(peer, task.id), FILES if is_input else RESULT_DIR)
+    if is_input:
+        paths = [os.path.join(folder, os.path.basename(name)) for name in task.options.files]
+    else:
+        names = canonical.decode(task.metadata_json.encode()).get("files", ())
+        paths = [os.path.join(folder, os.path.basename(name)) for name in names]
+        paths = list(filter(os.path.isfile, paths))  # A refused result has none.
+    prefix = _FILE_PREFIX.format(task.id)
+    return [replace(source, name=prefix + source.name) for source in map(make_file_source, paths)]
+
+
+def _pack_transcripts(
+    peer: Context, task: Task, recipient: str, purpose: Purpose
+) -> list[AttachmentSource]:
+    """Return the logs of finished attempts, unless they cannot be encrypted for the recipient."""
+    folder = get_task_dir(peer, task.id)
+    current = attempt_logs.name_attempt(task.term, task.attempt)
+    names = [current]
+    if purpose == "replica":
+        names = attempt_logs.list_attempt_names(folder)[-attempt_logs.MAX_SENT_ATTEMPTS :]
+        names = [name for name in names if name != current or task.state != "running"]
+    members = attempt_logs.read_attempt_logs(folder, names)
+    if not any(members.values()):
+        return []
+    name = _TRANSCRIPTS.format(task.id)
+    data = private_archives.encrypt_archive(peer, recipient, name, members)
+    return [] if data is None else [_make_source(name, data)]
+
+
+def _pack_copies(
+    peer: Context, task: Task, queue: MergeQueue, recipient: str
+) -> list[AttachmentSource]:
+    if not task.options.send_copies or not queue.state.config.copy:
+        return []
+    members = copies.read_copied_files(peer, queue)
+    data = private_archives.encrypt_archive(peer, recipient, _COPIES, members)
+    if data is None:
+        raise UsageError(
+            f"no encryption key of {peer.short_name(recipient)} is known, so the `copy` files cannot"
+            " be sent; submit the task without --send-copies"
+        )
+    return [_make_source(_COPIES, data)]
+
+
+def _pack_attributes(peer: Context, queue: MergeQueue) -> AttachmentSource:
+    # A worker must know every filter, or it would put a secret into the shared folder unencrypted.
+    rules = open_mirror(peer, queue).read_rules()
+    attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
+    return _make_source(_ATTRIBUTES, json.dumps(attributes).encode())
+
+
+def _make_source(name: str, data: bytes) -> AttachmentSource:
+    return AttachmentSource(name, lambda: [data])
+
+
+def _pack_result(
+    peer: Context, task: Task, queue: MergeQueue, max_parts: int
+) -> tuple[Attachment, ...]:
+    """Return the bundle of the work that the current attempt has saved, if there is any."""
+    saved = task.code.saved
+    mirror = open_mirror(peer, queue)
+    # A commit that the coordinator merely named could be any commit of this peer's user.
+    unverified = {claim.commit for claim in peer.home.transfers.list_claims(task.id)}
+    if saved is None or saved in unverified or not mirror.exists:
+        return ()
+    base = mirror.git.resolve_commit(f"{saved}^")
+    if base != task.code.base:
+        return ()
+    bundle = bundles.build_bundle(mirror.git, [saved], [base])
+    parts = commit_transfer.store_bundle(peer, bundle, max_parts)
+    channel = commit_transfer.name_channel(peer, queue, task.coordinator)
+    with peer.home.transaction():
+        peer.home.transfers.flag_commits(channel, [saved], "sent")
+    return parts
 
 
 def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> None:
-    """Note a message's attachments and commits for `unpack_received`, inside a transaction."""
+    """Queue a message's attachments for unpacking, and note the commits that its record names.
+
+    Must be called inside the transaction that stores the record, also for a message without
+    attachments.
+
+    Args:
+        peer: The local peer.
+        task: The task. Its row and its merge queue already hold the record.
+        item: The message.
+        purpose: The kind of message. On the task's submitter, an assignment counts as a replica.
+    """
+    if peer.folder is None:
+        peer.home.attachments.release([item.id])
+        return
+    transfers = peer.home.transfers
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    if purpose != "result" and task.coordinator:
+        purpose = "assignment" if task.submitter else "replica"
+    sender = item.head.author
+    queue = peer.home.merge_queues.find(task.code.queue)
+    channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
+    if queue is not None and channel is not None and purpose != "result":
+        _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
+        if purpose != "assignment":
+            _record_claims(peer, queue.id, _list_queue_commits(queue), channel)
+    if item.head.attachments:
+        transfers.add_pending(
+            PendingTransfer(
+                item.id,
+                sender,
+                purpose,
+                channel,
+                task=task.id,
+                term=task.term,
+                attempt=task.attempt,
+                base=task.code.base or "",
+                attachments=item.head.attachments,
+            )
+        )
+
+
+def _record_claims(peer: Context, subject: str, commits: _Commits, channel: Channel) -> None:
+    claims = [CommitClaim(commit, role, channel) for commit, role in commits]
+    peer.home.transfers.replace_claims(subject, claims)
+
+
+def _list_queue_commits(queue: MergeQueue) -> _Commits:
+    """Return the commits of a merge queue that come from another peer."""
+    if not queue.coordinator:
+        return [(queue.state.root, "root")] if queue.submitter else []
+    return [] if queue.submitter else [(queue.state.root, "root"), (queue.state.tip, "base")]
 
 
 def unpack_received(peer: Context, task: Task) -> Task:
-    """Unpack pending attachments, verify the task's commits and return its current row."""
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    """Unpack what has arrived for a task and its repository, and verify the commits that it names.
+
+    Returns:
+        The task's current row. Only the hashes in this row have been verified.
+
+    Raises:
+        CommitsMissingError: Some commits have not arrived, and have been requested.
+        ChangeRefusedError: The task is `merging`, and its result changes a read-only path.
+        SomaError: A commit or an attachment is refused.
+    """
+    transfers = peer.home.transfers
+    task = unpack_pending(peer, task)
+    if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
+        queue = unpack_queue(peer, queue)
+        with peer.home.transaction(durable=False):
+            task = peer.home.tasks.get_by_row_id(task.row_id)
+            claims = transfers.list_claims(task.id)
+        purpose: Purpose = "assignment" if task.submitter else "replica"
+        commits = _list_task_commits(task, purpose) if task.coordinator else []
+        try:
+            _verify_commits(peer, queue, task.id, claims, commits)
+        except SomaError as error:
+            coordinator = task.coordinator or peer.address
+            if not claims or claims[0].channel.coordinator == coordinator:
+                raise
+            task = _discard_unverified_work(peer, task, claims, error)
+    refusal = transfers.find_error(task.id)
+    # A refused result matters only for a landing. A worker must not start without its input.
+    is_result = refusal is not None and refusal.attempt == task.attempt and task.state == "merging"
+    if refusal is not None and (refusal.attempt < 0 or is_result):
+        raise (ChangeRefusedError if refusal.is_fixable else SomaError)(refusal.reason)
+    return task
 
 
 def unpack_queue(peer: Context, queue: MergeQueue) -> MergeQueue:
-    """Unpack pending attachments, verify a queue's root and tip and return its current state."""
-    return peer.home.merge_queues.get(queue.id)
+    """Unpack what has arrived for a repository, and verify a merge queue's root and tip.
+
+    Returns:
+        The queue's current state. Only the hashes in this state have been verified.
+
+    Raises:
+        CommitsMissingError: Some commits have not arrived, and have been requested.
+        SomaError: A commit is refused.
+    """
+    _unpack_matching(peer, "", queue)
+    with peer.home.transaction(durable=False):
+        queue = peer.home.merge_queues.get(queue.id)
+        claims = peer.home.transfers.list_claims(queue.id)
+    _verify_commits(peer, queue, queue.id, claims, _list_queue_commits(queue))
+    return queue
+
+
+def _verify_commits(
+    peer: Context, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
+) -> None:
+    """Verify new claims, and check that the mirror still has the commits of earlier ones."""
+    if claims:
+        with commit_transfer.lock_transfers(peer):
+            verify_claims(peer, queue, claims)
+        with peer.home.transaction(durable=False):
+            peer.home.transfers.delete_claims(subject, claims)
+    hashes = {commit for commit, _ in commits} - {claim.commit for claim in claims}
+    if hashes and peer.folder is not None:
+        if commit_transfer.filter_stored_commits(open_mirror(peer, queue), hashes) != hashes:
+            source = queue.coordinator or queue.submitter
+            channel = commit_transfer.name_channel(peer, queue, source)
+            raise commit_transfer.request_commits(peer, channel)
+
+
+def _discard_unverified_work(
+    peer: Context, task: Task, claims: list[CommitClaim], error: SomaError
+) -> Task:
+    """Let a task start again, because its former coordinator's commits cannot be used."""
+    with peer.home.transaction():
+        task = peer.home.tasks.get_by_row_id(task.row_id)
+        code = replace(task.code, saved=None, landed=(), parent=None, is_withdrawn=False)
+        if code.base in {claim.commit for claim in claims}:
+            code = replace(code, base=peer.home.merge_queues.get(code.queue).state.tip)
+        peer.home.tasks.set_code(task, code)
+        peer.home.transfers.delete_claims(task.id, claims)
+        peer.home.transfers.set_error(task.id, TransferError(task.attempt, str(error)))
+        return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def unpack_pending(peer: Context, task: Task) -> Task:
+    """Unpack what has arrived for a task and its repository, and return the task's current row.
+
+    This is enough for its files and logs. Its hashes need `unpack_received`.
+    """
+    _unpack_matching(peer, task.id, peer.home.merge_queues.find(task.code.queue))
+    return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def unpack_all(peer: Context) -> None:
+    """Unpack all received messages, and answer the requests of peers that lack commits."""
+    if peer.home.transfers.has_pending():
+        with commit_transfer.lock_transfers(peer):
+            for transfer in peer.home.transfers.list_pending():
+                with suppress(OSError):  # The message stays queued, for example on a full disk.
+                    _unpack_transfer(peer, transfer)
+
+
+def _unpack_matching(peer: Context, task_id: str, queue: MergeQueue | None) -> None:
+    def list_matching() -> list[PendingTransfer]:
+        return [
+            transfer
+            for transfer in peer.home.transfers.list_pending()
+            if (task_id and transfer.task == task_id)
+            or commit_transfer.uses_mirror(peer, transfer.channel, queue)
+        ]
+
+    if list_matching():
+        with commit_transfer.lock_transfers(peer):
+            for transfer in list_matching():
+                _unpack_transfer(peer, transfer)
+
+
+def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
+    """Unpack or refuse one message, and release its attachments."""
+    tasks = peer.home.tasks
+    task = tasks.get(transfer.task) if tasks.exists(transfer.task) else None
+    queue = peer.home.merge_queues.find(task.code.queue) if task else None
+    if not commit_transfer.uses_mirror(peer, transfer.channel, queue):
+        queue = commit_transfer.find_channel_queue(peer, transfer.channel)
+    saved = None
+    refusal = None
+    try:
+        if task is not None:
+            _unpack_files(peer, task, transfer)
+        if queue is not None and transfer.purpose != "result":
+            _unpack_repository(peer, queue, transfer)
+        elif queue is not None:
+            saved = _unpack_result(peer, queue, transfer)
+    except SomaError as error:
+        # Without an attempt, the refusal holds until the next message about the task.
+        attempt = transfer.attempt if transfer.purpose == "result" else -1
+        reason = one_line(str(error), _MAX_REASON_CHARS)
+        refusal = TransferError(attempt, reason, isinstance(error, ChangeRefusedError))
+    with peer.home.transaction():
+        if task is not None and tasks.exists(task.id):
+            task = tasks.get(task.id)
+            if saved is not None and not task.coordinator and task.term == transfer.term:
+                tasks.set_code(task, replace(task.code, saved=saved))
+                peer.home.transfers.delete_claims(task.id, peer.home.transfers.list_claims(task.id))
+            # A submitter finds out about refused commits when it verifies its replica.
+            peer.home.transfers.set_error(task.id, None if transfer.purpose == "replica" else refusal)
+        if transfer.channel is not None and transfer.purpose not in ("result", "request"):
+            peer.home.transfers.set_error(transfer.channel.key, refusal)
+            if transfer.purpose == "response" and refusal is None:
+                commit_transfer.close_request(peer, transfer.channel)
+        if peer.home.transfers.delete_pending(transfer):
+            peer.home.attachments.release([transfer.item])
+
+
+def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
+    """Store a message's input or result files and its transcripts in the task's folder."""
+    is_input = transfer.purpose in ("submission", "assignment")
+    task_folder = get_task_dir(peer, task.id)
+    if files := _select_files(transfer.attachments, task.id):
+        folder = os.path.join(task_folder, FILES if is_input else RESULT_DIR)
+        delete_tree(folder)
+        make_private_folder(folder)
+        for name, attachment in files.items():
+            with open_atomic_private(os.path.join(folder, name)) as file:
+                file.writelines(peer.blobs.read_chunks(attachment.sha256))
+    if is_input:
+        return
+    with suppress(SomaError):  # A result is still good without its transcript.
+        members = _read_archive(peer, transfer, _TRANSCRIPTS.format(task.id)) or {}
+        if transfer.purpose == "result":
+            prefix = f"{attempt_logs.name_attempt(transfer.term, transfer.attempt)}/"
+            members = {name: data for name, data in members.items() if name.startswith(prefix)}
+        if members:
+            attempt_logs.append_attempt_logs(task_folder, members)
+
+
+def _unpack_repository(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> None:
+    """Import the commits of any message but a result, with the submitter's rules and copies."""
+    channel = transfer.channel
+    assert channel is not None
+    if transfer.purpose == "request":
+        stored = store_attachments(peer, [_pack_attributes(peer, queue)], encrypted=False)
+        commit_transfer.resend_commits(peer, queue, channel, [file.attachment for file in stored])
+        return
+    if queue.submitter:  # Nobody can change the rules and files of this peer's own user.
+        if data := _read_attachment(peer, transfer, _ATTRIBUTES):
+            mirror = open_mirror(peer, queue)
+            mirror.create(infer_object_format(queue.state.root))
+            mirror.write_rules(_parse_attributes(data))
+        if (files := _read_archive(peer, transfer, _COPIES)) is not None:
+            copies.store_received_copies(peer, queue, files)
+    commit_transfer.import_bundles(peer, queue, channel, transfer.attachments)
+
+
+def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> str | None:
+    """Verify and import a worker's saved work, and return its commit if it has sent any."""
+    groups = commit_transfer.list_bundle_parts(transfer.attachments)
+    if not groups or not transfer.base or transfer.channel is None:
+        return None
+    bundle = bundles.parse_bundle(commit_transfer.read_attachments(peer, groups[0]))
+    commit = import_result(peer, queue, bundle, transfer.base, transfer.sender)
+    mirror = open_mirror(peer, queue)
+    mirror.keep_commits(transfer.task, commit)
+    shared = {transfer.base, commit} if commit == bundle.heads[0] else {transfer.base}
+    with peer.home.transaction():
+        peer.home.transfers.flag_commits(transfer.channel, shared, "confirmed")
+    return None if commit == transfer.base else commit
+
+
+def _read_attachment(peer: Context, transfer: PendingTransfer, name: str) -> bytes:
+    """Return the content of a message's attachment, or nothing if it has none of that name."""
+    matches = [attachment for attachment in transfer.attachments if attachment.name == name]
+    return commit_transfer.read_attachments(peer, matches[:1])
+
+
+def _read_archive(
+    peer: Context, transfer: PendingTransfer, name: str
+) -> Mapping[str, bytes] | None:
+    data = _read_attachment(peer, transfer, name)
+    return private_archives.decrypt_archive(peer, transfer.sender, name, data) if data else None
+
+
+def _parse_attributes(data: bytes) -> GitRules:
+    try:
+        attributes = json.loads(data)
+        return GitRules(
+            global_attributes=os.fsdecode(os.fsencode(attributes["global"])),
+            info_attributes=os.fsdecode(os.fsencode(attributes["info"])),
+        )
+    except (KeyError, RecursionError, TypeError, ValueError) as error:
+        raise SomaError("the git attributes that came with the task are damaged") from error
