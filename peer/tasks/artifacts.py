@@ -54,6 +54,7 @@ _TRANSCRIPTS = "transcripts/{}"
 _COPIES = "copies"
 _ATTRIBUTES = "attributes"  # The submitter's git attributes that no commit contains.
 _MAX_REASON_CHARS = 600
+_EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 
 _Commits = list[tuple[str, CommitRole]]
 
@@ -180,7 +181,7 @@ def _pack_copies(
 ) -> list[AttachmentSource]:
     if not task.options.send_copies or not queue.state.config.copy:
         return []
-    members = copies.read_copied_files(peer, queue)
+    members = {file.name: file.content for file in copies.load_copies(peer, queue, task)}
     data = private_archives.encrypt_archive(peer, recipient, _COPIES, members)
     if data is None:
         raise UsageError(
@@ -248,7 +249,7 @@ def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> 
         _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
         if purpose != "assignment":
             _record_claims(peer, queue.id, _list_queue_commits(queue), channel)
-    if item.head.attachments:
+    if item.head.attachments or (purpose == "result" and queue is not None):
         transfers.add_pending(
             PendingTransfer(
                 item.id,
@@ -306,7 +307,7 @@ def unpack_received(peer: Context, task: Task) -> Task:
     refusal = transfers.find_error(task.id)
     # A refused result matters only for a landing. A worker must not start without its input.
     is_result = refusal is not None and refusal.attempt == task.attempt and task.state == "merging"
-    if refusal is not None and (refusal.attempt < 0 or is_result):
+    if refusal is not None and (refusal.attempt == _EVERY_ATTEMPT or is_result):
         raise (ChangeRefusedError if refusal.is_fixable else SomaError)(refusal.reason)
     return task
 
@@ -406,27 +407,22 @@ def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
     try:
         if task is not None:
             _unpack_files(peer, task, transfer)
-        if queue is not None and transfer.purpose != "result":
-            _unpack_repository(peer, queue, transfer)
-        elif queue is not None:
+        if queue is not None and transfer.purpose == "result":
             saved = _unpack_result(peer, queue, transfer)
+        elif queue is not None:
+            _unpack_repository(peer, queue, transfer)
     except SomaError as error:
-        # Without an attempt, the refusal holds until the next message about the task.
-        attempt = transfer.attempt if transfer.purpose == "result" else -1
         reason = one_line(str(error), _MAX_REASON_CHARS)
-        refusal = TransferError(attempt, reason, isinstance(error, ChangeRefusedError))
+        if transfer.purpose == "result":
+            refusal = TransferError(transfer.attempt, reason, isinstance(error, ChangeRefusedError))
+        elif transfer.purpose != "replica":
+            refusal = TransferError(_EVERY_ATTEMPT, reason)
     with peer.home.transaction():
         if task is not None and tasks.exists(task.id):
             task = tasks.get(task.id)
             if saved is not None and not task.coordinator and task.term == transfer.term:
                 tasks.set_code(task, replace(task.code, saved=saved))
-                peer.home.transfers.delete_claims(task.id, peer.home.transfers.list_claims(task.id))
-            # A submitter finds out about refused commits when it verifies its replica.
-            peer.home.transfers.set_error(task.id, None if transfer.purpose == "replica" else refusal)
-        if transfer.channel is not None and transfer.purpose not in ("result", "request"):
-            peer.home.transfers.set_error(transfer.channel.key, refusal)
-            if transfer.purpose == "response" and refusal is None:
-                commit_transfer.close_request(peer, transfer.channel)
+            peer.home.transfers.set_error(task.id, refusal)
         if peer.home.transfers.delete_pending(transfer):
             peer.home.attachments.release([transfer.item])
 
@@ -437,11 +433,15 @@ def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
     task_folder = get_task_dir(peer, task.id)
     if files := _select_files(transfer.attachments, task.id):
         folder = os.path.join(task_folder, FILES if is_input else RESULT_DIR)
-        delete_tree(folder)
         make_private_folder(folder)
+        for name in set(os.listdir(folder)) - set(files):
+            delete_tree(os.path.join(folder, name))
         for name, attachment in files.items():
-            with open_atomic_private(os.path.join(folder, name)) as file:
-                file.writelines(peer.blobs.read_chunks(attachment.sha256))
+            path = os.path.join(folder, name)
+            # Input files never change, and a running attempt may be reading them.
+            if not is_input or not os.path.exists(path):
+                with open_atomic_private(path) as file:
+                    file.writelines(peer.blobs.read_chunks(attachment.sha256))
     if is_input:
         return
     with suppress(SomaError):  # A result is still good without its transcript.
@@ -468,14 +468,23 @@ def _unpack_repository(peer: Context, queue: MergeQueue, transfer: PendingTransf
             mirror.write_rules(_parse_attributes(data))
         if (files := _read_archive(peer, transfer, _COPIES)) is not None:
             copies.store_received_copies(peer, queue, files)
-    commit_transfer.import_bundles(peer, queue, channel, transfer.attachments)
+    refusal = None
+    try:
+        commit_transfer.import_bundles(peer, queue, channel, transfer.attachments)
+    except SomaError as error:  # It is reported when one of the commits is needed.
+        refusal = TransferError(_EVERY_ATTEMPT, one_line(str(error), _MAX_REASON_CHARS))
+    with peer.home.transaction():
+        if commit_transfer.list_bundle_parts(transfer.attachments):
+            peer.home.transfers.set_error(channel.key, refusal)
+        if transfer.purpose == "response" and refusal is None:
+            commit_transfer.close_request(peer, channel)
 
 
-def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> str | None:
-    """Verify and import a worker's saved work, and return its commit if it has sent any."""
+def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) -> str:
+    """Verify and import a worker's saved work, and return its commit."""
     groups = commit_transfer.list_bundle_parts(transfer.attachments)
     if not groups or not transfer.base or transfer.channel is None:
-        return None
+        raise SomaError("the result came without its commits")
     bundle = bundles.parse_bundle(commit_transfer.read_attachments(peer, groups[0]))
     commit = import_result(peer, queue, bundle, transfer.base, transfer.sender)
     mirror = open_mirror(peer, queue)
@@ -483,7 +492,7 @@ def _unpack_result(peer: Context, queue: MergeQueue, transfer: PendingTransfer) 
     shared = {transfer.base, commit} if commit == bundle.heads[0] else {transfer.base}
     with peer.home.transaction():
         peer.home.transfers.flag_commits(transfer.channel, shared, "confirmed")
-    return None if commit == transfer.base else commit
+    return commit
 
 
 def _read_attachment(peer: Context, transfer: PendingTransfer, name: str) -> bytes:

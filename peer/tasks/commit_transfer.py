@@ -89,7 +89,7 @@ def open_staging(peer: Context, mirror: Mirror, rules: GitRules) -> Iterator[Sta
 
 def filter_stored_commits(mirror: Mirror, commits: Collection[str]) -> set[str]:
     """Return those of the given commits that a mirror has. The mirror need not exist."""
-    return bundles.filter_commits(mirror.git, commits) if os.path.isdir(mirror.path) else set()
+    return bundles.filter_commits(mirror.git, commits) if mirror.exists else set()
 
 
 def pack_commits(
@@ -125,7 +125,7 @@ def pack_commits(
             known.update(sent.heads)
     if heads := set(commits) - known:
         bundle = bundles.build_bundle(mirror.git, heads, filter_stored_commits(mirror, known))
-        if not all(map(mirror.has_full_history, heads)):
+        if not bundle.prerequisites and not all(map(mirror.has_full_history, heads)):
             raise UsageError(
                 "the repository is a shallow or partial clone, and other peers need its whole"
                 " history; run `git fetch --unshallow` there, or use a full clone"
@@ -227,11 +227,10 @@ def record_shared_commits(
     prefix = f"{_REFS}{sha256(channel.key.encode()).hexdigest()[:16]}/"
     shared = peer.home.transfers.list_commits(channel)
     referenced = set(mirror.git.run("for-each-ref", "--format=%(objectname)", prefix).split())
-    commands = [f"update {prefix}{commit} {commit}\n" for commit in set(commits) - referenced]
-    commands += [f"delete {prefix}{commit}\n" for commit in referenced - shared - set(commits)]
-    if commands:
-        with mirror.lock():
-            mirror.git.run("update-ref", "--stdin", stdin="".join(commands))
+    added = {prefix + commit: commit for commit in set(commits) - referenced}
+    deleted = [prefix + commit for commit in referenced - shared - set(commits)]
+    if added or deleted:
+        mirror.change_refs(added, deleted)
 
 
 def request_commits(peer: Context, channel: Channel) -> SomaError:

@@ -8,7 +8,6 @@ its coordinator either: it checks every new commit as the coordinator checks a r
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 
@@ -20,8 +19,7 @@ from peer.tasks.bundles import Bundle
 from peer.tasks.git import Git
 from peer.tasks.mirror import Mirror, StagingRepository
 from peer.tasks.read_only import check_read_only_paths
-from peer.tasks.repositories import open_mirror
-from peer.tasks.user_repository import UserRepository
+from peer.tasks.repositories import find_user_repository, open_mirror
 from soma_protocol.errors import SomaError
 
 _MAX_COMMIT_BYTES = 64 << 10  # The headers and the message.
@@ -37,7 +35,7 @@ def import_result(peer: Context, queue: MergeQueue, bundle: Bundle, base: str, w
         peer: The local peer, which coordinates the queue.
         queue: The task's merge queue.
         bundle: The commits that the worker sent. They may refer only to the history of `base`.
-        base: The commit on which the attempt started. It is returned if the worker saved nothing.
+        base: The commit on which the attempt started.
         worker: The worker's full address.
 
     Raises:
@@ -49,8 +47,6 @@ def import_result(peer: Context, queue: MergeQueue, bundle: Bundle, base: str, w
     with commit_transfer.open_staging(peer, mirror, mirror.read_rules()) as staging:
         git = staging.git
         bundles.unpack_bundle(staging, bundle, [base], strict=True)
-        if commit == base:
-            return base
         if git.query("merge-base", base, commit) != base:
             raise SomaError("the received commit is not based on the task's commits")
         _check_change(staging, queue, base, commit)
@@ -127,7 +123,7 @@ def _verify_for_submitter(
 def _check_change(staging: StagingRepository, queue: MergeQueue, parent: str, commit: str) -> None:
     """Raise SomaError if a commit is too large, or differs from `parent` in a read-only path."""
     bundles.check_checkout_size(staging.git, commit)
-    repository = UserRepository(queue.path) if os.path.isdir(queue.path) else None
+    repository = find_user_repository(queue)
     references = bundles.filter_commits(staging.git, [queue.state.root])
     check_read_only_paths(staging, parent, staging.git.resolve_tree(commit), references, repository)
 

@@ -21,7 +21,7 @@ import hashlib
 import json
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from peer.core import lock
@@ -108,6 +108,13 @@ class Mirror:
         with self._lock():
             self.git.run("update-ref", "--stdin", stdin=commands)
 
+    def change_refs(self, updated: Mapping[str, str], deleted: Iterable[str]) -> None:
+        """Point the `updated` refs at their commits, and remove the `deleted` ones."""
+        commands = [f"update {ref} {commit}\n" for ref, commit in updated.items()]
+        commands += [f"delete {ref}\n" for ref in deleted]
+        with self._lock():
+            self.git.run("update-ref", "--stdin", stdin="".join(commands))
+
     def collect_garbage(self, is_needed: Callable[[str], bool]) -> None:
         """Release the commits of deleted tasks and merge queues, and let git repack if necessary.
 
@@ -145,10 +152,10 @@ class Mirror:
                 options = ["--update-shallow"]
             git.fetch(repository.git_directory, commit, *options)
 
-    def fetch_from_staging(self, staging: StagingRepository, commit: str) -> None:
-        """Copy a checked commit from a temporary repository, without any unrelated objects."""
+    def fetch_from_staging(self, staging: StagingRepository, *commits: str) -> None:
+        """Copy checked commits from a temporary repository, without any unrelated objects."""
         with self._lock():
-            self.git.fetch(staging.path, commit)
+            self.git.fetch(staging.path, *commits)
 
     def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
         """Move a task's branch, and protect its other commits from garbage collection.

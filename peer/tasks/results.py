@@ -11,14 +11,14 @@ import shutil
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.paths import expand_user_path
-from peer.tasks.paths import get_task_dir
-from peer.tasks.task_branch import find_branch_source
+from peer.tasks.paths import RESULT_DIR, get_task_dir
+from peer.tasks.artifacts import unpack_received
+from peer.tasks.repositories import open_mirror
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import record
 
-RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
 
 
 @record
@@ -52,26 +52,27 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
         NotFoundError: The task has produced neither files nor commits.
         UsageError: A target file or branch already exists.
     """
-    task = peer.home.tasks.get(prefix)
+    task = unpack_received(peer, peer.home.tasks.get(prefix))
     metadata = canonical.decode(task.metadata_json.encode())
     names = metadata.get("files", [])
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
         raise UsageError(f"task {task.id[:8]} has no branch; remove --branch")
-    branch_source = find_branch_source(peer, task) if repo else None
-    if branch_source is None and not names:
+    commit = task.code.saved or next(reversed(task.code.landed), None)
+    if commit is None and not names and "changed" not in metadata:
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
-    if metadata.get("changed") == [] and not names:
-        raise NotFoundError(f"task {task.id[:8]} changed nothing in {repo}")
+    if not names and (commit is None or metadata.get("changed") == []):
+        raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
     copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
     target_repo = ""
     target_branch = ""
-    if branch_source is not None:
+    if commit is not None:
+        mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
         # Another peer's task has no repository of this user, so the default is the current one.
-        target_repo = folder if into or task.options.coordinator else repo
+        target_repo = folder if into or task.submitter else repo
         target_branch = branch or name_branch(task.id)
-        UserRepository(target_repo).copy_branch(branch_source, name_branch(task.id), target_branch)
+        UserRepository(target_repo).create_branch(mirror.path, commit, target_branch)
     for source, target in copies:
         try:
             with open(source, "rb") as source_file, open(target, "xb") as target_file:

@@ -372,6 +372,24 @@ class TaskUpdate:
 
 
 @record(kw_only=True)
+class TaskCommits:
+    """The body of a request for all exchanged commits of a repository, or of the response.
+
+    Attributes:
+        coordinator: The coordinator of the repository's tasks.
+        submitter: The repository's owner.
+        repository: The repository's id, as in its merge queues.
+        is_response: Whether the commits are attached.
+    """
+
+    kind: ClassVar[str] = "task-commits"
+    coordinator: AddressText
+    submitter: AddressText
+    repository: ItemId
+    is_response: bool = False
+
+
+@record(kw_only=True)
 class Encrypted:
     """The body of an item that only its recipient can decrypt; see `soma_protocol.encryption`."""
 
@@ -401,6 +419,7 @@ Body = (
     | Relay
     | TaskOffer
     | TaskUpdate
+    | TaskCommits
     | Encrypted
 )
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
@@ -426,6 +445,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Relay,
         TaskOffer,
         TaskUpdate,
+        TaskCommits,
         Encrypted,
     )
 }
