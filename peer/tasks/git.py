@@ -230,8 +230,8 @@ class Git:
         options = [argument for parent in parents for argument in ("-p", parent)]
         return self.run("commit-tree", tree, *options, "-m", message, max_status=0, **identity)
 
-    def fetch(self, source: str, refspec: str, *options: str) -> None:
-        """Fetch one commit or ref, and nothing else, from a repository on this machine."""
+    def fetch(self, source: str, refspecs: str | Sequence[str], *options: str) -> None:
+        """Fetch the given commits or refs, and nothing else, from a repository on this machine."""
         self.run(
             "fetch",
             "--quiet",
@@ -241,7 +241,7 @@ class Git:
             "--no-write-fetch-head",
             *options,
             source,
-            refspec,
+            *([refspecs] if isinstance(refspecs, str) else refspecs),
             GIT_ALLOW_PROTOCOL="file",
         )
 

@@ -155,7 +155,7 @@ class Mirror:
     def fetch_from_staging(self, staging: StagingRepository, *commits: str) -> None:
         """Copy checked commits from a temporary repository, without any unrelated objects."""
         with self._lock():
-            self.git.fetch(staging.path, *commits)
+            self.git.fetch(staging.path, commits)
 
     def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
         """Move a task's branch, and protect its other commits from garbage collection.

@@ -11,14 +11,13 @@ import shutil
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.paths import expand_user_path
-from peer.tasks.paths import RESULT_DIR, get_task_dir
 from peer.tasks.artifacts import unpack_received
+from peer.tasks.paths import RESULT_DIR, get_task_dir
 from peer.tasks.repositories import open_mirror
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import record
-
 
 
 @record
@@ -72,7 +71,9 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
         # Another peer's task has no repository of this user, so the default is the current one.
         target_repo = folder if into or task.submitter else repo
         target_branch = branch or name_branch(task.id)
-        UserRepository(target_repo).create_branch(mirror.path, commit, target_branch)
+        UserRepository(target_repo).create_branch(
+            mirror.path, commit, target_branch, may_advance=not branch
+        )
     for source, target in copies:
         try:
             with open(source, "rb") as source_file, open(target, "xb") as target_file:

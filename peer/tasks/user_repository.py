@@ -152,32 +152,28 @@ class UserRepository:
         self.require_not_checked_out(branch)
         self.git.run("update-ref", "--no-deref", "-d", f"refs/heads/{branch}", expected)
 
-    def copy_branch(self, source: str, branch: str, new_name: str) -> None:
-        """Copy a branch into this repository.
+    def create_branch(self, source: str, commit: str, branch: str, *, may_advance: bool) -> None:
+        """Copy a commit from the git directory `source` into this repository, as a branch.
 
         Args:
-            source: The git directory that holds the branch, which may be this repository's own.
-            branch: The branch's name in `source`.
-            new_name: The name of the copy. An existing branch is fast-forwarded only if this equals
-                `branch`.
+            source: The git directory that holds the commit.
+            commit: The commit's hash.
+            branch: The name of the branch.
+            may_advance: Whether an existing branch of that name may be fast-forwarded.
 
         Raises:
-            UsageError: The new name already refers to another commit, or git refused the update.
+            UsageError: The name already refers to another commit, or git refused the update.
         """
-        if source == self.git_directory and new_name == branch:
-            return
-        existing = self.resolve_branch(new_name) or self.git.resolve_commit(new_name)
-        if existing and new_name != branch:
-            source_git = Git.with_user_config(source, GIT_DIR=source)
-            if existing != source_git.resolve_commit(f"refs/heads/{branch}"):
-                raise UsageError(
-                    f"{new_name} already exists in {self.path}; choose another name with --branch"
-                )
+        existing = self.resolve_branch(branch) or self.git.resolve_commit(branch)
+        if existing not in ("", commit) and not may_advance:
+            raise UsageError(
+                f"{branch} already exists in {self.path}; choose another name with --branch"
+            )
         try:
-            self.git.fetch(source, f"refs/heads/{branch}:refs/heads/{new_name}")
+            self.git.fetch(source, f"{commit}:refs/heads/{branch}")
         except GitError as error:
             raise UsageError(
-                f"cannot create {new_name} in {self.path} ({error}); try --branch NAME"
+                f"cannot create {branch} in {self.path} ({error}); try --branch NAME"
             ) from error
 
 

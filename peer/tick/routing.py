@@ -44,6 +44,7 @@ HANDLERS: dict[str, Handler] = {
     "mentoring": handle_mentoring,
     "task": handle_task_message,
     "step": handle_task_message,
+    "task-commits": handle_task_message,
 }
 
 

@@ -23,8 +23,8 @@ from peer.storage.paths import write_private
 from peer.tasks import artifacts, workspace
 from peer.tasks.diff import affects_check
 from peer.tasks.methods import uses_agent
+from peer.tasks.paths import RESULT_DIR
 from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.results import RESULT_DIR
 from peer.tasks.updates import PACKED, truncate_for_message
 from peer.worker.attempt import Attempt, follow_output
 from peer.worker.outcome import AttemptOutcome

@@ -105,6 +105,9 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 @click.option(
     "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
 )
+@click.option(
+    "--send-copies", is_flag=True, help="Send the `copy` files of .peer.toml to peers, encrypted"
+)
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or return it")
 @click.option(
@@ -143,6 +146,7 @@ def command(
     on: str,
     squad: str,
     no_sandbox: bool,
+    send_copies: bool,
 ) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
@@ -168,6 +172,7 @@ def command(
         on=on,
         squad=squad,
         no_sandbox=no_sandbox,
+        send_copies=send_copies,
     )
     wait_s = timeout_s if wait else None
     if plan_path is not None:
