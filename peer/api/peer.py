@@ -25,16 +25,16 @@ from typing import TYPE_CHECKING, Self
 
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
+from peer.api.merging import MergingApi
 from peer.api.outbox import OutboxApi
 from peer.api.reputation import ReputationApi
-from peer.api.tasks import TasksApi
 from peer.locator import Locator
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, TasksApi):
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, MergingApi):
     """A local identity that sends and receives messages, shares knowledge and runs tasks.
 
     Attributes:

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
-from soma_protocol.errors import NotFoundError, ShareError, TimedOutError
+from soma_protocol.errors import ShareError, TimedOutError
 from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
+    from peer.core.text import Row
     from peer.storage import tasks as stored
     from peer.storage.task_options import TaskOptions
-    from peer.tasks.diff import TaskDiff
     from peer.tasks.plan_file import Plan
     from peer.tasks.results import FetchResult
     from peer.views.models import Task
@@ -139,7 +139,7 @@ class TasksApi(RuntimeApi):
             if remaining_ms <= 0:
                 raise TimedOutError("the plan has not finished yet; see `peer tasks`")
             # Waiting for a remote task also fetches the results of the other remote tasks.
-            row = next((row for row in active if row.assignee), active[0])
+            row = next((row for row in active if row.assignee or row.coordinator), active[0])
             with suppress(TimedOutError):
                 wait_ms = min(remaining_ms, 2 * _WORKER_CHECK_INTERVAL_MS)
                 self.wait_for(self._as_task(row), wait_ms / 1000)
@@ -190,26 +190,68 @@ class TasksApi(RuntimeApi):
         Raises:
             TimedOutError: The task has not finished in time. It keeps running.
         """
+
+        def is_over(row: stored.Task) -> bool:
+            return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
+
+        return self._wait_until(task, seconds, is_over, "finished")
+
+    def wait_for_start(self, tasks: Sequence[Task], seconds: float) -> list[Task]:
+        """Block until the coordinators have accepted some tasks and have run their baselines.
+
+        Args:
+            tasks: The tasks to wait for.
+            seconds: The timeout for all of them together.
+
+        Returns:
+            The new states. A task whose baseline failed is in `needs_input` without a question.
+
+        Raises:
+            TimedOutError: That did not happen in time. The tasks stay submitted.
+        """
+
+        def is_admitted(row: stored.Task) -> bool:
+            if row.state != "waiting" or not row.code.needs_baseline:
+                return row.state != "submitted"
+            if row.awaiting_approval or (row.reason and row.not_before_ms):
+                return True  # The baseline cannot run until somebody acts.
+            # A dependent task's own check is tried only after its predecessors.
+            queue = self.home.merge_queues.get(row.code.queue).state
+            has_commands = queue.config.setup or queue.config.check
+            return bool(row.open_dependencies) and not (
+                has_commands and queue.baseline == "pending"
+            )
+
+        clock = self.context.clock
+        deadline_ms = clock.monotonic_ms() + seconds * 1000
+        for task in tasks:
+            remaining_s = (deadline_ms - clock.monotonic_ms()) / 1000
+            self._wait_until(task, remaining_s, is_admitted, "been accepted and checked")
+        return [self._as_task(self.home.tasks.get(task.id)) for task in tasks]
+
+    def _wait_until(
+        self, task: Task, seconds: float, is_over: Callable[[stored.Task], bool], goal: str
+    ) -> Task:
+        """Poll a task until `is_over` holds. `goal` completes "has not …" in the timeout error."""
         from peer.tasks.launcher import start_worker
 
         clock = self.context.clock
         started_ms = worker_checked_ms = clock.monotonic_ms()
         changes = None
         mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
-        while not _is_finished_or_blocked(row := self.home.tasks.get(task.id)):
-            if row.state == "waiting" and not wait_if_deferred:
-                break
+        while not is_over(row := self.home.tasks.get(task.id)):
             now_ms = clock.monotonic_ms()
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
                 raise TimedOutError(
-                    f"task {short_id} has not finished yet; follow it with `peer task watch "
+                    f"task {short_id} has not {goal} yet; follow it with `peer task watch "
                     f"{short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
                 start_worker(self.context)
                 worker_checked_ms = now_ms
-            if row.assignee and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
+            is_remote = row.assignee is not None or row.coordinator
+            if is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
                 changes = self._tick_if_changed(changes)
                 mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)
@@ -251,24 +293,21 @@ class TasksApi(RuntimeApi):
         return fetch_result(self.context, task, into, branch)
 
     def tasks(self, *, everything: bool = False, label: str = "", limit: int = 20) -> list[Task]:
-        """Return the unfinished and failed tasks, newest first.
+        """Return the unfinished, failed and unmerged tasks, newest first.
 
         A failed task is listed until `stop_task` dismisses it.
 
         Args:
-            everything: Also return done and cancelled tasks.
+            everything: Also return the other done and cancelled tasks.
             label: Return only tasks with this label.
             limit: The maximum number of tasks.
         """
-        from peer.tasks.queue import OPEN_STATES
+        from peer.views.tasks import list_tasks
 
-        states = (*OPEN_STATES, "failed", *(("done", "cancelled") if everything else ()))
-        return [self._as_task(task) for task in self.home.tasks.list_by_state(states, label, limit)]
+        return [self._as_task(task) for task in list_tasks(self.context, everything, label, limit)]
 
     def task(self, id: str) -> Task:
         """Return the task whose id starts with `id`, with all its details.
-
-        A task received from another peer is also found by the id that it has on that peer.
 
         Raises:
             NotFoundError: No task matches.
@@ -276,26 +315,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.views.tasks import get_task_details
 
-        try:
-            row = self.home.tasks.get(id)
-        except NotFoundError:
-            received = self.home.tasks.find_by_remote_id(id)
-            if len(received) != 1:
-                raise
-            row = received[0]
+        row = self.home.tasks.get(id)
         return self._as_task(row, **get_task_details(self.context, row))
-
-    def task_diff(self, id: str) -> TaskDiff:
-        """Return the committed change of the task whose id starts with `id`, file by file.
-
-        Paths and patches are untrusted text; escape them before you display them.
-
-        Raises:
-            NotFoundError: The task is unknown, has no repository or has not started.
-        """
-        from peer.tasks.diff import read_task_diff
-
-        return read_task_diff(self.context, self.home.tasks.get(id))
 
     def tell_task(self, id: str, text: str) -> Task:
         """Send a note to the agent that is running a task or will run it, and return the task.
@@ -309,9 +330,7 @@ class TasksApi(RuntimeApi):
             UsageError: The task has finished.
             HumanNeededError: The caller is an agent that may not instruct this task.
         """
-        from peer.tasks import queue
-
-        return self._start_worker_for(queue.add_note(self.context, id, text))
+        return self._start_worker_for(self._submit_command(id, "tell", text))
 
     def stop_task(self, id: str, reason: str = "") -> Task:
         """Cancel an unfinished task or dismiss a failed one, and return the updated task.
@@ -324,9 +343,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task can no longer be cancelled.
         """
-        from peer.tasks import queue
-
-        task = queue.cancel_task(self.context, id, reason)
+        task = self._submit_command(id, "cancel", reason)
         return self._start_worker_for(self._mark_seen(task))
 
     def take_task(self, id: str = "") -> Task:
@@ -391,17 +408,20 @@ class TasksApi(RuntimeApi):
         task = claims.abandon_claimed_task(self.context, id, reason)
         return self._start_worker_for(self._mark_seen(task))
 
-    def retry_task(self, id: str) -> Task:
-        """Restart the failed or cancelled task whose id starts with `id`, and return it.
+    def retry_task(self, id: str, *, baseline: bool = True) -> Task:
+        """Restart a task that failed, was cancelled or was stopped by its baseline; return it.
+
+        Args:
+            id: The task's id or a prefix of it.
+            baseline: If False, it starts even though setup or check fail on the user's commit.
 
         Raises:
             NotFoundError: The task is unknown.
             UsageError: The task belongs to another peer, is in another state or has a failed
                 dependency.
         """
-        from peer.tasks import queue
-
-        return self._start_worker_for(queue.retry_task(self.context, id))
+        data = None if baseline else {"baseline": False}
+        return self._start_worker_for(self._submit_command(id, "retry", data=data))
 
     def accept_task(self, id: str) -> Task:
         """Accept the result of the task whose id starts with `id`, and return the updated task.
@@ -410,13 +430,11 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task is not awaiting review.
         """
-        from peer.tasks import queue
-
-        task = queue.accept_result(self.context, id)
+        task = self._submit_command(id, "accept")
         return self._start_worker_for(self._mark_seen(task))
 
     def return_task(self, id: str, reason: str) -> Task:
-        """Reject a result that is awaiting review, so that the same agent resumes work on it.
+        """Reject a result that awaits review or is not merged yet, so that its agent continues.
 
         Args:
             id: The task's id or a prefix of it.
@@ -427,11 +445,13 @@ class TasksApi(RuntimeApi):
 
         Raises:
             NotFoundError: The task is unknown.
-            UsageError: The task is not awaiting review.
+            UsageError: The task has no such result.
         """
-        from peer.tasks import queue
+        if self.home.tasks.get(id).code.landed:
+            from peer.tasks.merge import refresh_queues
 
-        return self._start_worker_for(queue.return_result(self.context, id, reason))
+            refresh_queues(self.context)  # The user may have merged the task by hand.
+        return self._start_worker_for(self._submit_command(id, "return", reason))
 
     def answer_task(self, id: str, text: str) -> Task:
         """Answer the question of a task in the state `needs_input`, so that its agent continues.
@@ -448,9 +468,14 @@ class TasksApi(RuntimeApi):
             UsageError: The task is not waiting for an answer.
             HumanNeededError: The caller is an agent that may not instruct this task.
         """
-        from peer.tasks import queue
+        return self._start_worker_for(self._submit_command(id, "answer", text))
 
-        return self._start_worker_for(queue.answer_question(self.context, id, text))
+    def _submit_command(
+        self, id: str, action: str, text: str = "", data: Row | None = None
+    ) -> stored.Task:
+        from peer.tasks.commands import submit_command
+
+        return submit_command(self.context, self.home.tasks.get(id), action, text, data)
 
     def _start_worker_for(self, task: stored.Task) -> Task:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
@@ -470,6 +495,8 @@ class TasksApi(RuntimeApi):
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
     """Return whether a task has finished or is waiting for a review, answer or approval."""
+    if task.pending_action in ("answer", "accept", "return", "retry"):
+        return False  # The state is about to change.
     return task.state in SETTLED_STATES or (
         task.state == "waiting" and bool(task.awaiting_approval)
     )

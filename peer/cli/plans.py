@@ -10,6 +10,7 @@ from click.core import ParameterSource
 from peer.api.peer import Peer
 from peer.cli.invocation import Invocation
 from peer.cli.progress import Progress
+from peer.cli.task_start import Waiting, report_start
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.tasks import describe_task_state
@@ -59,7 +60,7 @@ def run_plan(
     path: str,
     options: TaskOptions,
     key: str,
-    wait_s: float | None,
+    waiting: Waiting,
     *,
     no_repo: bool,
 ) -> None:
@@ -70,7 +71,7 @@ def run_plan(
         path: The plan file.
         options: The options from the command line.
         key: The value of `--key`, or "".
-        wait_s: The time to wait for the plan to finish, or None to return at once.
+        waiting: Whether and how long to wait for the plan.
         no_repo: Whether to ignore the current repository.
 
     Raises:
@@ -90,10 +91,14 @@ def run_plan(
     warnings += describe_limits(peer.context, [peer.home.tasks.get(task.id) for task in tasks])
     for warning in filter(None, warnings):
         output.print_note(warning)
-    if wait_s is not None:
-        tasks = _wait_with_progress(peer, tasks, wait_s)
+    if waiting.for_result:
+        tasks = _wait_with_progress(peer, tasks, waiting.timeout_s)
+    elif waiting.for_start:
+        with report_start(peer, tasks, waiting.timeout_s) as tasks:
+            output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
+        return
     output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
-    if wait_s is not None:
+    if waiting.for_result:
         _require_all_done(tasks)
     elif any(task.held and task.state not in FINISHED_STATES for task in tasks):
         raise HumanNeededError("a steward has to approve some tasks first; see `peer approvals`")

@@ -17,7 +17,7 @@ _LINE_STYLES = {"+": output.style_success, "-": output.style_error, "@": output.
 def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
     """Yield each file's patch if requested, then a line per file and the totals."""
     if not diff.files:
-        yield f"task {diff.task[: output.ID_CHARS]} has not committed any change"
+        yield "no file was changed" if diff.tasks else "nothing is waiting to be merged"
         return
     for file in diff.files if with_patches else ():
         yield output.Verbatim(output.bold(_format_heading(file)))
@@ -25,7 +25,7 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
             style = _LINE_STYLES.get(line[:1], str)
             yield output.Verbatim(style(line[:1] + output.sanitize_text(line[1:])))
         if file.is_omitted:
-            yield f"not shown, because the change is too large; see commit {diff.commit[:12]}"
+            yield "not shown, because the change is too large"
         yield ""
     for file in diff.files:
         counts = f"{f'+{file.added}':>6} {f'-{file.removed}':>6}"
@@ -48,6 +48,8 @@ def describe_file_change(file: FileDiff) -> str:
     facts = []
     if file.status == "renamed":
         facts.append(f"renamed from {escape_path(file.old_path)}")
+    elif file.is_restored:
+        facts.append("added again after a recent commit deleted it")
     elif file.status != "modified":
         facts.append(file.status)
     if file.new_type:

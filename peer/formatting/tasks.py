@@ -24,6 +24,7 @@ from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
+    from peer.tasks.merge import MergeOutcome
     from peer.views.models import Task
 
 _COLUMNS = 80
@@ -288,6 +289,8 @@ def _format_metadata(name: str, value: Any) -> str:
     """Format one field of a result's metadata, such as its files or the check's outcome."""
     if name == "sandbox":
         return SANDBOX_MODES.get(value, str(value))
+    if name == "stat" and isinstance(value, dict):
+        return f"+{value.get('insertions')} -{value.get('deletions')}"
     if name != "check" or not isinstance(value, dict):
         if isinstance(value, list):
             return ", ".join(map(str, value)) or "nothing"
@@ -314,6 +317,24 @@ def _format_attempt(attempt: Row) -> str:
         parts.append(attempt["outcome"].replace("_", " "))
     reason = f": {attempt['reason']}" if attempt["reason"] else ""
     return f"  attempt {attempt['attempt']:<2} {sanitize_line(', '.join(parts) + reason)}"
+
+
+def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
+    """Yield the merged tasks, the place to which they went, and the tasks that were left out."""
+    for task in tasks:
+        yield truncate_line(
+            f"{task.id[:ID_CHARS]}  {sanitize_line(one_line(task.text, _COLUMNS))}", _COLUMNS
+        )
+    count = format_count(len(tasks), "task")
+    if outcome.pull_requests:
+        yield f"opened a pull request with {count}; pull your branch after it is merged"
+        yield from map(sanitize_line, outcome.pull_requests)
+    elif tasks:
+        yield f"merged {count} into {sanitize_line(' and '.join(outcome.branches))}"
+    else:
+        yield "nothing to merge"
+    for task_id in outcome.skipped:
+        yield f"{task_id[:ID_CHARS]} was left out, because a task that it depends on is not done"
 
 
 def format_taken_task(task: Task) -> Iterator[str]:

@@ -113,6 +113,12 @@ class Task(NamedTuple):
         return commands
 
     @property
+    def is_merged(self) -> bool:
+        """Whether the user has merged its commits, even if the coordinator does not know yet."""
+        actions = [command["action"] for command in self.pending_commands]
+        return self.code.merged or "merged" in actions
+
+    @property
     def pending_action(self) -> str | None:
         """The action of the latest command that the coordinator has not confirmed, or None."""
         return None if self.pending_json == "[]" else str(self.pending_commands[-1]["action"])
@@ -397,7 +403,8 @@ class TaskStore:
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
-        where = "(state = 'done' AND since >= ?) OR state IN ('waiting', 'open', 'running')"
+        where = "(state = 'done' AND since >= ?) OR state IN"
+        where += " ('submitted', 'waiting', 'open', 'running', 'merging')"
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
         return [Task(*row) for row in rows]
 

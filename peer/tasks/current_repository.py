@@ -52,7 +52,7 @@ def select_repository(peer: Context, root: str | None, *, is_remote: bool) -> tu
             return withheld
         raise UsageError(f"{error}; to run without this repository, pass --no-repo") from error
     if not is_remote:
-        return root, f"working on a new branch of {shown} (--no-repo opts out)"
+        return root, f"working on a copy of {shown} (--no-repo opts out)"
     if not repository.git.query("ls-tree", repository.head, "--", PROJECT_FILE):
         return withheld
     return root, f"the history of {shown} goes into the shared folder (--no-repo opts out)"

@@ -1,6 +1,6 @@
-"""Read a task's change, file by file, from the peer's private git repository (its mirror).
+"""Read the change of tasks, file by file, from the peer's private git repository (its mirror).
 
-The change is the difference between the commit at which the task started and its latest commit.
+A change is made of the same commits that `peer task merge` replays, each compared with its parent.
 Git runs there without the user's configuration, external diff programs or text conversion, and
 ignores the attributes that the task committed, so a result cannot run a program or hide a file.
 
@@ -11,16 +11,18 @@ the caller must escape for its medium.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.tasks import Task
-from peer.tasks.git import GitError
+from peer.tasks.artifacts import unpack_received
+from peer.tasks.git import Git, GitError, split_paths
+from peer.tasks.merge_trees import merge_trees
 from peer.tasks.mirror import Mirror
-from peer.tasks.paths import get_task_dir
-from peer.tasks.task_branch import load_state
+from peer.tasks.repositories import open_mirror
+from peer.tasks.unmerged import TaskCommit, UserBranch, read_commit
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import record, replace
 
@@ -32,6 +34,7 @@ _DIFF_COMMAND = (
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
 _ABSENT_MODE = "000000"
+_RECENT_COMMITS = 100  # The history that is searched for the deletion of an added file.
 # Matches the files that can influence the result of a check.
 _AFFECTS_CHECK = re.compile(
     r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
@@ -59,6 +62,7 @@ class FileDiff(JsonModel):
         affects_check: Whether it is a test, a build file or a file that the check command names.
         patch: The hunks in unified format, without file headers.
         is_omitted: Whether the patch was left out because the whole change is too large.
+        is_restored: Whether the file is added again after a recent commit deleted it.
     """
 
     path: str
@@ -71,22 +75,23 @@ class FileDiff(JsonModel):
     affects_check: bool
     patch: str = ""
     is_omitted: bool = False
+    is_restored: bool = False
 
 
 @record
 class TaskDiff(JsonModel):
-    """The change that a task has made to its repository.
+    """The change that one or several tasks have made.
 
     Attributes:
-        task: The task's ID.
-        base: The commit at which the task started.
-        commit: The task's latest commit.
-        files: The changed files.
+        tasks: The tasks' IDs.
+        base: The commit on which the first change was made, or None if there is no change.
+        commit: The commit of the last change, or None.
+        files: The changed files. A file is listed twice if its changes cannot be combined.
     """
 
-    task: str
-    base: str
-    commit: str
+    tasks: tuple[str, ...]
+    base: str | None
+    commit: str | None
     files: tuple[FileDiff, ...]
 
 
@@ -96,37 +101,121 @@ def affects_check(path: str, check_command: str) -> bool:
     return bool(_AFFECTS_CHECK(path)) or path.rpartition("/")[2] in command_tokens
 
 
-def read_task_diff(peer: Context, task: Task) -> TaskDiff:
-    """Return the committed change of a task.
+def read_task_diff(peer: Context, task: Task, *, with_patches: bool = True) -> TaskDiff:
+    """Return the change of a task: its landed commits, and any work that has not landed yet.
 
     Raises:
         NotFoundError: The task has no repository or has not started.
         SomaError: Git failed, or even the list of changed files is too large.
     """
-    if not task.options.repo:
+    short_id = task.id[:8]
+    if task.code.queue is None:
         raise NotFoundError(
-            f"task {task.id[:8]} has no repository; see its result with `peer task show "
-            f"{task.id[:8]}`"
+            f"task {short_id} has no repository; see its result with `peer task show {short_id}`"
         )
-    state = load_state(get_task_dir(peer, task.id))
-    if state is None:
-        raise NotFoundError(f"task {task.id[:8]} has no commits yet; try again after it has run")
-    assert peer.folder is not None
-    git = Mirror(peer.folder, state.mirror).git
-    command = (*_DIFF_COMMAND, state.base, state.tip)
+    task = unpack_received(peer, task)
+    code = task.code
+    hashes = [*code.landed, code.saved] if code.saved else code.landed
+    if not hashes and not task.attempt:
+        raise NotFoundError(f"task {short_id} has no commits yet; try again after it has run")
+    mirror = open_mirror(peer, peer.home.merge_queues.get(code.queue))
+    commits = [read_commit(mirror, task, commit) for commit in hashes]
+    return _build_diff([task], commits, _read_files(peer, mirror, commits, with_patches))
+
+
+def read_unmerged_diff(
+    peer: Context, tasks: Sequence[Task], *, with_patches: bool = True
+) -> TaskDiff:
+    """Return the combined change of those commits of some tasks that the user's branches lack.
+
+    Raises:
+        SomaError: A repository is unusable, or even the list of changed files is too large.
+    """
+    commits = []
+    files = []
+    for queue_id in dict.fromkeys(task.code.queue for task in tasks if task.code.landed):
+        branch = UserBranch(peer, peer.home.merge_queues.get(queue_id))
+        missing = branch.list_missing_commits(
+            [task for task in tasks if task.code.queue == queue_id]
+        )
+        commits += missing
+        files += _read_files(peer, branch.mirror, missing, with_patches)
+    return _build_diff([commit.task for commit in commits], commits, files)
+
+
+def _build_diff(
+    tasks: Sequence[Task], commits: Sequence[TaskCommit], files: Sequence[FileDiff]
+) -> TaskDiff:
+    return TaskDiff(
+        tasks=tuple(dict.fromkeys(task.id for task in tasks)),
+        base=commits[0].parent if commits else None,
+        commit=commits[-1].commit if commits else None,
+        files=tuple(files),
+    )
+
+
+def _read_files(
+    peer: Context, mirror: Mirror, commits: Sequence[TaskCommit], with_patches: bool
+) -> list[FileDiff]:
+    """Return the files that some commits change, leaving out any other commit between them."""
+    if not commits:
+        return []
+    ranges = [(commits[0].parent, commits[0].commit)]
+    for _, parent, commit in commits[1:]:
+        base, tip = ranges[-1]
+        if tip == parent:
+            ranges[-1] = (base, commit)
+        elif (merged := merge_trees(mirror, parent, tip, commit)).conflicts:
+            ranges.append((parent, commit))
+        else:
+            ranges[-1] = (base, mirror.git.create_commit(merged.tree, [tip], peer.address, "Diff"))
+    checks = {commit.task.options.check for commit in commits}
+    checks.add(peer.home.merge_queues.get(commits[0].task.code.queue).state.config.check)
+    return [
+        file
+        for base, tip in ranges
+        for file in _compare_commits(mirror.git, base, tip, " ".join(checks), with_patches)
+    ]
+
+
+def _compare_commits(
+    git: Git, base: str, tip: str, check_command: str, with_patches: bool
+) -> list[FileDiff]:
+    command = (*_DIFF_COMMAND, base, tip)
     listing = git.run_bounded(*command, "-z", "--raw", "--numstat", max_bytes=MAX_DIFF_BYTES)
     if listing.error:
-        raise GitError(f"cannot list the changes of task {task.id[:8]}: {listing.error}")
+        raise GitError(f"cannot list the changed files: {listing.error}")
+    entries = list(_parse_listing(_decode(listing.stdout), check_command))
+    has_new_files = any(file.status == "added" for file, _ in entries)
+    deleted = _list_recently_deleted(git, base) if has_new_files else set()
+    sections = iter(_read_sections(git, command) if with_patches else ())
+    files = []
+    for file, section_count in entries:
+        parts = list(islice(sections, section_count))
+        is_omitted = with_patches and len(parts) < section_count
+        is_restored = file.status == "added" and file.path in deleted
+        files.append(
+            replace(file, patch="".join(parts), is_omitted=is_omitted, is_restored=is_restored)
+        )
+    return files
+
+
+def _list_recently_deleted(git: Git, commit: str) -> set[str]:
+    """Return the paths that the latest commits deleted.
+
+    A conflict between a change and a deletion leaves no markers, so an agent can overlook it.
+    """
+    history = git.run("rev-list", f"--max-count={_RECENT_COMMITS}", commit, "--")
+    options = ("-r", "-z", "--name-only", "--no-renames", "--no-commit-id", "--diff-filter=D")
+    return set(split_paths(git.run("diff-tree", "--stdin", *options, stdin=f"{history}\n")))
+
+
+def _read_sections(git: Git, command: Sequence[str]) -> list[str]:
     output = git.run_bounded(*command, "--patch", max_bytes=MAX_DIFF_BYTES)
     if output.error and len(output.stdout) <= MAX_DIFF_BYTES:
-        raise GitError(f"cannot read the changes of task {task.id[:8]}: {output.error}")
+        raise GitError(f"cannot read the changes: {output.error}")
     sections = _split_sections(_decode(output.stdout))
-    remaining = iter(sections[:-1] if output.error else sections)  # The last one was cut off.
-    files = []
-    for file, section_count in _parse_listing(_decode(listing.stdout), task.options.check):
-        parts = list(islice(remaining, section_count))
-        files.append(replace(file, patch="".join(parts), is_omitted=len(parts) < section_count))
-    return TaskDiff(task.id, state.base, state.tip, tuple(files))
+    return sections[:-1] if output.error else sections  # The last one was cut off.
 
 
 def _decode(data: bytes) -> str:

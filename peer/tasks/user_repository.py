@@ -1,7 +1,7 @@
-"""Read the user's repository, and deliver the branches of tasks to it.
+"""Read the user's repository, and deliver the commits of tasks to it.
 
-The only writes are new objects and the branch `peer/ID`. The working tree, the index and HEAD are
-never changed, so a branch that is checked out is never moved.
+Only `fast_forward`, which `peer task merge` calls, changes the working tree, the index or a branch
+that is checked out. No hook runs, because a result can change the files that hooks start.
 """
 
 from __future__ import annotations
@@ -15,6 +15,11 @@ from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
 from soma_protocol.errors import SomaError, UsageError
 
 _BRANCH_PREFIX = "peer/"
+# The user's own variables that select an identity, a configuration or a way to reach a remote.
+_USER_VARIABLES = (
+    *("GIT_AUTHOR_", "GIT_COMMITTER_", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_SYSTEM"),
+    *("GIT_CONFIG_NOSYSTEM", "GIT_SSH", "GIT_SSL_", "GIT_ASKPASS"),
+)
 
 
 def name_branch(task_id: str) -> str:
@@ -72,6 +77,57 @@ class UserRepository:
             return None
         return self.git.run("rev-parse", "--show-toplevel")
 
+    def find_checkout(self, branch: str) -> str | None:
+        """Return the top directory of the worktree in which a branch is checked out, if any."""
+        listing = self.git.run("for-each-ref", "--format=%(refname) %(worktreepath)", "refs/heads")
+        paths = dict(line.split(" ", 1) for line in listing.split("\n") if " " in line)
+        path = paths.get(f"refs/heads/{branch}")
+        # Git reports the HEAD of a bare repository as checked out too.
+        return path if path and os.path.lexists(os.path.join(path, ".git")) else None
+
+    def open_as_user(self, **variables: str) -> Git:
+        """Return a runner that also has the user's variables for identity and transport."""
+        inherited = {
+            name: value for name, value in os.environ.items() if name.startswith(_USER_VARIABLES)
+        }
+        return Git.with_user_config(self.path, **inherited | variables)
+
+    def create_user_commits(self, parent: str, changes: Sequence[tuple[str, str]]) -> str:
+        """Create a chain of commits with the user's identity and signing, and return the last.
+
+        Args:
+            parent: The parent of the first commit.
+            changes: The tree and the message of each commit.
+        """
+        git = self.open_as_user()
+        options = ["-S"] if git.query("config", "--type=bool", "commit.gpgSign") == "true" else []
+        for tree, message in changes:
+            parent = git.run("commit-tree", tree, "-p", parent, *options, stdin=message)
+        return parent
+
+    def fast_forward(self, commit: str) -> None:
+        """Advance the checked-out branch and its files, unless that would overwrite any file."""
+        # The options that restate git's defaults override the user's configuration.
+        options = ("--no-autostash", "--no-squash", "--commit", "--no-verify-signatures")
+        self.open_as_user().run(
+            "merge", "--quiet", "--ff-only", "--no-overwrite-ignore", *options, commit
+        )
+
+    def list_endangered_paths(self, paths: Sequence[str], *, is_checked_out: bool) -> list[str]:
+        """Return the paths whose change would overwrite an uncommitted or an ignored file.
+
+        Args:
+            paths: The paths that a merge changes, relative to the top of the repository.
+            is_checked_out: Whether the merge changes this working tree. If not, only ignored files
+                count, because a later `git switch` protects all others.
+        """
+        uncommitted: set[str] = set()
+        if is_checked_out:
+            options = ("--porcelain", "-z", "--no-renames", "--untracked-files=all")
+            status = self.git.run("status", *options, "--ignore-submodules=dirty")
+            uncommitted = {entry[3:] for entry in split_paths(status)}
+        return sorted({*uncommitted.intersection(paths), *self.list_paths_replacing_ignored(paths)})
+
     def list_filtered_paths(self, paths: Sequence[str]) -> set[str]:
         """Return the paths that have a git filter, such as Git LFS, in the user's repository.
 
@@ -123,8 +179,7 @@ class UserRepository:
 
     def require_not_checked_out(self, branch: str) -> None:
         """Raise SomaError if a branch is checked out in any worktree."""
-        worktree = self.git.run("for-each-ref", "--format=%(worktreepath)", f"refs/heads/{branch}")
-        if worktree:
+        if worktree := self.find_checkout(branch):
             raise SomaError(
                 f"{branch} is checked out in {worktree}; switch to another branch there"
             )

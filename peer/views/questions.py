@@ -15,6 +15,7 @@ from peer.core.text import format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.messages import StoredMessage
 from peer.storage.tasks import Task
+from peer.tasks.integration import is_paused_by_baseline
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Encrypted, Question, load_stored_item
 from soma_protocol.records import replace
@@ -36,14 +37,14 @@ def list_task_questions(peer: Context) -> list[Notice]:
     """Return a notice for each task that is waiting for an answer, oldest task first."""
     notices = []
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
-        if task.question is None or not is_awaiting_user(task):
+        if is_paused_by_baseline(task) or not is_awaiting_user(task):
             continue
         short_id = task.id[:8]
         notices.append(
             Notice(
                 key=f"task:{short_id}:question:{task.attempt}",
                 level="human",
-                text=_describe_question(f"task {short_id}", task.question),
+                text=_describe_question(f"task {short_id}", task.question or ""),
                 remedy=(
                     f"read it with `peer task show {short_id}`, then run `peer task answer "
                     f"{short_id} TEXT`"

@@ -1,4 +1,4 @@
-"""The overnight report: a one-line summary, the items that need the user, and the work done.
+"""The overnight report: questions and failures, the tasks that can be merged, and the other work.
 
 A steward's report includes the tasks of every peer in the same home. Text from agents and other
 peers is marked as a quotation. Omitted entries are counted, with a command that shows them.
@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import cache
 
 from peer.core.context import Context, open_peer
 from peer.core.notice import Notice
@@ -19,15 +20,19 @@ from peer.stewards.decisions import list_outgoing_request_notices
 from peer.storage.paths import get_home_root, list_identities
 from peer.tasks import permissions
 from peer.tasks.budgets import format_dollars
+from peer.tasks.diff import read_task_diff
+from peer.tasks.unmerged import UserBranch
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
+from peer.views.questions import is_awaiting_user
 from peer.views.status import list_attention_items
-from peer.views.tasks import get_displayed_state
+from peer.views.tasks import get_check_result, get_displayed_state, list_tasks_to_merge
 from peer.views.tasks import list_attention_items as list_task_notices
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
 
 MAX_SECTION_ENTRIES = 8
+MAX_READY_ENTRIES = 30
 _MAX_QUOTE_CHARS = 220
 _MAX_REMEDY_CHARS = 1_000
 _INDENTS = ("  ", "    ")  # For entries and for their detail lines.
@@ -39,6 +44,9 @@ class WorkReport(JsonModel):
 
     Attributes:
         needs: The open notices, each with a suggested command.
+        ready: The tasks that can be merged, however old. Each has an `id`, `text`, `cost`, the
+            exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
+            and the files in which it `conflicts` with the user's branch. Unknown values are None.
         done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
         open: The other tasks in the same format, with the reason for their state as `result`.
@@ -49,6 +57,7 @@ class WorkReport(JsonModel):
     peer: str
     since: str
     needs: tuple[Notice, ...]
+    ready: tuple[Row, ...]
     done: tuple[Row, ...]
     open: tuple[Row, ...]
     happened: tuple[ActivityEntry, ...]
@@ -65,7 +74,16 @@ class WorkReport(JsonModel):
             title = f"{format_count(len(urgent), 'item needs', 'items need')} your attention."
         yield from _make_notice_section(title, urgent, "! ").format_lines(*_INDENTS)
 
-        for title, tasks in (("Done", self.done), ("Not done yet", self.open)):
+        if self.ready:
+            yield ""
+            entries = [_describe_ready_task(task) for task in self.ready[:MAX_READY_ENTRIES]]
+            omitted_count = len(self.ready) - len(entries)
+            section = Section("Ready to merge", entries, omitted_count, "peer tasks --limit 1000")
+            yield from section.format_lines(*_INDENTS)
+
+        ready_ids = {task["id"] for task in self.ready}
+        others = tuple(task for task in self.done if task["id"] not in ready_ids)
+        for title, tasks in (("Done", others), ("Not done yet", self.open)):
             if tasks:
                 yield ""
                 yield from self._make_task_section(title, tasks).format_lines(*_INDENTS)
@@ -81,7 +99,13 @@ class WorkReport(JsonModel):
             )
             yield from format_entries(events, *_INDENTS)
 
-        if tasks := self.done or self.open:
+        if self.ready:
+            yield ""
+            if any(task["conflicts"] for task in self.ready):
+                yield "Next: `peer task rebase` has the agents resolve the conflicts"
+            else:
+                yield "Next: review with `peer task diff`, then run `peer task merge`"
+        elif tasks := self.done or self.open:
             latest = tasks[-1]
             as_option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"
             yield ""
@@ -110,6 +134,42 @@ class WorkReport(JsonModel):
         return Section(title, entries, len(earlier), command)
 
 
+def _describe_ready_task(task: Row) -> Entry:
+    facts = []
+    if task["files"] is not None:
+        facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
+    facts.append({None: "no check", 0: "check passed"}.get(task["check"], "check failed"))
+    if task["cost"]:
+        facts.append(format_dollars(round(task["cost"] * 1_000_000)))
+    if task["conflicts"]:
+        facts.append(f"conflicts with your branch in {one_line(', '.join(task['conflicts']), 100)}")
+    return Entry(f"{task['id'][:8]}  {one_line(task['text'], 68)}", " · ".join(facts))
+
+
+def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
+    @cache
+    def open_branch(queue_id: str | None) -> UserBranch:
+        return UserBranch(peer, peer.home.merge_queues.get(queue_id))
+
+    for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
+        check = get_check_result(task)
+        micro_usd = sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
+        row: Row = dict.fromkeys(("files", "added", "removed", "conflicts"))
+        with suppress(SomaError):  # The report is needed even if a repository is unusable.
+            if with_changes:
+                files = read_task_diff(peer, task, with_patches=False).files
+                row["files"] = len(files)
+                row["added"] = sum(file.added for file in files)
+                row["removed"] = sum(file.removed for file in files)
+                row["conflicts"] = open_branch(task.code.queue).find_conflicts(task)
+        yield row | {
+            "id": task.id,
+            "text": one_line(task.text, 100),
+            "check": check and check["status"],
+            "cost": micro_usd / 1_000_000,
+        }
+
+
 def _make_notice_section(title: str, notices: Sequence[Notice], bullet: str) -> Section:
     entries = [
         Entry(
@@ -132,8 +192,15 @@ def list_pending_actions(peer: Context, *, summarize: bool = True) -> list[Notic
     return [*list_outgoing_request_notices(peer), *list_attention_items(peer, summarize=summarize)]
 
 
-def build_report(peer: Context, hours: float) -> WorkReport:
-    """Build the report of the last `hours`: tasks, events, cost and unresolved problems."""
+def build_report(peer: Context, hours: float, *, with_changes: bool = False) -> WorkReport:
+    """Build a report of tasks, events, cost and unresolved problems.
+
+    Args:
+        peer: The local peer.
+        hours: The period to cover.
+        with_changes: Whether to add diff statistics and conflicts. This runs git, which a tick
+            must not.
+    """
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
     notices = list_pending_actions(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
@@ -154,6 +221,7 @@ def build_report(peer: Context, hours: float) -> WorkReport:
         peer=peer.name,
         since=format_timestamp(since_ms),
         needs=tuple(notices),
+        ready=tuple(_list_ready_rows(peer, with_changes)),
         done=tuple(row for row in tasks if row["state"] == "done"),
         open=tuple(row for row in tasks if row["state"] != "done"),
         happened=tuple(summarize_activity(peer, since_ms, omit_current=True)),

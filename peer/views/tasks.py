@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from typing import get_args
 
 from peer.core.context import Context
 from peer.core.lock import is_held
@@ -13,6 +14,7 @@ from peer.storage import statistics
 from peer.storage.task_options import decode_options
 from peer.storage.tasks import Session, Task, TaskAttempt
 from peer.tasks.environment import slot_lock_name
+from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.paths import get_task_dir
 from peer.tasks.updates import PACKED
 from peer.tasks.user_repository import name_integration_branch
@@ -23,6 +25,7 @@ from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
 from soma_protocol.tasks import Lifecycle, State
 
+HIDDEN_STATES = ("done", "cancelled")  # `peer tasks` omits these, unless they are to be merged.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 # The fields `question` and `check` are the agent's question and the result of the check.
 _RENAMED_OPTIONS = {"question": "question_id", "check": "check_command"}
@@ -50,7 +53,9 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         state=state,
         name=task.name,
         plan=task.plan,
-        question=task.question if task.state == "needs_input" else None,
+        question=task.question
+        if task.state == "needs_input" and not is_paused_by_baseline(task)
+        else None,
         reason=reason or None,
         result=task.result,
         submitter=_name_peer(peer, task.submitter),
@@ -58,7 +63,7 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
         worker=_name_peer(peer, attempts[-1].worker) if attempts else None,
         after=tuple(dependency.id for dependency in dependencies),
         commit=code.landed[-1] if code.landed else None,
-        merged=code.merged and bool(code.landed),
+        merged=task.is_merged and bool(code.landed),
         pending_action=task.pending_action,
         agent=f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
         lease_renewed_at=_get_last_renewal(peer, task),
@@ -81,6 +86,34 @@ def summarize_task(peer: Context, task: Task, details: Row | None = None) -> mod
 def _name_peer(peer: Context, address: str) -> str:
     """Return the short name of a peer, given its address or "" for the local peer."""
     return peer.short_name(address or peer.address)
+
+
+def list_tasks(peer: Context, everything: bool, label: str, limit: int) -> list[Task]:
+    """Return the unfinished, failed and unmerged tasks, newest first.
+
+    Args:
+        peer: The local peer.
+        everything: Whether to include all other tasks.
+        label: If not empty, only tasks with this label are returned.
+        limit: The maximum number of tasks.
+    """
+    states = [state for state in get_args(State) if everything or state not in HIDDEN_STATES]
+    tasks = peer.home.tasks.list_by_state(states, label, limit)
+    if not everything:
+        tasks += list_tasks_to_merge(peer, label)
+    return sorted(tasks, key=lambda task: -task.row_id)[:limit]
+
+
+def list_tasks_to_merge(peer: Context, label: str = "") -> list[Task]:
+    """Return the user's done tasks whose commits are not merged, optionally only with a label."""
+    return [
+        task
+        for queue in peer.home.merge_queues.list_all()
+        if not queue.submitter
+        for task in peer.home.tasks.list_by_queue(queue.id)
+        if task.state == "done" and task.code.landed and not task.is_merged
+        if not label or label in task.options.labels
+    ]
 
 
 def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
@@ -148,7 +181,11 @@ def get_task_details(peer: Context, task: Task) -> Row:
     options = decode_options(task.options_json)
     metadata = canonical.decode(task.metadata_json.encode())
     queue = peer.home.merge_queues.find(task.code.queue)
-    if queue is not None and not task.submitter and not task.code.merged:
+    # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
+    metadata = {
+        name: metadata[name] for name in metadata if name not in (PACKED, "branch", "commit")
+    }
+    if queue is not None and not task.submitter and not task.is_merged:
         coordinator = _name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
     details = {
@@ -170,7 +207,7 @@ def get_task_details(peer: Context, task: Task) -> Row:
             }
             for note in peer.home.tasks.list_notes(task)
         ],
-        "made": {name: value for name, value in metadata.items() if name != PACKED},
+        "made": metadata,
         "folder": get_task_dir(peer, task.id),
     }
 
@@ -178,7 +215,7 @@ def get_task_details(peer: Context, task: Task) -> Row:
 def get_check_result(task: Task) -> Row | None:
     """Return the exit `status` and the `output` of a task's latest check, or None."""
     check = canonical.decode(task.metadata_json.encode()).get("check")
-    if not isinstance(check, dict):
+    if not check or not isinstance(check, dict):
         return None
     return {"status": check.get("status"), "output": str(check.get("said", ""))}
 
@@ -283,7 +320,7 @@ def _list_failed_baselines(peer: Context) -> Iterator[Notice]:
     """Yield one notice for each merge queue whose tasks wait because its baseline failed."""
     tasks_by_queue: dict[str | None, list[Task]] = {}
     for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
-        if task.question is None and is_awaiting_user(task):
+        if is_paused_by_baseline(task) and is_awaiting_user(task):
             tasks_by_queue.setdefault(task.code.queue, []).append(task)
     for first, *others in tasks_by_queue.values():
         short_id = first.id[:8]

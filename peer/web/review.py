@@ -73,7 +73,7 @@ def build_changes(peer: Peer, task: Task) -> Row | None:
     _add_tokens(files)
     return {
         "error": "",
-        "commit": diff.commit,
+        "commit": diff.commit or "",
         "summary": summarize_diff(diff),
         "files": files,
         "hidden_files": len(diff.files) - len(files),
@@ -166,7 +166,7 @@ def compose_feedback(peer: Peer, task_id: str, form: Form) -> str:
     if not comments:
         return require_form_text(form)
     diff = peer.task_diff(task_id)
-    if form.get("commit") != diff.commit:
+    if form.get("commit") != (diff.commit or ""):
         raise UsageError("the task has changed since the page was loaded; review it again")
     paragraphs = [require_form_text(form) if form.get("text", "").strip() else "See the comments."]
     paragraphs += [

@@ -124,7 +124,9 @@ def _run_report(peer: Context, task: Task) -> AttemptOutcome:
     """Build the report for the hours in the task's text. It is sent as a notification."""
     reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
-    text = format_outgoing_report(peer, int(hours[1]) if hours else _REPORT_HOURS)
+    text = format_outgoing_report(
+        peer, int(hours[1]) if hours else _REPORT_HOURS, with_changes=True
+    )
     return AttemptOutcome(result=text)
 
 

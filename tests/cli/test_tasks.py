@@ -334,13 +334,12 @@ def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
     peer: PeerCli,
 ) -> None:
     add_script_engine(peer, "clerk", "echo done")
-    peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=6)
+    peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=1)
     (task,) = peer("tasks", "--json").json
-    notices = peer("attention").stdout
-    assert task["id"][:8] in notices
-    assert "too few" in notices
-    check = peer("task", "show", task["id"], "--json").json["made"]["check"]
-    assert (check["status"], check["said"]) == (1, "too few")
+    assert task["id"][:8] in peer("attention").stdout
+    details = peer("task", "show", task["id"], "--json").json
+    assert details["check"] == {"status": 1, "output": "too few"}
+    assert [attempt["outcome"] for attempt in details["attempts"]] == ["check_failed"] * 3
     assert "  | too few\n" in peer("task", "show", task["id"]).stdout
 
 

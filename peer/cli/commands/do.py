@@ -10,6 +10,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.plans import reject_task_options, run_plan
 from peer.cli.progress import Progress
+from peer.cli.task_start import Waiting, report_start, require_baseline
 from peer.core.validation import validate_timeout
 from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
@@ -55,11 +56,14 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 )
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
 @click.option(
+    "--wait-start", is_flag=True, help="Wait until the task is accepted and its baseline passes"
+)
+@click.option(
     "--timeout",
     type=float,
     default=3600.0,
     metavar="SECONDS",
-    help="Time limit for --wait  [default: 3600]",
+    help="Time limit for waiting  [default: 3600]",
 )
 @click.option("--on", default="", metavar="PEER", help="Run the task on this peer")
 @click.option(
@@ -99,7 +103,7 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
     default="",
     metavar="DIR",
     type=expand_user_path,
-    help="Work on a branch of this git repository",
+    help="Work on a copy of this git repository",
 )
 @click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
 @click.option(
@@ -127,6 +131,7 @@ def command(
     text: str | None,
     plan_path: str | None,
     wait: bool,
+    wait_start: bool,
     timeout: float,
     method: str,
     engine: str,
@@ -154,7 +159,7 @@ def command(
     `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
 
     Agents, checks and shell tasks run in a sandbox that hides your files. A local agent works on
-    a branch of the current git repository. Give a task other input with --repo or --attach.
+    a copy of the current git repository. Give a task other input with --repo or --attach.
     """
     timeout_s = validate_timeout(timeout)
     if repo and no_repo:
@@ -174,10 +179,10 @@ def command(
         no_sandbox=no_sandbox,
         send_copies=send_copies,
     )
-    wait_s = timeout_s if wait else None
+    waiting = Waiting(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)
-        run_plan(invocation, plan_path, options, key or "", wait_s, no_repo=no_repo)
+        run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
         return
     if text is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
@@ -185,18 +190,18 @@ def command(
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
     request = TaskRequest(text or "", method, options, priority, dependencies, paths)
-    _run_task(invocation, request, key, wait_s, no_repo=no_repo)
+    _run_task(invocation, request, key, waiting, no_repo=no_repo)
 
 
 def _run_task(
     invocation: Invocation,
     request: TaskRequest,
     key: str | None,
-    wait_s: float | None,
+    waiting: Waiting,
     *,
     no_repo: bool,
 ) -> None:
-    """Submit one task, print its warnings, and wait for its result unless `wait_s` is None."""
+    """Submit one task, print its warnings, and wait for it if asked to."""
     peer = invocation.open_peer()
     # Pick up a squad or a halt that was signed since the last tick.
     read_local_documents(peer.context)
@@ -228,12 +233,15 @@ def _run_task(
         warnings.append(blocker)
     for warning in filter(None, warnings):
         output.print_note(warning)
-    if wait_s is None:
-        _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
-    else:
-        task = _wait_with_progress(peer, task, assignee, wait_s)
+    if waiting.for_result:
+        task = _wait_with_progress(peer, task, assignee, waiting.timeout_s)
         _report_remote_sandbox(peer, task, options)
-        _print_result(invocation, task)
+        _print_result(invocation, peer, task)
+    elif waiting.for_start:
+        with report_start(peer, [task], waiting.timeout_s) as (task,):
+            output.print_committed(invocation, task, lambda: [task.id])
+    else:
+        _print_submission(invocation, task, assignee, is_blocked=bool(blocker))
 
 
 def _print_submission(
@@ -276,7 +284,7 @@ def _report_remote_sandbox(peer: Peer, task: Task, options: TaskOptions) -> None
 def _format_submission(task: Task, assignee: str | None) -> str:
     """Describe a new task's state and the commands to watch it and send it notes."""
     short_id = task.id[: output.ID_CHARS]
-    is_starting = task.state in ("open", "running")
+    is_starting = task.state in ("submitted", "open", "running")
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
         f"`peer task watch {short_id}`",
@@ -284,7 +292,7 @@ def _format_submission(task: Task, assignee: str | None) -> str:
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
 
-def _print_result(invocation: Invocation, task: Task) -> None:
+def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
     """Print a finished task's result, or raise the error that explains why it has none."""
     short_id = task.id[: output.ID_CHARS]
     if invocation.json:
@@ -292,8 +300,11 @@ def _print_result(invocation: Invocation, task: Task) -> None:
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))
+        if task.is_unmerged:
+            output.print_note(f"`peer task diff {short_id}` · `peer task merge {short_id}`")
     elif task.question is not None:
         click.echo("\n".join(format_quoted_text(task.question)), err=True)
+    require_baseline(peer, task)
     if task.state == "needs_input":
         raise HumanNeededError(
             f"task {short_id} has a question; answer it with `peer task answer {short_id} TEXT`"

@@ -32,14 +32,15 @@ from soma_protocol.records import replace
 )
 @common_options
 def command(invocation: Invocation, hours: float, every: str) -> None:
-    """Report the finished tasks, their cost and the issues that need your attention.
+    """Report questions, failures, the tasks that can be merged, and their cost.
 
     A steward's report covers every peer in this home. With --every, it is sent automatically to
     notify.urls and telegram.chat, and to the URL in report.url as JSON with a `text` field.
     """
     peer = invocation.open_peer()
     if not every:
-        report = build_report(peer.context, hours)
+        peer.refresh_merges()
+        report = build_report(peer.context, hours, with_changes=True)
         steward_notices = collect_steward_notices(invocation, [need.key for need in report.needs])
         report = replace(report, needs=(*steward_notices, *report.needs))
         output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))

@@ -10,14 +10,22 @@ import click
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
+from peer.cli.progress import Progress
 from peer.cli.task_log import follow_task, get_log_path, read_last_lines
 from peer.core.text import format_count
 from peer.formatting import output
 from peer.formatting.diff import format_diff
-from peer.formatting.tasks import describe_task_state, format_taken_task, format_task_details
+from peer.formatting.messages import format_quoted_text
+from peer.formatting.tasks import (
+    describe_task_state,
+    format_merge,
+    format_taken_task,
+    format_task_details,
+)
 from peer.platform.shell import quote_argument
 from peer.tasks import queue
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS
+from peer.tasks.merge import MergeError
 from peer.views.models import Task
 from soma_protocol.errors import UsageError
 
@@ -51,27 +59,75 @@ def show_task(invocation: Invocation, id: str) -> None:
 
     These include its state, attempts, cost, notes, files and result.
     """
-    task = invocation.open_peer().task(id)
+    task = invocation.open_peer().review_task(id)
     output.print_result(invocation, task, lambda: format_task_details(task))
 
 
 @command.command(
-    "diff", epilog=output.format_examples("peer task diff k3vab2c7", "peer task diff k3va --stat")
+    "diff", epilog=output.format_examples("peer task diff", "peer task diff k3vab2c7 --stat")
 )
-@id_argument
+@click.argument("id", default="")
 @click.option("--stat", is_flag=True, help="List the changed files without their patches")
 @common_options
 def show_task_diff(invocation: Invocation, id: str, stat: bool) -> None:
-    """Show the change that a task made to its repository.
+    """Show the change of one task, or of all tasks that can be merged.
 
     Changed tests and build files are named at the end. Control characters appear as codes such as
     <1b>, so the output is for reading, not for `git apply`.
     """
-    diff = invocation.open_peer().task_diff(id)
+    diff = invocation.open_peer().task_diff(id.lower())
     document = diff.to_json()
     for file in document["files"] if stat else ():
         del file["patch"]
     output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
+
+
+@command.command(
+    "merge",
+    epilog=output.format_examples(
+        "peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"
+    ),
+)
+@click.argument("ids", nargs=-1, metavar="[ID]...")
+@click.option("--pr", is_flag=True, help="Push a new branch and open a pull request with `gh`")
+@common_options
+def merge_tasks(invocation: Invocation, ids: tuple[str, ...], pr: bool) -> None:
+    """Merge done tasks into your branch.
+
+    Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
+    replayed with your identity and checked. After a conflict or a failed check, nothing is changed.
+    """
+    peer = invocation.open_peer()
+    try:
+        with Progress() as progress:
+            prefixes = [prefix.lower() for prefix in ids]
+            outcome = peer.merge_tasks(prefixes, pull_request=pr, log=progress.update)
+    except MergeError as error:
+        for line in format_quoted_text(error.check_output) if error.check_output else ():
+            click.echo(line, err=True)
+        raise
+    tasks = [peer.task(task_id) for task_id in outcome.merged]
+    output.print_committed(invocation, outcome, lambda: format_merge(outcome, tasks))
+
+
+@command.command("rebase", epilog=output.format_examples("peer task rebase"))
+@click.argument("id", default="")
+@common_options
+def rebase_tasks(invocation: Invocation, id: str) -> None:
+    """Rebuild unmerged tasks on your latest commit.
+
+    A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
+    tasks with the same branch and coordinator are rebuilt.
+    """
+    tasks = invocation.open_peer().rebase_tasks(id.lower())
+    lines = []
+    for task in tasks:
+        condition = " once it receives this request" if task.pending_action else ""
+        coordinator = output.sanitize_line(task.coordinator)
+        lines.append(f"{coordinator} rebuilds the tasks on your latest commit{condition}")
+    lines.append("follow them with `peer tasks`" if tasks else "no task is behind your branch")
+    coordinators = [task.coordinator for task in tasks]
+    output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
 
 
 @command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))
@@ -175,19 +231,28 @@ command.add_command(_stop_alias)
     metavar="DOLLARS",
     help="With --plan, its new budget, including the cost so far",
 )
+@click.option(
+    "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
+)
 @common_options
-def retry_task(invocation: Invocation, id: str, whole_plan: bool, budget: float | None) -> None:
-    """Restart a task that failed or was stopped.
+def retry_task(
+    invocation: Invocation, id: str, whole_plan: bool, budget: float | None, no_baseline: bool
+) -> None:
+    """Restart a task that failed, was stopped or failed its baseline.
 
     Tasks that failed only because they depended on this one are restarted too.
     """
     if budget is not None and not whole_plan:
         raise UsageError("only the budget of a plan can be changed; add --plan or remove --budget")
+    if no_baseline and whole_plan:
+        raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
     peer = invocation.open_peer()
     if whole_plan:
         _print_plan_change(invocation, peer.retry_plan(id, budget=budget), "is queued again")
     else:
-        _print_task_change(invocation, peer.retry_task(id), "is queued again")
+        _print_task_change(
+            invocation, peer.retry_task(id, baseline=not no_baseline), "is queued again"
+        )
 
 
 @command.command("take", epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
@@ -257,7 +322,8 @@ def accept_result(invocation: Invocation, id: str) -> None:
 def return_result(invocation: Invocation, id: str, text: str | None) -> None:
     """Reject a result, with TEXT as feedback.
 
-    The agent resumes its work and receives TEXT.
+    The agent resumes its work and receives TEXT. A done task can be returned until you merge it;
+    it then gets a follow-up commit.
     """
     task = invocation.open_peer().return_task(id, require_text(text))
     _print_task_change(invocation, task, "was returned to its agent for more work")

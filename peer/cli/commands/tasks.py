@@ -1,4 +1,4 @@
-"""`peer tasks`: list unfinished and failed tasks."""
+"""`peer tasks`: list unfinished, failed and unmerged tasks."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from peer.formatting import output
 from peer.formatting.messages import format_quoted_text
 from peer.formatting.tasks import describe_task_state, format_state_name, format_task_table
 from peer.views.models import Task
+from peer.views.tasks import HIDDEN_STATES, list_tasks_to_merge
 
 _MAX_QUESTION_CHARS = 300
-_HIDDEN_STATES = ("done", "cancelled")
 
 
 @click.command(
@@ -35,7 +35,7 @@ _HIDDEN_STATES = ("done", "cancelled")
 )
 @common_options
 def command(invocation: Invocation, include_all: bool, label: str, count: bool, limit: int) -> None:
-    """List unfinished and failed tasks, newest first.
+    """List unfinished, failed and unmerged tasks, newest first.
 
     A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
     """
@@ -47,10 +47,13 @@ def command(invocation: Invocation, include_all: bool, label: str, count: bool, 
         ]
         output.print_result(invocation, counts, lambda: count_lines or ["no tasks"])
         return
+    peer.refresh_merges()
     tasks = peer.tasks(everything=include_all, label=label, limit=limit)
     total = sum(
-        number for state, number in counts.items() if include_all or state not in _HIDDEN_STATES
+        number for state, number in counts.items() if include_all or state not in HIDDEN_STATES
     )
+    if not include_all:
+        total += len(list_tasks_to_merge(peer.context, label))
     output.print_result(
         invocation, tasks, lambda: _format_tasks(tasks, total, include_finished=include_all)
     )
@@ -63,13 +66,16 @@ def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> I
         return
     yield from format_task_table(tasks)
     for task in tasks:
-        if task.state == "waiting":
+        is_stuck = task.state == "needs_input" and task.question is None
+        if task.state == "waiting" or is_stuck or task.pending_action not in (None, "merged"):
             yield f"{task.id[: output.ID_CHARS]}: {describe_task_state(task)}"
-        elif task.question is not None:
+        elif task.question is not None and task.is_own:
             short_id = task.id[: output.ID_CHARS]
             yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
             yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
     if any(task.is_unassigned for task in tasks):
         yield "claim an unassigned task with `peer task take ID`"
+    if any(task.is_unmerged and task.is_own for task in tasks):
+        yield "review with `peer task diff`, then run `peer task merge`"
     if total > len(tasks):
         yield f"and {total - len(tasks)} more; --limit shows them"

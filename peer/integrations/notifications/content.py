@@ -64,9 +64,9 @@ def _build_question_notification(key: str, task: Task) -> Notification:
     return Notification(key, text, short_id)
 
 
-def format_outgoing_report(peer: Context, hours: float) -> str:
-    """Return the report of the last `hours` as a text that may leave this machine."""
-    report = build_report(peer, hours)
+def format_outgoing_report(peer: Context, hours: float, *, with_changes: bool = False) -> str:
+    """Return the result of `build_report` as a text that may leave this machine."""
+    report = build_report(peer, hours, with_changes=with_changes)
     needs = tuple(_hide_encrypted_question(peer, notice) for notice in report.needs)
     return "\n".join(replace(report, needs=needs).lines())
 

@@ -1,0 +1,103 @@
+"""`Peer` methods that review the code of tasks and merge it into the user's branch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from peer.api.tasks import TasksApi
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.tasks.diff import TaskDiff
+    from peer.tasks.merge import MergeOutcome
+    from peer.views.models import Task
+
+
+class MergingApi(TasksApi):
+    """`Peer` methods that review the code of tasks and merge it into the user's branch."""
+
+    def task_diff(self, id: str = "") -> TaskDiff:
+        """Return the change of one task, or without `id` all that `merge_tasks` would merge.
+
+        Paths and patches are untrusted text; escape them before you display them.
+
+        Raises:
+            NotFoundError: The task is unknown, has no repository or has not started.
+        """
+        from peer.tasks import diff, merge
+
+        if id:
+            return diff.read_task_diff(self.context, self.home.tasks.get(id))
+        self.refresh_merges()
+        return diff.read_unmerged_diff(self.context, merge.select_tasks(self.context, ())[0])
+
+    def merge_tasks(
+        self,
+        ids: Sequence[str] = (),
+        *,
+        pull_request: bool = False,
+        log: Callable[[str], None] = lambda line: None,
+    ) -> MergeOutcome:
+        """Replay done tasks onto the user's branch, as commits of the user, after checking them.
+
+        Args:
+            ids: The ids of tasks, or prefixes. Their predecessors are merged too. By default, all
+                done tasks are merged.
+            pull_request: Push the commits and open a pull request with `gh` instead.
+            log: Receives progress messages.
+
+        Raises:
+            SomaError: A task conflicts, fails a check or would overwrite a file. Nothing changed.
+            UsageError: A task is not done, or its repository is unusable.
+        """
+        from peer.tasks.merge import merge_tasks
+
+        outcome = merge_tasks(self.context, ids, pull_request=pull_request, log=log)
+        self._start_worker_for_all(())
+        return outcome
+
+    def rebase_tasks(self, id: str = "") -> list[Task]:
+        """Rebuild unmerged tasks on the user's latest commit; their agents resolve any conflict.
+
+        Args:
+            id: The id of a task, to rebuild only the tasks of its branch and coordinator.
+
+        Returns:
+            One task of each merge queue that is being rebuilt.
+
+        Raises:
+            UsageError: The branch is not checked out, or its repository is unusable.
+        """
+        from peer.tasks.merge import rebase_queues
+
+        return self._start_worker_for_all(rebase_queues(self.context, id))
+
+    def refresh_merges(self) -> None:
+        """Notice tasks that were merged by hand, and update the `peer/` branches. This runs git."""
+        if self.home.merge_queues.list_all():
+            from peer.tasks.merge import refresh_queues
+
+            refresh_queues(self.context)
+
+    def review_task(self, id: str) -> Task:
+        """Return a task as `task` does, after comparing its code with the user's branch.
+
+        `more["conflicts"]` lists the files in which they conflict. This runs git.
+        """
+        task = self.task(id)
+        queue = self.home.merge_queues.find(self.home.tasks.get(task.id).code.queue)
+        if queue is None or not task.is_own or not (task.is_unmerged or task.state == "review"):
+            return task
+        from peer.tasks.unmerged import UserBranch
+
+        self.refresh_merges()
+        task = self.task(task.id)
+        conflicts = []
+        with suppress(SomaError):  # The task is shown even if its repository is gone.
+            if not task.merged:
+                stored = self.home.tasks.get(task.id)
+                conflicts = UserBranch(self.context, queue).find_conflicts(stored)
+        return replace(task, more=task.more | {"conflicts": conflicts})

@@ -1,0 +1,66 @@
+"""Wait for the start of submitted tasks, for `peer do --wait-start`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+import click
+
+from peer.api.peer import Peer
+from peer.cli.progress import Progress
+from peer.formatting import output
+from peer.formatting.messages import format_quoted_text
+from peer.views.models import Task
+from soma_protocol.errors import HumanNeededError, SomaError
+
+
+class Waiting(NamedTuple):
+    """The options `--timeout`, `--wait-start` and `--wait` of `peer do`."""
+
+    timeout_s: float
+    for_start: bool
+    for_result: bool
+
+
+@contextmanager
+def report_start(peer: Peer, tasks: Sequence[Task], timeout_s: float) -> Iterator[list[Task]]:
+    """Wait until tasks can start, yield them for printing, and then say whether they have started.
+
+    Raises:
+        HumanNeededError: A baseline failed, or a task needs an approval.
+        SomaError: A task was refused or has already failed.
+        TimedOutError: A coordinator did not answer in time.
+    """
+    coordinators = output.sanitize_line(" and ".join(sorted({task.coordinator for task in tasks})))
+    with Progress() as progress:
+        progress.update(f"waiting for {coordinators} to accept the work and run the baseline")
+        try:
+            started = peer.wait_for_start(tasks, timeout_s)
+        except KeyboardInterrupt:
+            raise KeyboardInterrupt("the work stays submitted; see `peer tasks`") from None
+    yield started
+    for task in started:
+        short_id = task.id[: output.ID_CHARS]
+        require_baseline(peer, task)
+        if task.state in ("failed", "cancelled"):
+            raise SomaError(f"task {short_id} {task.state}: {task.reason or 'no reason given'}")
+        if task.held:
+            raise HumanNeededError(f"task {short_id} needs an approval; see `peer tasks`")
+        if task.state == "waiting" and task.starts_at and task.reason and task.worker is None:
+            raise HumanNeededError(f"task {short_id} cannot start yet: {task.reason}")
+    output.print_note(f"{coordinators} accepted the work")
+
+
+def require_baseline(peer: Peer, task: Task) -> None:
+    """Print the output and raise HumanNeededError if a task's baseline has failed."""
+    if task.state != "needs_input" or task.question is not None:
+        return
+    if check := peer.task(task.id).more["check"]:
+        click.echo("\n".join(format_quoted_text(check["output"])), err=True)
+    short_id = task.id[: output.ID_CHARS]
+    raise HumanNeededError(
+        f"task {short_id} cannot start: {task.reason}; commit a fix and run `peer task rebase`, or "
+        f"start anyway with `peer task retry {short_id} --no-baseline`"
+    )

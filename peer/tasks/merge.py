@@ -1,0 +1,483 @@
+"""Merge finished tasks into the user's branch, and keep the branch `peer/COORDINATOR/TARGET`.
+
+`merge_tasks` works in three steps, of which only the last changes anything that the user sees:
+
+1. Replay each task's commits onto the user's branch in the mirror, where no hook, filter or merge
+   driver exists, and run the checks on the result.
+2. Create the same trees as commits of the user, with new messages.
+3. Fast-forward the branch, then tell the coordinators.
+
+The fast-forward is the point of no return. The trailers that it adds tell any later command what
+was merged, so an interrupted merge is completed by `refresh_queues`, like a merge by hand.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from peer.core import lock
+from peer.core.context import Context
+from peer.core.text import JsonModel, Row, one_line
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
+from peer.tasks import permissions
+from peer.tasks.artifacts import unpack_queue
+from peer.tasks.checks import CheckResult, run_checks
+from peer.tasks.commands import submit_command
+from peer.tasks.git_rules import read_rules
+from peer.tasks.integration import is_paused_by_baseline
+from peer.tasks.merge_trees import merge_trees
+from peer.tasks.mirror import StagingRepository, open_staging_repository
+from peer.tasks.pull_requests import open_pull_request
+from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.tasks.repo_config import read_repository_config
+from peer.tasks.repositories import prepare_submission
+from peer.tasks.unmerged import (
+    TRAILER,
+    TaskCommit,
+    UserBranch,
+    list_unmerged_tasks,
+    list_user_queues,
+    parse_trailers,
+)
+from peer.tasks.user_repository import name_integration_branch
+from soma_protocol import wire
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.records import record, replace
+
+_MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
+_BRANCH_LOCK = "user-branch.lock"
+_MAX_SUBJECT_CHARS = 72
+_MAX_BODY_CHARS = 4_000
+
+Log = Callable[[str], None]
+
+
+class MergeError(SomaError):
+    """The tasks cannot be merged, and nothing was changed.
+
+    Attributes:
+        check_output: The untrusted output of the check that failed, or "".
+    """
+
+    check_output = ""
+
+
+@record
+class MergeOutcome(JsonModel):
+    """The result of merging tasks.
+
+    Attributes:
+        merged: The IDs of the tasks whose commits were replayed, in that order.
+        commit: The last new commit, or None if there is none.
+        branches: The user's branches that were moved, each as `NAME in DIRECTORY`.
+        pull_requests: The URLs of the pull requests that were opened instead.
+        skipped: The IDs of the done tasks that were left out, because they depend on a task that
+            is being worked on again.
+    """
+
+    merged: tuple[str, ...]
+    commit: str | None
+    branches: tuple[str, ...]
+    pull_requests: tuple[str, ...]
+    skipped: tuple[str, ...]
+
+
+class _Replay(NamedTuple):
+    """The commits to add to one branch. They exist only in the mirror."""
+
+    branch: UserBranch
+    commits: list[TaskCommit]
+
+
+def merge_tasks(
+    peer: Context, ids: Sequence[str], *, pull_request: bool = False, log: Log = lambda line: None
+) -> MergeOutcome:
+    """Replay done tasks onto the branches from which they were submitted.
+
+    Args:
+        peer: The local peer.
+        ids: Task IDs or prefixes, to which the predecessors are added. Empty selects all tasks.
+        pull_request: Whether to push the commits and open a pull request instead.
+        log: Receives progress messages.
+
+    Raises:
+        MergeError: A task conflicts, fails a check or would overwrite a file.
+        UsageError: A task is not ready, or its repository is unusable.
+        HumanNeededError: The caller is a task's agent, or the checks cannot run on this machine.
+    """
+    _require_user(peer)
+    assert peer.folder is not None
+    with lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge")):
+        refresh_queues(peer)
+        tasks, skipped = select_tasks(peer, ids)
+        groups = _group_by_branch(peer, [task for task in tasks if task.code.landed])
+        replays = [replay for group in groups if (replay := _replay(peer, group, log)).commits]
+        heads = [_create_user_commits(replay) for replay in replays]
+        urls = []
+        for (branch, commits), head in zip(replays, heads, strict=True):
+            if pull_request:
+                urls.append(open_pull_request(branch, head, commits[-1].task.id))
+            else:
+                _fast_forward(branch, head)
+        if not pull_request:
+            _record_merged(peer, tasks)
+            for queue_id in dict.fromkeys(task.code.queue for task in tasks):
+                update_user_branch(peer, peer.home.merge_queues.get(queue_id))
+    branches = [f"{branch.name} in {branch.repository.path}" for branch, _ in replays]
+    return MergeOutcome(
+        merged=tuple(dict.fromkeys(step.task.id for _, steps in replays for step in steps)),
+        commit=heads[-1] if heads else None,
+        branches=() if pull_request else tuple(branches),
+        pull_requests=tuple(urls),
+        skipped=tuple(task.id for task in skipped),
+    )
+
+
+def _require_user(peer: Context) -> None:
+    if permissions.get_calling_task(peer) is not None:
+        raise HumanNeededError("the agent of a task cannot merge or rebase; leave it to your user")
+
+
+def select_tasks(peer: Context, ids: Sequence[str]) -> tuple[list[Task], list[Task]]:
+    """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
+
+    Raises:
+        UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
+    """
+    requested = [peer.home.tasks.get(prefix) for prefix in ids]
+    for task in requested:
+        if task.submitter or task.code.queue is None:
+            raise UsageError(
+                f"task {task.id[:8]} did not work in a repository of yours; see its result with "
+                f"`peer task show {task.id[:8]}`"
+            )
+    candidates = requested or [
+        task
+        for queue in list_user_queues(peer)
+        for task in list_unmerged_tasks(peer, queue)
+        if _is_ready(task)
+    ]
+    selected: dict[str, Task] = {}
+    skipped = []
+    for task in candidates:
+        required = _list_unmerged_predecessors(peer, task)
+        blocker = next((other for other in required if not _is_ready(other)), None)
+        if blocker is None:
+            selected |= {other.id: other for other in required}
+        elif ids:
+            raise UsageError(
+                f"task {blocker.id[:8]} is not done, so {task.id[:8]} cannot be merged; see "
+                f"`peer task show {blocker.id[:8]}`"
+            )
+        else:
+            skipped.append(task)
+    return sorted(selected.values(), key=lambda task: task.row_id), skipped
+
+
+def _is_ready(task: Task) -> bool:
+    """Return whether a task is done, and the user has neither returned nor cancelled it since."""
+    actions = {command["action"] for command in task.pending_commands}
+    return task.state == "done" and actions.isdisjoint(("return", "cancel"))
+
+
+def _list_unmerged_predecessors(peer: Context, task: Task) -> list[Task]:
+    """Return the unmerged repository tasks among a task and all that it depends on."""
+    visited = {task.id: task}
+    pending = [task]
+    while pending:
+        for dependency in peer.home.tasks.list_dependencies(pending.pop()):
+            if dependency.id not in visited:
+                visited[dependency.id] = dependency
+                pending.append(dependency)
+    return [other for other in visited.values() if other.code.queue and not other.is_merged]
+
+
+def _group_by_branch(
+    peer: Context, tasks: Sequence[Task]
+) -> list[list[tuple[UserBranch, list[Task]]]]:
+    """Group tasks by merge queue, and the queues of several coordinators by the user's branch."""
+    groups: dict[tuple[str, str], list[tuple[UserBranch, list[Task]]]] = {}
+    for queue_id in dict.fromkeys(task.code.queue for task in tasks):
+        queue = peer.home.merge_queues.get(queue_id)
+        members = [task for task in tasks if task.code.queue == queue_id]
+        key = (queue.state.repository, queue.state.target)
+        groups.setdefault(key, []).append((UserBranch(peer, queue), members))
+    return list(groups.values())
+
+
+def _replay(peer: Context, group: Sequence[tuple[UserBranch, list[Task]]], log: Log) -> _Replay:
+    """Apply the missing commits of some tasks to the user's commit, and check the result."""
+    branch = group[0][0]
+    git = branch.mirror.git
+    originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
+    branch.copy_head_to_mirror()
+    tip = branch.head
+    commits = []
+    for task, parent, commit in originals:
+        merged = merge_trees(branch.mirror, parent, tip, commit, attributes_from=branch.head)
+        if merged.conflicts:
+            raise MergeError(_describe_conflict(branch, task, merged.conflicts))
+        if merged.tree != git.resolve_tree(tip):
+            replayed = git.create_commit(merged.tree, [tip], peer.address, "Replay a task")
+            commits.append(TaskCommit(task, tip, replayed))
+            tip = replayed
+    replay = _Replay(branch, commits)
+    if commits:
+        _check_paths(peer, replay)
+        _check_results(peer, replay, {git.resolve_tree(step.commit) for step in originals}, log)
+    return replay
+
+
+def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str]) -> str:
+    return (
+        f"task {task.id[:8]} conflicts with {branch.name} in {format_paths(paths)}, so nothing was "
+        "merged; to have its agent resolve that, run `peer task rebase`"
+    )
+
+
+def _check_paths(peer: Context, replay: _Replay) -> None:
+    """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
+    branch, commits = replay
+    changed = branch.mirror.list_changed_files(branch.head, commits[-1].commit)
+    endangered = branch.repository.list_endangered_paths(
+        changed, is_checked_out=branch.worktree is not None
+    )
+    if endangered:
+        raise MergeError(
+            f"the merge would overwrite uncommitted or ignored files: {format_paths(endangered)}; "
+            "commit or move them first"
+        )
+    with _open_staging(peer, branch) as staging:
+        for task, parent, commit in commits:
+            try:
+                check_read_only_paths(staging, parent, commit, [branch.head], branch.repository)
+            except ChangeRefusedError as error:
+                short_id = task.id[:8]
+                raise MergeError(
+                    f"task {short_id} cannot be merged ({error}); send it back with `peer task "
+                    f"return {short_id} REASON`"
+                ) from error
+
+
+@contextmanager
+def _open_staging(peer: Context, branch: UserBranch) -> Iterator[StagingRepository]:
+    """Create a temporary repository with the tasks' commits and the user's attribute rules."""
+    repository = branch.repository
+    rules = read_rules(repository.git, repository.git_directory, branch.worktree or repository.path)
+    object_format = repository.git.read_object_format()
+    with (
+        TemporaryDirectory(prefix="peer-merge-") as folder,
+        open_staging_repository(folder, object_format, rules, branch.mirror) as staging,
+    ):
+        yield staging
+
+
+def _check_results(peer: Context, replay: _Replay, passed_trees: set[str], log: Log) -> None:
+    """Run the repository's check on the last commit, and each task's own check on that task's.
+
+    A check that several tasks share runs once, for the last of them. A tree that has passed in the
+    merge queue is not checked again.
+
+    Raises:
+        MergeError: A check failed.
+    """
+    branch, commits = replay
+    config = read_repository_config(branch.repository.git, branch.head)
+    queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
+
+    @cache
+    def check(commit: str, task: Task | None = None) -> CheckResult:
+        log(f"checking the merged code on {branch.name}")
+        return run_checks(peer, queue, commit, task)
+
+    def has_passed(commit: str) -> bool:
+        return branch.mirror.git.resolve_tree(commit) in passed_trees
+
+    last = commits[-1].commit
+    if config.check and not has_passed(last) and check(last).status:
+        history = [branch.head, *(step.commit for step in commits)]
+        index = bisect_left(history, True, key=lambda commit: check(commit).status != 0)
+        culprit = commits[index - 1].task if index else None
+        raise _build_check_error(branch, culprit, check(history[index]))
+    for command, (task, _, commit) in {step.task.options.check: step for step in commits}.items():
+        if command and not has_passed(commit) and check(commit, task).status:
+            raise _build_check_error(branch, task, check(commit, task))
+
+
+def _build_check_error(branch: UserBranch, task: Task | None, result: CheckResult) -> MergeError:
+    step = "setup" if result.is_setup else "check"
+    if task is None:
+        error = MergeError(
+            f"the {step} fails on {branch.name} even without the tasks, so nothing was merged; "
+            "commit a fix, then merge again or run `peer task rebase`"
+        )
+    else:
+        error = MergeError(
+            f"the {step} fails with task {task.id[:8]} on top of {branch.name}, so nothing was "
+            "merged; to have its agent fix that, run `peer task rebase`"
+        )
+    error.check_output = result.output
+    return error
+
+
+def _create_user_commits(replay: _Replay) -> str:
+    """Recreate replayed commits in the user's repository, on no branch, and return the last."""
+    branch, commits = replay
+    branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
+    changes = [(f"{commit}^{{tree}}", _write_message(task)) for task, _, commit in commits]
+    return branch.repository.create_user_commits(branch.head, changes)
+
+
+def _write_message(task: Task) -> str:
+    """Return a commit message made of a task's text, which can never add a trailer of its own."""
+    text = re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", "", task.text).strip()
+    text = text.replace(f"{TRAILER}:", TRAILER)
+    subject = one_line(text.partition("\n")[0], _MAX_SUBJECT_CHARS) or f"Apply task {task.id[:8]}"
+    body = text.removeprefix(subject).strip()[:_MAX_BODY_CHARS]
+    return "\n\n".join(filter(None, (subject, body, f"{TRAILER}: {task.id}\n")))
+
+
+def _fast_forward(branch: UserBranch, commit: str) -> None:
+    repository = branch.repository
+    is_elsewhere = (
+        branch.name != "HEAD" and repository.find_checkout(branch.name) != branch.worktree
+    )
+    if is_elsewhere or branch.read_head() != branch.head:
+        raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
+    if branch.worktree is None:
+        # Unlike `update-ref`, a fetch refuses a branch that is being rebased or bisected.
+        repository.git.fetch(repository.git_directory, f"{commit}:refs/heads/{branch.name}")
+    else:
+        repository.fast_forward(commit)
+
+
+def _record_merged(peer: Context, tasks: Sequence[Task]) -> None:
+    for task in tasks:
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
+        if not current.is_merged and _is_ready(current) and current.code.landed == task.code.landed:
+            submit_command(peer, current, "merged")
+
+
+def refresh_queues(peer: Context) -> None:
+    """Record the tasks that reached the user's branches by hand, and update the `peer/` branches.
+
+    A repository that is unusable at the moment is skipped.
+    """
+    if permissions.get_calling_task(peer) is not None:
+        return
+    for queue in list_user_queues(peer):
+        tasks = list_unmerged_tasks(peer, queue)
+        if not any(task.code.landed or task.state == "cancelled" for task in tasks):
+            continue
+        with suppress(SomaError):
+            branch = UserBranch(peer, queue)
+            counts = branch.count_merged_commits()
+            _record_merged(
+                peer,
+                [
+                    task
+                    for task in tasks
+                    if task.state == "done" and 0 < len(task.code.landed) <= counts[task.id]
+                ],
+            )
+            _publish_branch(peer, branch)
+
+
+def update_user_branch(peer: Context, queue: MergeQueue) -> None:
+    """Point `peer/COORDINATOR/TARGET` at a queue's tip, or delete it if nothing is unmerged.
+
+    The branch is only a convenience. It is left alone if it is checked out, if the user has
+    committed on it, or if the repository is unusable at the moment.
+    """
+    if not queue.submitter:
+        with suppress(SomaError):
+            _publish_branch(peer, UserBranch(peer, queue))
+
+
+def _publish_branch(peer: Context, branch: UserBranch) -> None:
+    assert peer.folder is not None
+    with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
+        queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
+        tasks = list_unmerged_tasks(peer, queue)
+        tip = queue.state.tip if any(task.code.landed for task in tasks) else ""
+        coordinator = peer.short_name(queue.coordinator or peer.address)
+        name = name_integration_branch(coordinator, branch.name)
+        current = branch.repository.resolve_branch(name)
+        if current == tip or (current and not _is_integration_commit(branch, current)):
+            return
+        if not tip:
+            branch.repository.delete_branch(name, current)
+            return
+        _check_trailers(branch, queue, tasks)
+        with _open_staging(peer, branch) as staging:
+            # A plain `git merge` would overwrite ignored files without asking.
+            check_read_only_paths(staging, queue.state.root, tip, [], branch.repository)
+        branch.repository.move_branch(name, branch.mirror.path, tip, current)
+
+
+def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
+    """Return whether a commit came from a merge queue, and therefore not from the user."""
+    message = branch.mirror.git.query("rev-list", "--no-walk", "--format=%B", commit, "--")
+    return bool(parse_trailers(message))
+
+
+def _check_trailers(branch: UserBranch, queue: MergeQueue, tasks: Sequence[Task]) -> None:
+    """Raise SomaError if merging a queue's tip by hand would mark the wrong tasks as merged."""
+    unmerged_ids = {task.id for task in tasks}
+    owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
+    revisions = f"{queue.state.root}..{queue.state.tip}"
+    listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")
+    for entry in listing.split("\0"):
+        commit, _, message = entry.partition("\n")
+        claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
+        if claimed != owners.get(commit, []):
+            raise SomaError(f"commit {commit[:12]} names another task than its record does")
+
+
+def rebase_queues(peer: Context, task_id: str = "") -> list[Task]:
+    """Send the latest commits of the user's branches to the coordinators of their unmerged tasks.
+
+    Args:
+        peer: The local peer.
+        task_id: Limits this to the merge queue of one task.
+
+    Returns:
+        One task of each queue that is being rebuilt. A queue that is up to date is left alone,
+        unless its baseline has failed.
+
+    Raises:
+        UsageError: A branch is not checked out, or its repository is unusable.
+        HumanNeededError: The caller is a task's agent.
+    """
+    _require_user(peer)
+    refresh_queues(peer)
+    only_queue = peer.home.tasks.get(task_id).code.queue if task_id else None
+    updates: list[tuple[Task, str, Row]] = []
+    for queue in list_user_queues(peer):
+        tasks = [
+            task
+            for task in list_unmerged_tasks(peer, queue)
+            if task.state != "cancelled" and (task.state != "done" or task.code.landed)
+        ]
+        if not tasks or (task_id and queue.id != only_queue):
+            continue
+        branch = UserBranch(peer, queue)
+        if branch.head == queue.state.root:
+            # The cause of a failed baseline may have been outside the repository.
+            updates += [(task, "retry", {}) for task in tasks if is_paused_by_baseline(task)][:1]
+            continue
+        state = prepare_submission(peer, branch.repository.path, queue.coordinator)
+        if state.id != queue.id:
+            raise UsageError(
+                f"the tasks belong to the branch {branch.name}; check it out in {queue.path} first"
+            )
+        updates.append((tasks[0], "rebase", {"queue": wire.dump(state)}))
+    return [submit_command(peer, task, action, data=data) for task, action, data in updates]

@@ -1,0 +1,381 @@
+"""`peer task merge` puts finished tasks on the user's branch once, or changes nothing at all."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import integration, merge, submit
+from peer.tasks.git import Git
+from peer.tasks.repositories import open_mirror
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.git_repositories import RepositoryPeer, run_git
+from tests.support.git_repositories import shop as plain_shop
+
+__all__ = ["plain_shop"]
+
+BRANCH = "peer/core/main"
+
+
+@pytest.fixture
+def shop(plain_shop: RepositoryPeer) -> RepositoryPeer:
+    run_git(plain_shop.repo, "config", "user.name", "Kay")
+    run_git(plain_shop.repo, "config", "user.email", "kay@example.org")
+    return plain_shop
+
+
+def land(
+    shop: RepositoryPeer, files: dict[str, str], *, task: Task | None = None, message: str = ""
+) -> Task:
+    """Put a task's files on the integration branch without running an agent or a check."""
+    task = task or add_task(shop)
+    queue = shop.peer.home.merge_queues.get(task.code.queue)
+    mirror = open_mirror(shop.peer, queue)
+    git = Git.isolated(mirror.path, GIT_DIR=mirror.path, GIT_INDEX_FILE=f"{mirror.path}/test-index")
+    git.run("read-tree", queue.state.tip)
+    for name, text in files.items():
+        blob = git.run("hash-object", "-w", "--stdin", stdin=text)
+        git.run("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}")
+    message = message or f"Work\n\nPeer-Task: {task.id}"
+    commit = git.create_commit(git.run("write-tree"), [queue.state.tip], "scout@lab", message)
+    with shop.peer.home.transaction():
+        store = shop.peer.home.tasks
+        store.set_code(task, replace(shop.reload(task).code, needs_baseline=False))
+        store.promote_due(shop.peer.clock.wall_ms())
+        running = homes.claim_task(shop.peer, 7, shop.peer.clock.wall_ms())
+        assert running is not None
+        assert running.id == task.id
+        store.apply_event(running, "enqueued", shop.peer.clock.wall_ms(), result="ok")
+        assert integration.record_landing(shop.peer, queue, shop.reload(task), commit, {})
+    return shop.reload(task)
+
+
+def add_task(shop: RepositoryPeer, text: str = "Fix it", *after: Task, check: str = "") -> Task:
+    options = TaskOptions(engine="hand", repo=str(shop.repo), check=check)
+    return submit.add_task(shop.peer, text, options=options, after=[task.id for task in after])
+
+
+def call(shop: RepositoryPeer, *arguments: str) -> Any:
+    return shop.cli(*arguments, "--as", "core", "--json").json
+
+
+def refuse_merge(shop: RepositoryPeer, *arguments: str) -> str:
+    """Assert that a merge fails without changing anything, and return its error."""
+    commands = (("rev-parse", "main"), ("status", "--porcelain"), ("diff",), ("stash", "list"))
+    before = [run_git(shop.repo, *command) for command in commands]
+    error = shop.cli("task", "merge", *arguments, "--as", "core", code=1).stderr
+    assert [run_git(shop.repo, *command) for command in commands] == before
+    return error
+
+
+def list_trailers(shop: RepositoryPeer, branch: str = "main") -> list[str]:
+    return re.findall(r"Peer-Task: (\w+)", run_git(shop.repo, "log", "--reverse", branch))
+
+
+def list_branches(shop: RepositoryPeer) -> list[str]:
+    return run_git(shop.repo, "branch", "--format=%(refname:short)").split()
+
+
+def test_merge_replays_onto_an_amended_branch_as_the_user_and_cleans_up(
+    shop: RepositoryPeer,
+) -> None:
+    first = land(shop, {"a": "1\n"})
+    second = land(shop, {"a": "2\n", "b": "1\n"}, task=add_task(shop, "Second\n\nDetails", first))
+    assert [task["id"] for task in call(shop, "tasks")] == [second.id, first.id]
+    assert (
+        run_git(shop.repo, "rev-parse", BRANCH) == call(shop, "task", "show", second.id)["commit"]
+    )
+    (shop.repo / "price.txt").write_text("amended\n")
+    run_git(shop.repo, "commit", "-qa", "--amend", "-m", "start again")
+    (shop.repo / "test.sh").write_text("uncommitted\n")
+    ready = call(shop, "report")["ready"]
+    assert [(row["files"], row["added"], row["removed"]) for row in ready] == [(1, 1, 0), (2, 2, 1)]
+    files = call(shop, "task", "diff")["files"]
+    assert {file["path"]: file["patch"][-3:] for file in files} == {"a": "+2\n", "b": "+1\n"}
+
+    outcome = call(shop, "task", "merge")
+
+    assert outcome["merged"] == list_trailers(shop) == [first.id, second.id]
+    assert outcome["commit"] == run_git(shop.repo, "rev-parse", "HEAD")
+    assert run_git(shop.repo, "log", "-1", "--format=%an %ce %s") == "Kay kay@example.org Second"
+    assert (shop.repo / "a").read_text() == "2\n"
+    assert run_git(shop.repo, "status", "--porcelain") == "M test.sh"
+    assert list_branches(shop) == ["main"]
+    assert call(shop, "tasks") == []
+    assert call(shop, "task", "show", first.id)["merged"] is True
+    assert call(shop, "task", "merge")["merged"] == []
+
+
+def test_merge_with_ids_takes_predecessors_and_leaves_other_tasks(shop: RepositoryPeer) -> None:
+    first = land(shop, {"a": "1\n"})
+    other = land(shop, {"other": "1\n"})
+    last = land(shop, {"a": "2\n"}, task=add_task(shop, "Last", first))
+    assert call(shop, "task", "merge", last.id[:8])["merged"] == [first.id, last.id]
+    assert not (shop.repo / "other").exists()
+    assert call(shop, "task", "merge")["merged"] == [other.id]
+
+
+def test_conflict_changes_nothing_and_names_the_task_and_the_file(shop: RepositoryPeer) -> None:
+    """MORN-1."""
+    harmless = land(shop, {"a": "1\n"})
+    task = land(shop, {"price.txt": "12\n"})
+    shop.commit_files({"price.txt": "13\n"})
+    error = refuse_merge(shop)
+    assert task.id[:8] in error
+    assert "peer task rebase" in error
+    assert call(shop, "task", "show", task.id)["conflicts"] == ["price.txt"]
+    assert [row["conflicts"] for row in call(shop, "report")["ready"]] == [[], ["price.txt"]]
+    assert call(shop, "task", "show", harmless.id)["merged"] is False
+
+
+def test_rebase_has_the_agent_resolve_a_conflict_with_the_users_commit(
+    shop: RepositoryPeer,
+) -> None:
+    task = land(shop, {"price.txt": "12\n"})
+    shop.commit_files({"price.txt": "13\n"})
+    shop.script.write_text("grep -q '^<<<<<<<' price.txt && echo 25 > price.txt; echo ok\n")
+    assert call(shop, "task", "rebase")["coordinators"] == ["core"]
+    shop.cli("task", "watch", task.id, "--as", "core")
+    assert call(shop, "task", "merge")["merged"] == [task.id]
+    assert (shop.repo / "price.txt").read_text() == "25\n"
+
+
+def test_check_runs_only_on_a_new_tree_and_a_failure_names_the_task(shop: RepositoryPeer) -> None:
+    """MORN-1. The check comes from the user's commit, although a task has replaced it."""
+    shop.commit_files({".peer.toml": 'check = "! ls mine b"\n'})
+    first = land(shop, {"a": "1\n", ".peer.toml": ""})
+    culprit = land(shop, {"b": "1\n"})
+    land(shop, {"c": "1\n"})
+    shop.commit_files({"mine": "1\n"})
+    error = refuse_merge(shop)
+    assert culprit.id[:8] in error
+    assert first.id[:8] not in error
+    run_git(shop.repo, "reset", "-q", "--hard", "HEAD^")
+    messages: list[str] = []
+    assert len(merge.merge_tasks(shop.peer, (), log=messages.append).merged) == 3
+    assert messages == []
+
+
+def test_own_check_of_a_task_is_repeated_on_the_moved_branch(shop: RepositoryPeer) -> None:
+    task = land(shop, {"a": "1\n"}, task=add_task(shop, check="test ! -e mine"))
+    shop.commit_files({"mine": "1\n"})
+    assert task.id[:8] in refuse_merge(shop)
+
+
+@pytest.mark.parametrize("name", ["debug.log", "untracked", "price.txt"])
+def test_merge_never_overwrites_an_ignored_or_uncommitted_file(
+    shop: RepositoryPeer, name: str
+) -> None:
+    """MORN-1."""
+    run_git(shop.repo, "config", "merge.autoStash", "true")
+    land(shop, {name: "theirs\n"})
+    (shop.repo / name).write_text("mine\n")
+    assert name in refuse_merge(shop)
+    assert (shop.repo / name).read_text() == "mine\n"
+    assert (BRANCH in list_branches(shop)) == (name != "debug.log")
+
+
+def test_merge_refuses_a_file_that_has_got_a_filter_since_the_submission(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-3."""
+    land(shop, {"secret": "plain text\n"})
+    shop.commit_files({".gitattributes": "secret filter=crypt\n"})
+    assert "secret" in refuse_merge(shop)
+
+
+def test_merge_runs_no_hook_or_driver_and_drops_foreign_messages(shop: RepositoryPeer) -> None:
+    """MORN-2, MORN-3."""
+    marker = shop.repo.parent / "ran"
+    lines = "".join(f"{number}\n" for number in range(20))
+    shop.commit_files({"list": lines, ".gitattributes": "list merge=own\n"})
+    for hook in ("post-merge", "reference-transaction", "post-index-change"):
+        path = shop.repo / ".git/hooks" / hook
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(f"#!/bin/sh\ntouch {marker}\n")
+    victim = land(shop, {"a": "1\n"})
+    forged = f"Closes everything\n\nPeer-Task: {victim.id}"
+    task = land(shop, {"list": f"{lines}end\n"}, task=add_task(shop, forged), message=forged)
+    shop.commit_files({"list": f"start\n{lines}"})
+    run_git(shop.repo, "config", "merge.own.driver", f"touch {marker}")
+    for path in (shop.repo / ".git/hooks").iterdir():
+        path.chmod(0o755)
+    assert call(shop, "task", "merge", task.id)["merged"] == [task.id]
+    assert not marker.exists()
+    assert list_trailers(shop) == [task.id]
+    assert call(shop, "task", "merge")["merged"] == [victim.id]
+
+
+def test_branch_with_a_forged_trailer_is_not_offered_for_a_merge_by_hand(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-2."""
+    victim = land(shop, {"a": "1\n"})
+    land(shop, {"b": "1\n"}, message=f"Work\n\nPeer-Task: {victim.id}")
+    call(shop, "tasks")
+    assert list_branches(shop) == ["main"]
+
+
+@pytest.mark.parametrize("method", ["--ff-only", "--squash"])
+def test_tasks_that_were_merged_by_hand_are_not_merged_again(
+    shop: RepositoryPeer, method: str
+) -> None:
+    """MORN-2."""
+    task = land(shop, {"a": "1\n"})
+    run_git(shop.repo, "merge", method, call(shop, "task", "show", task.id)["made"]["branch"])
+    if method == "--squash":
+        run_git(shop.repo, "commit", "--no-edit")
+    shop.commit_files({"a": "changed later\n"})
+    assert call(shop, "task", "show", task.id)["merged"] is True
+    assert call(shop, "task", "merge")["merged"] == []
+    assert list_branches(shop) == ["main"]
+    shop.cli("task", "return", task.id, "again", "--as", "core", code=2)
+
+
+def test_merge_that_was_interrupted_after_the_fast_forward_is_not_repeated(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MORN-2."""
+    task = land(shop, {"a": "1\n"})
+
+    def fail(*arguments: object) -> None:
+        raise SomaError("killed")
+
+    monkeypatch.setattr(merge, "submit_command", fail)
+    with pytest.raises(SomaError):
+        merge.merge_tasks(shop.peer, ())
+    monkeypatch.undo()
+    shop.commit_files({"a": "changed later\n"})
+    assert call(shop, "task", "merge")["merged"] == []
+    assert list_trailers(shop) == [task.id]
+    assert call(shop, "task", "show", task.id)["merged"] is True
+
+
+def test_returned_task_holds_back_its_dependents_and_merges_only_its_follow_up(
+    shop: RepositoryPeer,
+) -> None:
+    task = land(shop, {"a": "1\n"})
+    dependent = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", task))
+    with shop.peer.home.transaction():
+        shop.peer.home.tasks.apply_event(task, "returned", shop.peer.clock.wall_ms())
+    outcome = merge.merge_tasks(shop.peer, ())
+    assert (outcome.merged, outcome.skipped) == ((), (dependent.id,))
+    run_git(shop.repo, "cherry-pick", f"{BRANCH}^")
+    land(shop, {"a": "2\n"}, task=task)
+    assert [file["path"] for file in call(shop, "task", "diff", task.id)["files"]] == ["a"]
+    call(shop, "task", "merge")
+    assert list_trailers(shop) == [task.id, dependent.id, task.id]
+    assert (shop.repo / "a").read_text() == "2\n"
+
+
+def test_merge_moves_each_target_branch_whatever_is_checked_out(shop: RepositoryPeer) -> None:
+    on_main = land(shop, {"a": "1\n"})
+    run_git(shop.repo, "switch", "-qc", "feature")
+    on_feature = land(shop, {"b": "1\n"})
+    run_git(shop.repo, "switch", "-qc", "unrelated")
+    worktree = shop.repo.parent / "worktree"
+    run_git(shop.repo, "worktree", "add", "-q", str(worktree), "feature")
+    assert call(shop, "task", "merge")["merged"] == [on_main.id, on_feature.id]
+    trailers = [list_trailers(shop, name) for name in ("main", "feature", "unrelated")]
+    assert trailers == [[on_main.id], [on_feature.id], []]
+    assert (worktree / "b").exists()
+    assert not run_git(shop.repo, "status", "--porcelain")
+
+
+def test_users_commit_on_the_peer_branch_is_kept(shop: RepositoryPeer) -> None:
+    land(shop, {"a": "1\n"})
+    call(shop, "tasks")
+    run_git(shop.repo, "switch", "-q", BRANCH)
+    shop.commit_files({"mine": "1\n"})
+    run_git(shop.repo, "switch", "-q", "main")
+    call(shop, "task", "merge")
+    assert run_git(shop.repo, "show", f"{BRANCH}:mine") == "1"
+
+
+def install_program(shop: RepositoryPeer, name: str, script: str) -> Path:
+    path = shop.repo.parent / "bin" / name
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+    return path
+
+
+def test_commits_are_signed_if_the_user_signs_and_a_failure_changes_nothing(
+    shop: RepositoryPeer,
+) -> None:
+    land(shop, {"a": "1\n"})
+    run_git(shop.repo, "config", "commit.gpgSign", "true")
+    run_git(shop.repo, "config", "gpg.program", str(install_program(shop, "sign", "exit 1")))
+    refuse_merge(shop)
+    script = r"cat >/dev/null; printf '\n[GNUPG:] SIG_CREATED \n' >&2; echo signature"
+    install_program(shop, "sign", script)
+    call(shop, "task", "merge")
+    assert "gpgsig signature" in run_git(shop.repo, "cat-file", "commit", "main")
+
+
+def test_pull_request_pushes_a_branch_and_can_be_repeated_after_gh_failed(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remote = shop.repo.parent / "remote.git"
+    subprocess.run(["git", "clone", "-q", "--bare", shop.repo, remote], check=True)
+    run_git(shop.repo, "remote", "add", "origin", str(remote))
+    task = land(shop, {"a": "1\n"})
+    gh = install_program(shop, "gh", "exit 1")
+    monkeypatch.setenv("PATH", f"{gh.parent}{os.pathsep}{os.environ['PATH']}")
+    with pytest.raises(SomaError):
+        merge.merge_tasks(shop.peer, (), pull_request=True)
+    install_program(shop, "gh", f'echo "$@" > {gh}.log; echo https://example.org/pull/1')
+
+    outcome = merge.merge_tasks(shop.peer, (), pull_request=True)
+
+    assert outcome.pull_requests == ("https://example.org/pull/1",)
+    (name,) = run_git(remote, "branch", "--format=%(refname:short)", "--list", "peer/*").split()
+    arguments = Path(f"{gh}.log").read_text()
+    assert arguments.startswith(f"pr create --head {name} ")
+    assert "--base main" in arguments
+    assert list_trailers(shop) == []
+    assert call(shop, "task", "show", task.id)["merged"] is False
+    run_git(shop.repo, "pull", "-q", "origin", name)
+    assert call(shop, "task", "show", task.id)["merged"] is True
+
+
+def test_diff_flags_a_file_that_a_task_restored(shop: RepositoryPeer) -> None:
+    run_git(shop.repo, "rm", "-q", "price.txt")
+    run_git(shop.repo, "commit", "-qm", "remove the price")
+    task = land(shop, {"price.txt": "12\n", "new": "1\n"})
+    files = call(shop, "task", "diff", task.id)["files"]
+    assert [file["path"] for file in files if file["is_restored"]] == ["price.txt"]
+
+
+def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
+    shop: RepositoryPeer,
+) -> None:
+    shop.commit_files({".peer.toml": 'check = "echo wrong price; sh test.sh"\n'})
+    shop.script.write_text("echo right > price.txt; echo ok\n")
+    command = ("do", "--wait-start", "--engine", "hand", "--repo", str(shop.repo), "--as", "core")
+    refused = shop.cli(*command, "--json", "Fix it", code=6)
+    task = refused.json
+    assert (task["state"], task["question"], task["worker"]) == ("needs_input", None, None)
+    assert "wrong price" in refused.stderr
+    (notice,) = [need for need in call(shop, "report")["needs"] if need["key"].startswith("task:")]
+    assert "--no-baseline" in notice["remedy"]
+
+    call(shop, "task", "retry", task["id"], "--no-baseline")
+    shop.cli("task", "watch", task["id"], "--as", "core")
+    details = call(shop, "task", "show", task["id"])
+    assert details["check"] == {"status": 0, "output": "wrong price"}
+    assert [(row["attempt"], row["worker"], row["outcome"]) for row in details["attempts"]] == [
+        (1, "core", "landed")
+    ]
+    call(shop, "task", "merge")
+    assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
+    shop.cli("task", "watch", call(shop, "tasks", "--all")[0]["id"], "--as", "core")
