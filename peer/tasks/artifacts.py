@@ -34,7 +34,7 @@ from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
 from peer.storage.transfers import Channel, CommitClaim, CommitRole, PendingTransfer, TransferError
 from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives
-from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError
+from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError  # noqa: PLC0414
 from peer.tasks.commit_verification import import_result, verify_claims
 from peer.tasks.git import infer_object_format
 from peer.tasks.git_rules import GitRules
@@ -57,6 +57,11 @@ _MAX_REASON_CHARS = 600
 _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 
 _Commits = list[tuple[str, CommitRole]]
+
+
+def has_commits(attachments: Sequence[Attachment]) -> bool:
+    """Return whether the attachments include a git bundle."""
+    return bool(commit_transfer.list_bundle_parts(attachments))
 
 
 def list_file_names(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
@@ -185,8 +190,8 @@ def _pack_copies(
     data = private_archives.encrypt_archive(peer, recipient, _COPIES, members)
     if data is None:
         raise UsageError(
-            f"no encryption key of {peer.short_name(recipient)} is known, so the `copy` files cannot"
-            " be sent; submit the task without --send-copies"
+            f"no encryption key of {peer.short_name(recipient)} is known, so the `copy` files"
+            " cannot be sent; submit the task without --send-copies"
         )
     return [_make_source(_COPIES, data)]
 
@@ -340,11 +345,11 @@ def _verify_commits(
         with peer.home.transaction(durable=False):
             peer.home.transfers.delete_claims(subject, claims)
     hashes = {commit for commit, _ in commits} - {claim.commit for claim in claims}
-    if hashes and peer.folder is not None:
-        if commit_transfer.filter_stored_commits(open_mirror(peer, queue), hashes) != hashes:
-            source = queue.coordinator or queue.submitter
-            channel = commit_transfer.name_channel(peer, queue, source)
-            raise commit_transfer.request_commits(peer, channel)
+    if not hashes or peer.folder is None:
+        return
+    if commit_transfer.filter_stored_commits(open_mirror(peer, queue), hashes) != hashes:
+        channel = commit_transfer.name_channel(peer, queue, queue.coordinator or queue.submitter)
+        raise commit_transfer.request_commits(peer, channel)
 
 
 def _discard_unverified_work(

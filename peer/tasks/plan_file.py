@@ -128,7 +128,7 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
 
     Args:
         path: The file. Attachments are relative to its directory.
-        options: The options that a file cannot set, such as `repo` and `no_sandbox`, for every task.
+        options: The options that a file cannot set, such as `repo`, for every task.
 
     Raises:
         UsageError: The file cannot be read or is invalid.
