@@ -64,7 +64,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.sessions.inbox import record_submitted_task
         from peer.tasks import permissions, submit
-        from peer.tasks.environment import record_user_path
+        from peer.tasks.user_environment import record_user_path
 
         peer = self.context
         parent = permissions.get_calling_task(self.context)
@@ -103,7 +103,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.sessions.inbox import record_submitted_task
         from peer.tasks import plans
-        from peer.tasks.environment import record_user_path
+        from peer.tasks.user_environment import record_user_path
 
         record_user_path(self.context)
         tasks, is_new = plans.submit_plan(self.context, plan, key)

@@ -13,7 +13,7 @@ from peer.scheduling.install import (
     remove_schedule,
 )
 from peer.storage.paths import Identity
-from peer.tasks.environment import record_user_path
+from peer.tasks.user_environment import record_user_path
 from soma_protocol.errors import SomaError
 
 NEVER = "never"

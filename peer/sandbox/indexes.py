@@ -1,23 +1,29 @@
 """The package indexes that a sandbox may reach.
 
 The user's configuration files are hidden inside the sandbox, because they often hold tokens. The
-indexes that they name are therefore passed on as environment variables, without credentials.
+indexes that they name are therefore passed on as environment variables, without credentials, and
+local directories of packages are made readable.
 """
 
 from __future__ import annotations
 
 import configparser
+import json
 import os
 import re
+import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
+
+from peer.core.context import Context
 
 PUBLIC_INDEX_HOSTS = (
     "pypi.org",
     "files.pythonhosted.org",
     "registry.npmjs.org",
     "registry.yarnpkg.com",
+    "repo.yarnpkg.com",
     "index.crates.io",
     "static.crates.io",
     "proxy.golang.org",
@@ -26,40 +32,106 @@ PUBLIC_INDEX_HOSTS = (
 _INDEX_VARIABLES = (
     "PIP_INDEX_URL",
     "PIP_EXTRA_INDEX_URL",
+    "PIP_FIND_LINKS",
     "UV_DEFAULT_INDEX",
+    "UV_INDEX",
     "UV_INDEX_URL",
     "UV_EXTRA_INDEX_URL",
+    "UV_FIND_LINKS",
     "NPM_CONFIG_REGISTRY",
     "npm_config_registry",
+    "COREPACK_NPM_REGISTRY",
+    "YARN_NPM_REGISTRY_SERVER",
     "GOPROXY",
 )
-_PIP_OPTIONS = {"index-url": "PIP_INDEX_URL", "extra-index-url": "PIP_EXTRA_INDEX_URL"}
+_COMMA_SEPARATED = ("GOPROXY", "UV_FIND_LINKS")
+# These settings hold no credentials, and an index may be unusable without them.
+_OPTION_VARIABLES = (
+    "PIP_CERT",
+    "PIP_NO_INDEX",
+    "PIP_TRUSTED_HOST",
+    "PIP_DEFAULT_TIMEOUT",
+    "UV_NATIVE_TLS",
+    "UV_SYSTEM_CERTS",
+    "UV_NO_INDEX",
+    "NPM_CONFIG_CAFILE",
+    "GONOSUMDB",
+)
+_PIP_OPTIONS = {
+    "index-url": "PIP_INDEX_URL",
+    "extra-index-url": "PIP_EXTRA_INDEX_URL",
+    "find-links": "PIP_FIND_LINKS",
+    "no-index": "PIP_NO_INDEX",
+    "trusted-host": "PIP_TRUSTED_HOST",
+    "cert": "PIP_CERT",
+}
+_UV_OPTIONS = {
+    "index-url": "UV_INDEX_URL",
+    "extra-index-url": "UV_EXTRA_INDEX_URL",
+    "find-links": "UV_FIND_LINKS",
+    "no-index": "UV_NO_INDEX",
+    "native-tls": "UV_NATIVE_TLS",
+    "system-certs": "UV_SYSTEM_CERTS",
+}
+_NPM_OPTIONS = {"registry": "NPM_CONFIG_REGISTRY", "cafile": "NPM_CONFIG_CAFILE"}
+_RECORDED_KEY = "package-indexes"
 _URL = re.compile(r"https?://[^\s,|]+")
-_NPM_REGISTRY = re.compile(r"^\s*registry\s*=\s*(\S+)", re.MULTILINE)
+_LOCATION = re.compile(rf"{_URL.pattern}|(?<![^\s,|=])(?:file://)?/[^\s,|]+")
+_NPM_OPTION = re.compile(r"^\s*(registry|cafile)\s*=\s*(\S+)", re.MULTILINE)
 _HOST_NAME = re.compile(r"([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 def configured_indexes(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the user's own package indexes as environment variables.
 
-    Indexes on this machine, and those named by an IP address, are left out: allowing them would
+    Servers on this machine, and those named by an IP address, are left out: allowing them would
     expose local services. The owner can allow them with the setting `work.hosts`.
 
     Args:
         environment: The worker's environment. Its variables take precedence over the files.
 
     Returns:
-        Variable names and their URLs, without user names, passwords or queries.
+        Variable names and their values. URLs have no user names, passwords or queries.
     """
     user_home = environment.get("HOME", "")
-    values = _read_pip_indexes(user_home, environment) | _read_npm_registry(user_home)
-    values |= {name: environment[name] for name in _INDEX_VARIABLES if name in environment}
-    indexes = {}
-    for name, value in values.items():
-        urls = [url for url in map(_remote_url, _URL.findall(value)) if url]
-        if urls:
-            indexes[name] = ("," if name == "GOPROXY" else " ").join(urls)
-    return indexes
+    config_home = environment.get("XDG_CONFIG_HOME") or os.path.join(user_home, ".config")
+    values = _read_pip_options(user_home, config_home, environment)
+    values |= _read_uv_options(config_home, environment)
+    values |= _read_npm_options(user_home, environment)
+    return _select_public_values(values | dict(environment))
+
+
+def record_index_variables(peer: Context) -> None:
+    """Remember the index variables of the user's shell, which a scheduled worker does not have."""
+    encoded = json.dumps(_select_public_values(os.environ), sort_keys=True)
+    if (peer.home.state.get_text(_RECORDED_KEY) or "{}") != encoded:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(_RECORDED_KEY, encoded)
+
+
+def load_index_variables(peer: Context) -> dict[str, str]:
+    """Return the variables that `record_index_variables` has stored."""
+    return dict(json.loads(peer.home.state.get_text(_RECORDED_KEY) or "{}"))
+
+
+def index_paths(indexes: Mapping[str, str]) -> list[str]:
+    """Return the local directories and certificates in the result of `configured_indexes`."""
+    locations = [location for value in indexes.values() for location in _LOCATION.findall(value)]
+    paths = [location.removeprefix("file://") for location in locations]
+    return [path for path in paths if os.path.isabs(path) and os.path.exists(path)]
+
+
+def _select_public_values(values: Mapping[str, str]) -> dict[str, str]:
+    selected = {name: values[name] for name in _OPTION_VARIABLES if values.get(name)}
+    for name in _INDEX_VARIABLES:
+        locations = [
+            _remote_url(location) if _URL.match(location) else location
+            for location in _LOCATION.findall(values.get(name, ""))
+        ]
+        if any(locations):
+            separator = "," if name in _COMMA_SEPARATED else " "
+            selected[name] = separator.join(filter(None, locations))
+    return selected
 
 
 def index_hosts(indexes: Mapping[str, str]) -> list[str]:
@@ -80,8 +152,9 @@ def _remote_url(url: str) -> str | None:
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
 
 
-def _read_pip_indexes(user_home: str, environment: Mapping[str, str]) -> dict[str, str]:
-    config_home = environment.get("XDG_CONFIG_HOME") or os.path.join(user_home, ".config")
+def _read_pip_options(
+    user_home: str, config_home: str, environment: Mapping[str, str]
+) -> dict[str, str]:
     paths = [
         "/etc/pip.conf",
         os.path.join(user_home, ".pip", "pip.conf"),
@@ -99,11 +172,34 @@ def _read_pip_indexes(user_home: str, environment: Mapping[str, str]) -> dict[st
     }
 
 
-def _read_npm_registry(user_home: str) -> dict[str, str]:
-    path = os.path.join(user_home, ".npmrc")
-    if not os.path.isabs(path):
-        return {}
-    with suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
-        if match := _NPM_REGISTRY.search(file.read()):
-            return {"NPM_CONFIG_REGISTRY": match[1].strip("\"'")}
-    return {}
+def _read_uv_options(config_home: str, environment: Mapping[str, str]) -> dict[str, str]:
+    user_path = environment.get("UV_CONFIG_FILE") or os.path.join(config_home, "uv", "uv.toml")
+    values: dict[str, str] = {}
+    for path in ("/etc/uv/uv.toml", user_path):
+        # uv itself reports a file with invalid syntax or types.
+        with suppress(tomllib.TOMLDecodeError, AttributeError, KeyError, TypeError):
+            settings = tomllib.loads(_read_text(path))
+            for option, variable in _UV_OPTIONS.items():
+                if value := settings.get(option):
+                    words = value if isinstance(value, list) else [value]
+                    values[variable] = "true" if value is True else " ".join(words)
+            for index in settings.get("index", ()):
+                if index.get("default"):
+                    values["UV_DEFAULT_INDEX"] = str(index["url"])
+                elif not index.get("explicit"):
+                    values["UV_INDEX"] = f"{values.get('UV_INDEX', '')} {index['url']}"
+    return values
+
+
+def _read_npm_options(user_home: str, environment: Mapping[str, str]) -> dict[str, str]:
+    path = environment.get("NPM_CONFIG_USERCONFIG") or os.path.join(user_home, ".npmrc")
+    options = _NPM_OPTION.findall(_read_text(path))
+    return {_NPM_OPTIONS[option]: value.strip("\"'") for option, value in options}
+
+
+def _read_text(path: str) -> str:
+    """Return the text of a file, or "" if it cannot be read or its path is relative."""
+    if os.path.isabs(path):
+        with suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
+            return file.read()
+    return ""

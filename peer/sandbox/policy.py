@@ -115,12 +115,14 @@ def open_sandbox(
         OSError: The temporary directories cannot be created.
     """
     work = peer.settings.work
-    package_indexes = indexes.configured_indexes(os.environ)
+    package_indexes = indexes.configured_indexes(indexes.load_index_variables(peer) | os.environ)
     hosts = [*indexes.PUBLIC_INDEX_HOSTS, *indexes.index_hosts(package_indexes)]
     environment = package_indexes | allowed_environment(os.environ, work.env.split())
     if rustup_home := toolchains.find_rustup_home(environment):
         environment["RUSTUP_HOME"] = rustup_home
-    readable, hidden = _select_readable_paths(peer, environment, programs)
+    readable, hidden = _select_readable_paths(
+        peer, environment, programs, indexes.index_paths(package_indexes)
+    )
     inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
     directory = _resolve_parent(directory)
     git_directories = [_resolve_parent(git_directory)] if git_directory else []
@@ -164,7 +166,10 @@ def _build_home_variables(home: str) -> dict[str, str]:
 
 
 def _select_readable_paths(
-    peer: Context, environment: Mapping[str, str], programs: Sequence[str]
+    peer: Context,
+    environment: Mapping[str, str],
+    programs: Sequence[str],
+    index_paths: Sequence[str],
 ) -> tuple[list[str], list[str]]:
     """Return the readable paths, and the private paths inside them that must be hidden again."""
     peer_paths = _peer_paths(peer)
@@ -177,7 +182,7 @@ def _select_readable_paths(
     ]
     derived = [
         path
-        for path in toolchains.toolchain_paths(environment, programs)
+        for path in [*toolchains.toolchain_paths(environment, programs), *index_paths]
         if not _is_below(path, [*peer_paths, *credential_paths])
         and not _has_prefix(user_home, [os.path.realpath(path)])
     ]

@@ -13,10 +13,10 @@ from peer.core.context import Context
 from peer.core.text import format_count, one_line
 from peer.storage.paths import get_home_root
 from peer.tasks.environment import is_called_by_agent
+from peer.tasks.repo_config import CONFIG_FILE
 from peer.tasks.user_repository import UserRepository, count_uncommitted_files
 from soma_protocol.errors import UsageError
 
-PROJECT_FILE = ".peer.toml"
 _MAX_PATH_CHARS = 200
 
 
@@ -48,12 +48,14 @@ def select_repository(peer: Context, root: str | None, *, is_remote: bool) -> tu
     try:
         repository = UserRepository(root)
     except UsageError as error:
-        if is_remote and not os.path.lexists(os.path.join(root, PROJECT_FILE)):
+        if is_remote and not os.path.lexists(os.path.join(root, CONFIG_FILE)):
             return withheld
         raise UsageError(f"{error}; to run without this repository, pass --no-repo") from error
     if not is_remote:
         return root, f"working on a copy of {shown} (--no-repo opts out)"
-    if not repository.git.query("ls-tree", repository.head, "--", PROJECT_FILE):
+    if not repository.git.query("ls-tree", repository.head, "--", CONFIG_FILE):
+        if os.path.lexists(os.path.join(root, CONFIG_FILE)):
+            return "", f"no repository is sent, because {CONFIG_FILE} is not committed; commit it"
         return withheld
     return root, f"the history of {shown} goes into the shared folder (--no-repo opts out)"
 

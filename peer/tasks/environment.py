@@ -34,19 +34,6 @@ def list_worker_slots(peer: Context) -> range:
     return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())
 
 
-def record_user_path(peer: Context) -> None:
-    """Remember the user's PATH, because schedulers start ticks with a shorter one.
-
-    An agent's PATH is ignored, because the sandbox can read every directory on it.
-    """
-    if is_called_by_agent():
-        return
-    path = os.environ.get("PATH", "")
-    if path and peer.home.state.get_text(USER_PATH_KEY) != path:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(USER_PATH_KEY, path)
-
-
 def apply_user_path(peer: Context) -> None:
     """Extend this process's PATH with the directories of the user's recorded PATH."""
     os.environ["PATH"] = get_search_path(peer)

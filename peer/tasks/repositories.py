@@ -11,6 +11,7 @@ import os
 
 from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
+from peer.tasks.copies import list_copied_files
 from peer.tasks.git import infer_object_format
 from peer.tasks.git_rules import read_rules
 from peer.tasks.mirror import Mirror
@@ -48,6 +49,7 @@ def prepare_submission(peer: Context, path: str, coordinator: str) -> MergeQueue
         tip=repository.head,
         config=read_repository_config(repository.git, repository.head),
     )
+    list_copied_files(path, state.config)  # Report a mistake in `copy` before any task waits.
     mirror = open_mirror(peer, MergeQueue("", coordinator, path, state))
     _fill_mirror(mirror, repository, state)
     if coordinator and not mirror.has_full_history(state.root):

@@ -19,7 +19,7 @@ from peer.platform.programs import require_program, restrict_search_path
 from peer.platform.shell import build_shell_command, join_command, split_command
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox
-from peer.sandbox.policy import NO_ADDITIONS, SandboxAdditions, open_sandbox
+from peer.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxAdditions, open_sandbox
 from peer.sandbox.probe import update_sandbox_notice
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
 from peer.tasks.environment import TASK_VARIABLE
@@ -166,7 +166,7 @@ class CommandRunner:
             OSError: The shell or the sandbox cannot be started.
         """
         self.require_shell("the command")
-        sandbox = None
+        sandbox: Sandbox | None = None
 
         def start(command: Sequence[str]) -> TaskProcess:
             if sandbox is not None:

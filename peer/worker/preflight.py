@@ -11,6 +11,7 @@ from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks.checkout_warnings import list_checkout_warnings
+from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
 from peer.tasks.eligibility import describe_blocker
@@ -108,6 +109,7 @@ def collect_warnings(
         engine: The predicted engine, or None if the task needs no agent.
     """
     checkout_warnings = list_checkout_warnings(options.repo, options.check) if options.repo else []
+    checkout_warnings += list_config_warnings(options) if options.repo else []
     runs_agent = engine is not None and uses_agent(peer, method)
     if options.is_remote or not (runs_agent or method == SHELL or options.check):
         return checkout_warnings
@@ -123,7 +125,7 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     """Return warnings that submitted tasks need this machine, or lack their predecessors' code."""
     unfinished = [task for task in tasks if not task.is_finished]
     duties = dict.fromkeys(duty for task in unfinished for duty in _list_local_duties(peer, task))
-    warnings = []
+    warnings = list_access_warnings(peer, tasks)
     if duties:
         warnings.append(f"keep this machine awake: only it can {' and '.join(duties)}")
     if any(

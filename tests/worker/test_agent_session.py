@@ -18,9 +18,10 @@ from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import launcher, process, queue, submit
-from peer.tasks.environment import record_user_path, slot_lock_name
+from peer.tasks.environment import slot_lock_name
 from peer.tasks.paths import get_task_dir
 from peer.tasks.process import TaskProcess
+from peer.tasks.user_environment import record_user_path
 from peer.tick.runner import run_monitored_tick
 from peer.views import tasks
 from peer.views.status import list_attention_items

@@ -16,7 +16,7 @@ from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.authorization import get_authorization
 from peer.scheduling.install import find_installed_scheduler
-from peer.tasks.environment import record_user_path
+from peer.tasks.user_environment import record_user_path
 from peer.worker import select_engine
 from soma_protocol.errors import UsageError
 

@@ -11,7 +11,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.core.text import format_minute
 from peer.formatting import output
-from peer.tasks.environment import record_user_path
+from peer.tasks.user_environment import record_user_path
 from peer.worker.engine_overview import clear_cooldowns, describe_engines, select_engines_by_level
 
 Json = dict[str, Any]

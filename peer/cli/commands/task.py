@@ -7,6 +7,7 @@ from copy import copy
 
 import click
 
+from peer.cli import task_access
 from peer.cli.arguments import id_argument, require_text, text_options
 from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
@@ -128,6 +129,9 @@ def rebase_tasks(invocation: Invocation, id: str) -> None:
     lines.append("follow them with `peer tasks`" if tasks else "no task is behind your branch")
     coordinators = [task.coordinator for task in tasks]
     output.print_committed(invocation, {"coordinators": coordinators}, lambda: lines)
+
+
+command.add_command(task_access.allow_access)
 
 
 @command.command("watch", epilog=output.format_examples("peer task watch k3vab2c7"))
