@@ -1,7 +1,7 @@
 """Predict what works in the user's checkout but not in a task's, which is a clone of one commit.
 
 Nothing that the repository names is run: git only lists paths, and Python environments are read as
-text. No tracked file is hashed, and ignored directories are not listed file by file.
+text. Submodules and LFS files are looked up as they will be for the task, by `locate_content`.
 """
 
 from __future__ import annotations
@@ -13,17 +13,48 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.platform.programs import find_program
-from peer.tasks.git import SUBMODULE_MODE, Git, join_paths, split_paths
+from peer.tasks.external_content import MAX_LFS_BYTES, list_external_content, locate_content
+from peer.tasks.git import Git, join_paths, split_paths
+from peer.tasks.repo_config import read_repository_config
+from peer.tasks.user_repository import count_uncommitted_files
 from soma_protocol.errors import SomaError
+from soma_protocol.task_records import RepositoryConfig
 
 _MAX_NAMED_PATHS = 3
 _MAX_PATH_CHARS = 100
 _MAX_LINK_FILE_BYTES = 64 * 1024
-_FILTER_EFFECTS = {
-    "lfs": "Git LFS files are read-only pointers",
-    "git-crypt": "git-crypt files are encrypted and read-only",
-}
-_OTHER_FILTER_EFFECT = "files with a git filter are unfiltered and read-only"
+_MISSING_SUBMODULES = (
+    "these submodules are empty in the task's checkout, because this machine lacks their commits"
+    " (`git submodule update --init --recursive` fetches them)"
+)
+_MISSING_LFS_FILES = (
+    "these Git LFS files are only pointers in the task's checkout, because this machine lacks their"
+    f" content (`git lfs pull` fetches it) or they exceed {MAX_LFS_BYTES >> 30} GiB in all"
+)
+_EDITED_SUBMODULES = "the task does not see your uncommitted changes in these submodules"
+_REMOTE_SUBMODULES = (
+    "other peers do not receive submodules, so these are empty unless `setup` in .peer.toml fetches"
+    " them"
+)
+_REMOTE_LFS_FILES = (
+    "other peers do not receive Git LFS content, so these files are only pointers unless `setup` in"
+    " .peer.toml fetches them"
+)
+_NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
+_UNCOMMITTED_ATTRIBUTES = (
+    "other peers cannot see uncommitted git filter rules, so new files that they cover would pass"
+    " through the shared folder unfiltered; commit these first"
+)
+_ENCRYPTED_FILES = "git-crypt files are encrypted and read-only in the task's checkout"
+_UNFILTERED_FILES = "files with a git filter are unfiltered and read-only in the task's checkout"
+_IGNORED_DIRECTORIES = (
+    "these ignored directories are missing from the task's checkout; if the check needs them,"
+    " install them with `setup` in .peer.toml"
+)
+_EDITABLE_INSTALL = (
+    "the check may import your checkout instead of the task's code; create a virtual environment"
+    " with `setup` in .peer.toml to bypass this editable install"
+)
 _DEPENDENCY_DIRECTORY = re.compile(
     r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
 )
@@ -32,13 +63,16 @@ _SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "
 # The files in which an editable install records the location of its source code.
 _LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
 
+_Problem = tuple[str, str]  # A description, and a path to which it applies.
 
-def list_checkout_warnings(repository: str, check: str) -> list[str]:
+
+def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> list[str]:
     """Return one warning for each part of the user's checkout that a task cannot use.
 
     Args:
         repository: A directory in the user's repository.
-        check: The task's check command, or an empty string.
+        check: The task's own check command, or an empty string.
+        is_remote: Whether the task is for another peer, which receives only the commits.
 
     Returns:
         Lines that are safe to print. There are none if the directory is not in a working tree.
@@ -46,31 +80,61 @@ def list_checkout_warnings(repository: str, check: str) -> list[str]:
     try:
         top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
         git = Git.with_user_config(top)
-        paths_by_problem = {
-            "submodules are empty and read-only in the task's checkout": _list_submodules(git),
-            "nested repositories are missing from the task's checkout": _list_nested(git),
-            **_group_filtered_files(git),
-        }
-        if check and not _INSTALL_COMMAND.search(check):
-            problem = "the check must install these ignored directories if it needs them"
-            paths_by_problem[problem] = _list_ignored_dependencies(git)
+        commit = git.run("rev-parse", "--verify", "HEAD")
+        config = read_repository_config(git, commit)
+        if is_remote:
+            problems = _find_remote_gaps(git, commit)
+        else:
+            problems = _find_local_gaps(git, commit, top)
+        problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(git)]
+        problems += _find_filtered_files(git)
+        commands = f"{config.check}\n{check}".strip()
+        # A setup command is expected to install the dependencies and the project itself.
+        if commands and not config.setup:
+            if not _INSTALL_COMMAND.search(commands):
+                directories = _list_ignored_dependencies(git, config)
+                problems += [(_IGNORED_DIRECTORIES, path) for path in directories]
+            if not is_remote:
+                link_files = _find_editable_installs(top, commands)
+                problems += [(_EDITABLE_INSTALL, name) for name in link_files]
     except SomaError:
         return []  # Submitting the task reports an unusable repository.
-    warnings = [
-        f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items() if paths
+    paths_by_problem: dict[str, list[str]] = {}
+    for problem, path in problems:
+        paths_by_problem.setdefault(problem, []).append(path)
+    return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
+
+
+def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
+    """Return the content of submodules and LFS files that a checkout on this machine will lack."""
+    problems: list[_Problem] = []
+    pending = [("", locate_content(git, commit, top))]
+    for prefix, content in pending:
+        problems += [(_MISSING_SUBMODULES, prefix + path) for path in content.missing_submodules]
+        problems += [(_MISSING_LFS_FILES, prefix + path) for path in content.missing_lfs_files]
+        for entry, nested in content.submodules:
+            path = prefix + entry.path
+            pending.append((f"{path}/", nested))
+            directory = os.path.join(top, path)
+            if os.path.exists(os.path.join(directory, ".git")):
+                filtered = _find_filtered_files(Git.with_user_config(directory))
+                problems += [(problem, f"{path}/{name}") for problem, name in filtered]
+                if count_uncommitted_files(directory):
+                    problems.append((_EDITED_SUBMODULES, path))
+    return problems
+
+
+def _find_remote_gaps(git: Git, commit: str) -> list[_Problem]:
+    """Return the content and the filter rules that do not travel with a commit."""
+    content = list_external_content(git, commit)
+    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
+    pathspec = ":(glob)**/.gitattributes"
+    status = git.run("status", *options, "--ignore-submodules=all", "--", pathspec)
+    return [
+        *((_REMOTE_SUBMODULES, entry.path) for entry in content.submodules),
+        *((_REMOTE_LFS_FILES, file.entry.path) for file in content.lfs_files),
+        *((_UNCOMMITTED_ATTRIBUTES, line[3:]) for line in split_paths(status)),
     ]
-    if check and (link_files := _find_editable_installs(top, check)):
-        warnings.append(
-            f"because of an editable install ({_format_paths(link_files)}), the check may import "
-            "your checkout instead of the task's code; make the check create its own virtual "
-            "environment"
-        )
-    return warnings
-
-
-def _list_submodules(git: Git) -> list[str]:
-    entries = split_paths(git.run("ls-files", "-z", "--stage"))
-    return [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
 
 
 def _list_nested(git: Git) -> list[str]:
@@ -79,24 +143,26 @@ def _list_nested(git: Git) -> list[str]:
     return [path.removesuffix("/") for path in paths if path.endswith("/")]
 
 
-def _group_filtered_files(git: Git) -> dict[str, list[str]]:
-    """Map the effect of each git filter on a task to the tracked files that have the filter."""
+def _find_filtered_files(git: Git) -> list[_Problem]:
+    """Return the tracked files whose git filter has no replacement in a task's checkout."""
     without_filter = (":(exclude,attr:!filter)", ":(exclude,attr:-filter)")
     paths = split_paths(git.run("ls-files", "-z", "--", *without_filter))
     if not paths:
-        return {}
+        return []
     attributes = git.run("check-attr", "-z", "--stdin", "filter", stdin=join_paths(paths))
-    groups: dict[str, list[str]] = {}
-    for path, name in zip(paths, split_paths(attributes)[2::3], strict=True):
-        effect = _FILTER_EFFECTS.get(name, _OTHER_FILTER_EFFECT)
-        groups.setdefault(f"{effect} in the task's checkout", []).append(path)
-    return groups
+    return [
+        (_ENCRYPTED_FILES if name.startswith("git-crypt") else _UNFILTERED_FILES, path)
+        for path, name in zip(paths, split_paths(attributes)[2::3], strict=True)
+        if name != "lfs"
+    ]
 
 
-def _list_ignored_dependencies(git: Git) -> list[str]:
+def _list_ignored_dependencies(git: Git, config: RepositoryConfig) -> list[str]:
     options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
     paths = split_paths(git.run("ls-files", *options))
-    return [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
+    directories = [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
+    copied = {path.rstrip("/") for path in config.copy}
+    return [directory for directory in directories if directory not in copied]
 
 
 def _find_editable_installs(top: str, check: str) -> list[str]:

@@ -108,8 +108,12 @@ def collect_warnings(
         options: The task options.
         engine: The predicted engine, or None if the task needs no agent.
     """
-    checkout_warnings = list_checkout_warnings(options.repo, options.check) if options.repo else []
-    checkout_warnings += list_config_warnings(options) if options.repo else []
+    checkout_warnings = []
+    if options.repo:
+        checkout_warnings = list_checkout_warnings(
+            options.repo, options.check, is_remote=options.is_remote
+        )
+        checkout_warnings += list_config_warnings(options)
     runs_agent = engine is not None and uses_agent(peer, method)
     if options.is_remote or not (runs_agent or method == SHELL or options.check):
         return checkout_warnings

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from pathlib import Path
 
 import pytest
 
 from peer.tasks.checkout_warnings import list_checkout_warnings
+from tests.support.external_content import add_external_content, needs_lfs
 from tests.support.git_repositories import RepositoryPeer, run_git
 
 
@@ -27,36 +29,88 @@ def _commit_all(path: Path) -> None:
     run_git(path, "commit", "-qm", "start", "--allow-empty")
 
 
+def _list_warnings(path: Path, check: str = "", *, is_remote: bool = False) -> list[str]:
+    return list_checkout_warnings(str(path), check, is_remote=is_remote)
+
+
+def _commit_config(repository: Path, text: str) -> None:
+    (repository / ".peer.toml").write_text(text)
+    run_git(repository, "add", ".peer.toml")
+    run_git(repository, "commit", "-qm", "configure")
+
+
 def test_ordinary_or_missing_repository_has_no_warnings(repository: Path) -> None:
     (repository / ".gitattributes").write_text("*.py text -filter\n")
     (repository / "drafts").mkdir()
     (repository / "drafts/note").touch()
-    assert list_checkout_warnings(str(repository), "make test") == []
-    assert list_checkout_warnings(str(repository / "missing"), "make test") == []
+    assert _list_warnings(repository, "make test") == []
+    assert _list_warnings(repository / "missing", "make test") == []
 
 
-def test_nested_repository_and_submodule_are_named(repository: Path) -> None:
+def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Path) -> None:
+    """REPO-6."""
     (repository / "lib/part\x1b").mkdir(parents=True)
     _commit_all(repository / "lib/part\x1b")
-    [nested] = list_checkout_warnings(str(repository / "src"), "")
+    [warning] = _list_warnings(repository / "src")
+    assert "lib/part" in warning
+    assert warning.isprintable()
     _commit_all(repository)
-    [submodule] = list_checkout_warnings(str(repository / "src"), "")
-    assert nested != submodule
-    for warning in (nested, submodule):
-        assert "lib/part" in warning
-        assert warning.isprintable()
+    assert _list_warnings(repository / "src") == []
+
+
+@needs_lfs
+def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
+    repository: Path,
+) -> None:
+    """REPO-6."""
+    add_external_content(repository)
+    assert _list_warnings(repository) == []
+    submodules, lfs_files = _list_warnings(repository, is_remote=True)
+    assert "vendor/library" in submodules
+    assert "prices.csv" in lfs_files
+
+    run_git(repository / "vendor/library", "submodule", "deinit", "-qf", "inner")
+    assert _list_warnings(repository) == []  # Git keeps the commits.
+    shutil.rmtree(repository / ".git/modules/vendor/library/modules")
+    shutil.rmtree(repository / ".git/lfs/objects")
+    lfs_files, submodules = _list_warnings(repository)
+    assert "vendor/library/inner" in submodules
+    assert "prices.csv" in lfs_files
+    assert "model.bin" not in lfs_files
+
+
+@needs_lfs
+def test_lfs_files_beyond_the_size_limit_and_edited_submodules_are_named(
+    repository: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """REPO-6."""
+    add_external_content(repository)
+    (repository / "vendor/library/part").write_text("edited\n")
+    monkeypatch.setattr("peer.tasks.external_content.MAX_LFS_BYTES", len("weights\n"))
+    lfs_files, submodules = _list_warnings(repository)
+    assert "prices.csv" in lfs_files
+    assert "model.bin" not in lfs_files
+    assert "vendor/library" in submodules
+
+
+def test_uncommitted_attributes_are_named_for_a_remote_task(repository: Path) -> None:
+    (repository / "keys").mkdir()
+    (repository / "keys/.gitattributes").write_text("*.key filter=git-crypt\n")
+    assert _list_warnings(repository) == []
+    [warning] = _list_warnings(repository, is_remote=True)
+    assert "keys/.gitattributes" in warning
 
 
 def test_filtered_files_are_named_without_running_the_filter(repository: Path) -> None:
     for name in ("prices.csv", "secret.key"):
         (repository / name).write_text("content\n")
     _commit_all(repository)
-    (repository / ".gitattributes").write_text("*.csv filter=lfs\n*.key filter=git-crypt\n")
+    (repository / ".gitattributes").write_text("*.csv filter=other\n*.key filter=git-crypt\n")
     marker = repository.parent / "ran"
-    for setting in ("filter.lfs.clean", "filter.git-crypt.clean", "core.fsmonitor"):
+    for setting in ("filter.other.clean", "filter.git-crypt.clean", "core.fsmonitor"):
         run_git(repository, "config", setting, f"touch {marker}")
-    lfs, encrypted = list_checkout_warnings(str(repository), "make test")
-    assert "prices.csv" in lfs
+    unfiltered, encrypted = _list_warnings(repository, "make test")
+    assert "prices.csv" in unfiltered
     assert "secret.key" in encrypted
     assert not marker.exists()
 
@@ -67,12 +121,16 @@ def test_ignored_dependencies_are_named_if_a_check_may_need_them(repository: Pat
         (repository / name).mkdir()
         (repository / name / "tool").touch()
     (repository / ".venv/.gitignore").write_text("*\n")
-    [warning] = list_checkout_warnings(str(repository), "npm test")
+    [warning] = _list_warnings(repository, "npm test")
     assert "src/node_modules" in warning
     assert warning.count(".venv") == 1
     assert "build" not in warning
-    assert list_checkout_warnings(str(repository), "") == []
-    assert list_checkout_warnings(str(repository), "npm ci && npm test") == []
+    assert _list_warnings(repository) == []
+    assert _list_warnings(repository, "npm ci && npm test") == []
+    _commit_config(repository, 'check = "npm test"\n')
+    assert _list_warnings(repository) == [warning]
+    _commit_config(repository, 'setup = "make dependencies"\ncheck = "npm test"\n')
+    assert _list_warnings(repository) == []
 
 
 @pytest.mark.parametrize(
@@ -89,10 +147,13 @@ def test_editable_install_of_the_checkout_is_named(
     (environment / "bin/python3").symlink_to(sys.executable)
     monkeypatch.setenv("PATH", str(environment / "bin"), prepend=os.pathsep)
     (packages / name).write_text(template.format(f"{repository}-other"))
-    assert list_checkout_warnings(str(repository), "make test") == []
+    assert _list_warnings(repository, "make test") == []
     (packages / name).write_text(template.format(repository))
-    [warning] = list_checkout_warnings(str(repository), "make test")
+    [warning] = _list_warnings(repository, "make test")
     assert name in warning
+    assert _list_warnings(repository, "make test", is_remote=True) == []
+    _commit_config(repository, 'setup = "uv sync"\n')
+    assert _list_warnings(repository, "make test") == []
 
 
 def test_do_warns_and_show_keeps_the_lines_of_check_output(tmp_path: Path) -> None:
