@@ -16,7 +16,6 @@ from peer.platform.programs import find_program
 from peer.tasks.external_content import MAX_LFS_BYTES, list_external_content, locate_content
 from peer.tasks.git import Git, join_paths, split_paths
 from peer.tasks.repo_config import read_repository_config
-from peer.tasks.user_repository import count_uncommitted_files
 from soma_protocol.errors import SomaError
 from soma_protocol.task_records import RepositoryConfig
 
@@ -117,9 +116,11 @@ def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
             pending.append((f"{path}/", nested))
             directory = os.path.join(top, path)
             if os.path.exists(os.path.join(directory, ".git")):
-                filtered = _find_filtered_files(Git.with_user_config(directory))
+                submodule = Git.with_user_config(directory)
+                filtered = _find_filtered_files(submodule)
                 problems += [(problem, f"{path}/{name}") for problem, name in filtered]
-                if count_uncommitted_files(directory):
+                # Git cannot compare a filtered file without running its filter.
+                if _list_uncommitted(submodule, ":(attr:!filter)"):
                     problems.append((_EDITED_SUBMODULES, path))
     return problems
 
@@ -127,14 +128,19 @@ def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
 def _find_remote_gaps(git: Git, commit: str) -> list[_Problem]:
     """Return the content and the filter rules that do not travel with a commit."""
     content = list_external_content(git, commit)
-    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
-    pathspec = ":(glob)**/.gitattributes"
-    status = git.run("status", *options, "--ignore-submodules=all", "--", pathspec)
+    attribute_files = _list_uncommitted(git, ":(glob,attr:!filter)**/.gitattributes")
     return [
         *((_REMOTE_SUBMODULES, entry.path) for entry in content.submodules),
         *((_REMOTE_LFS_FILES, file.entry.path) for file in content.lfs_files),
-        *((_UNCOMMITTED_ATTRIBUTES, line[3:]) for line in split_paths(status)),
+        *((_UNCOMMITTED_ATTRIBUTES, path) for path in attribute_files),
     ]
+
+
+def _list_uncommitted(git: Git, pathspec: str) -> list[str]:
+    """Return the matching paths that are untracked or differ from the last commit."""
+    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
+    status = git.run("status", *options, "--ignore-submodules=dirty", "--", pathspec)
+    return [line[3:] for line in split_paths(status)]
 
 
 def _list_nested(git: Git) -> list[str]:

@@ -55,7 +55,8 @@ def list_copied_files(repository_path: str, config: RepositoryConfig) -> list[st
         return []
     top = _find_top(repository_path)
     git = Git.with_user_config(top)
-    tracked = set(split_paths(git.run("ls-files", "-z")))
+    # A tracked file may be decrypted in the working tree, also in a submodule.
+    tracked = set(split_paths(git.run("ls-files", "-z", "--recurse-submodules")))
     names = [name for name in _list_files(top, config.copy) if name not in tracked]
     if unignored := split_paths(
         git.run(

@@ -14,7 +14,7 @@ import os
 from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
 from peer.tasks.external_content import LfsFile, LocalContent, locate_content
-from peer.tasks.git import Git, join_paths
+from peer.tasks.git import Git, infer_object_format, join_paths
 from peer.tasks.read_only import format_paths
 from peer.tasks.repositories import open_mirror
 from soma_protocol.errors import UsageError
@@ -68,7 +68,7 @@ def _write_content(content: LocalContent, directory: str) -> None:
 
 
 def _check_out_submodule(source: str, commit: str, directory: str) -> None:
-    object_format = "sha1" if len(commit) == 40 else "sha256"
+    object_format = infer_object_format(commit)
     Git.isolated(directory).run("init", "-q", "--template=", f"--object-format={object_format}")
     location = {"GIT_DIR": os.path.join(directory, ".git"), "GIT_WORK_TREE": directory}
     # Reading the user's repository can need the user's `safe.directory`.

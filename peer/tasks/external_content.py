@@ -137,7 +137,7 @@ def _read_pointers(git: Git, commit: str, candidates: list[TreeEntry]) -> list[L
     if not candidates:
         return []
     hashes = "".join(f"{entry.hash}\n" for entry in candidates)
-    output = os.fsencode(git.run("cat-file", "--batch=%(objectsize)", stdin=hashes))
+    output = git.run_binary("cat-file", "--batch=%(objectsize)", stdin=hashes)
     pointers = []
     start = 0
     for entry in candidates:

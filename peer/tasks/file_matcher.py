@@ -13,7 +13,7 @@ import stat
 from peer.core.clock import SystemClock
 from peer.sandbox.files import open_untrusted_file
 from peer.tasks.external_content import LfsFile, TreeEntry, format_lfs_pointer
-from peer.tasks.git import BOUNDED_TIMEOUT_S
+from peer.tasks.git import BOUNDED_TIMEOUT_S, infer_object_format
 from peer.tasks.read_only import REGULAR_FILE_MODES, ChangeRefusedError, format_paths
 from soma_protocol.errors import UsageError
 
@@ -41,7 +41,7 @@ class FileMatcher:
         content = self._hash_file(entry, "sha256", b"")
         if content is None:
             return False
-        algorithm = "sha1" if len(entry.hash) == 40 else "sha256"
+        algorithm = infer_object_format(entry.hash)
         sha256, size = content
         pointer = format_lfs_pointer(sha256, size)
         if hashlib.new(algorithm, _format_header(len(pointer)) + pointer).hexdigest() == entry.hash:
