@@ -80,6 +80,10 @@ def program_paths(program: str) -> list[str]:
     for directory in dict.fromkeys(map(os.path.dirname, (program, resolved))):
         if os.path.basename(directory) == "bin":
             paths += _installation_paths(directory)
+    # Go compiles its standard library, so it needs its whole installation.
+    go_root = os.path.dirname(os.path.dirname(resolved))
+    if os.path.basename(resolved) == "go" and os.path.isdir(os.path.join(go_root, "src/runtime")):
+        paths.append(go_root)
     return paths
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from peer.core.context import Context
 from peer.core.text import one_line
-from peer.sandbox.policy import SandboxAdditions
+from peer.sandbox.policy import PNPM_STORE, SandboxAdditions
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import TaskOptions
@@ -209,7 +209,11 @@ def fill_package_cache(runner: CommandRunner, queue: MergeQueue, task: Task) -> 
 
 def prepare_additions(peer: Context, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
     """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
-    os.makedirs(checkout.home, exist_ok=True)
+    if not os.path.lexists(checkout.home):
+        # Before version 11, pnpm reads the location of its store from this file.
+        pnpm_settings = Path(checkout.home, ".config", "pnpm", "rc")
+        pnpm_settings.parent.mkdir(parents=True)
+        pnpm_settings.write_text(f"store-dir=~/{PNPM_STORE}\n", encoding="ascii")
     hosts, ports = get_approved_access(peer, queue)
     return SandboxAdditions(home=checkout.home, hosts=tuple(hosts), ports=tuple(ports))
 

@@ -55,7 +55,7 @@ class PackageCache:
         return self._find_latest().endswith(self._root)
 
     def build_restore_script(self) -> str:
-        """Return shell statements that copy the cache into an empty HOME."""
+        """Return shell statements that copy the cache into a new HOME."""
         latest = self._find_latest()
         # Each generation inherits the packages of the last, so start afresh every 30 days.
         is_expired = not latest.startswith(self._name_generation()[:6])

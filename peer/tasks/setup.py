@@ -85,10 +85,8 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
         _LISTING_SCRIPT.format(prefix=quote_argument(os.path.join(listings, name)))
         for name in ("before", "after")
     )
-    additions = replace(prepare_additions(peer, queue, workspace), writable=(listings,))
     inputs = []
-    make_accessible(workspace.home)
-    if runner.sandbox_mode == "on" and not os.listdir(workspace.home):
+    if runner.sandbox_mode == "on" and not os.path.lexists(workspace.home):
         cache = PackageCache(peer, queue)
         if not cache.is_current() and open_mirror(peer, queue).git.resolve_commit(queue.state.root):
             runner.log("--- filling the package cache")
@@ -100,7 +98,7 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
         workspace.directory,
         git_directory=workspace.git_directory,
         inputs=inputs,
-        additions=additions,
+        additions=replace(prepare_additions(peer, queue, workspace), writable=(listings,)),
     )
     _record_changes(runner, workspace, listings)
     return CheckResult(end.status, end.output, command, True, runner.sandbox_mode)

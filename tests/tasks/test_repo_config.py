@@ -14,7 +14,9 @@ from peer.tasks.repo_config import read_repository_config
 from soma_protocol.errors import UsageError
 from soma_protocol.task_records import RepositoryConfig
 from tests.support.checks import write_config
-from tests.support.git_repositories import RepositoryPeer, run_git
+from tests.support.git_repositories import RepositoryPeer, repo, run_git, shop
+
+__all__ = ["repo", "shop"]
 
 
 def commit_config(repository: Path, text: str) -> None:
