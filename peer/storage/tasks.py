@@ -496,6 +496,7 @@ class TaskStore:
         """Return whether any task is ready, running on any peer, or waiting only for a retry."""
         sql = (
             "SELECT 1 FROM task WHERE state = 'running' UNION ALL"
+            " SELECT 1 FROM task WHERE state = 'merging' UNION ALL"
             " SELECT 1 FROM task WHERE state = 'open' UNION ALL"
             " SELECT 1 FROM task WHERE state = 'waiting' AND waits + held = 0 LIMIT 1"
         )

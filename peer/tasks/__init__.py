@@ -7,5 +7,5 @@ database transaction.
 - `permissions`, `confinement` and `budgets` decide whether and how a task may run.
 - `dispatch` assigns tasks to other peers and expires their leases. `assignee` is the other side.
 - `brain` proposes tasks from the peer's goals, and `auto_answer` turns questions into tasks.
-- `workspace`, `task_branch` and `mirror` manage the commits of tasks that have a repository.
+- `workspace`, `integration` and `mirror` manage the commits of tasks that have a repository.
 """

@@ -16,8 +16,7 @@ from peer.tasks import permissions
 from peer.tasks.artifacts import has_commits, list_file_names
 from peer.tasks.engine_status import has_available_engine
 from peer.tasks.methods import list_methods, uses_agent
-from peer.tasks.paths import get_task_dir
-from peer.tasks.task_branch import WORKSPACE
+from peer.tasks.paths import WORKSPACE, get_task_dir
 from peer.tasks.updates import report_to_coordinator, send_update
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError

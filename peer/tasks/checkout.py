@@ -7,12 +7,14 @@ Once a command has run in a checkout, all of its directories are hostile.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
+from contextlib import suppress
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.core.deletion import delete_tree, is_real_directory
 from peer.storage.merge_queues import MergeQueue
 from peer.tasks.expand import expand_checkout
-from peer.tasks.git import Git
+from peer.tasks.git import Git, join_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.mirror import Mirror
 from peer.tasks.snapshot import PLACEHOLDERS
@@ -71,6 +73,65 @@ def create_checkout(
         SomaError: Git failed.
     """
     delete_checkout(checkout)
+    git = _create_git_directory(peer, mirror, commit, checkout, branch, rules, depth)
+    git.run("read-tree", "--reset", "-u", "HEAD")
+    expand_checkout(peer, queue, commit, checkout.directory)
+
+
+def replace_git_directory(
+    peer: Context, mirror: Mirror, commit: str, checkout: Checkout, expanded_paths: Sequence[str]
+) -> None:
+    """Give a used checkout a new git directory at a commit, without touching its files.
+
+    Args:
+        peer: The local peer.
+        mirror: The mirror that has the commit.
+        commit: The new HEAD.
+        checkout: The paths of the checkout.
+        expanded_paths: The Git LFS files, which git must not report as modified.
+    """
+    empty = replace(checkout, directory=f"{checkout.directory}.empty")
+    # A setup command may have stored the repositories of submodules here.
+    modules = os.path.join(checkout.git_directory, "modules")
+    kept_modules = f"{checkout.directory}.modules"
+    delete_tree(kept_modules)
+    if is_real_directory(checkout.git_directory):
+        with suppress(OSError):
+            os.rename(modules, kept_modules)
+    delete_tree(checkout.git_directory)
+    delete_tree(empty.directory)
+    git = _create_git_directory(peer, mirror, commit, empty, "peer", None, 0)
+    git.run("read-tree", "HEAD")
+    if expanded_paths:
+        options = ("-z", "--assume-unchanged", "--stdin")
+        git.run("update-index", *options, stdin=join_paths(expanded_paths))
+    delete_tree(empty.directory)
+    with suppress(FileNotFoundError):
+        os.rename(kept_modules, modules)
+
+
+def delete_checkout(checkout: Checkout) -> None:
+    """Delete all directories of a checkout that exist.
+
+    Raises:
+        OSError: Something could not be deleted.
+    """
+    delete_tree(checkout.directory)
+    delete_tree(checkout.git_directory)
+    delete_tree(checkout.home)
+    delete_tree(checkout.setup_directory)
+
+
+def _create_git_directory(
+    peer: Context,
+    mirror: Mirror,
+    commit: str,
+    checkout: Checkout,
+    branch: str,
+    rules: GitRules | None,
+    depth: int,
+) -> Git:
+    """Create a repository whose HEAD is a commit, with no index or files; return its runner."""
     Git.isolated(os.path.dirname(checkout.directory)).run(
         "init",
         "--quiet",
@@ -93,17 +154,4 @@ def create_checkout(
     # A fetch straight into the branch would record the mirror's path in the reflog.
     git.fetch(mirror.path, commit, f"--depth={depth}" if depth else "--update-shallow")
     git.run("update-ref", "HEAD", commit)
-    git.run("read-tree", "--reset", "-u", "HEAD")
-    expand_checkout(peer, queue, commit, checkout.directory)
-
-
-def delete_checkout(checkout: Checkout) -> None:
-    """Delete all directories of a checkout that exist.
-
-    Raises:
-        OSError: Something could not be deleted.
-    """
-    delete_tree(checkout.directory)
-    delete_tree(checkout.git_directory)
-    delete_tree(checkout.home)
-    delete_tree(checkout.setup_directory)
+    return git

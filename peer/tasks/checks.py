@@ -109,8 +109,8 @@ def run_checks(
     Args:
         peer: The local peer.
         queue: The merge queue, which has the commands.
-        commit: A commit in the queue's mirror. If it is the queue's root, this is the baseline.
-        task: The task whose own check runs last, if any.
+        commit: A commit in the queue's mirror.
+        task: The task whose own check runs last, if any. If it is `waiting`, this is its baseline.
         log: Receives each line of output.
         should_stop: Polled several times a second.
 
@@ -122,7 +122,7 @@ def run_checks(
     """
     config = queue.state.config
     task_check = task.options.check if task else ""
-    is_baseline = commit == queue.state.root and (task is None or task.state != "merging")
+    is_baseline = task.state == "waiting" if task else commit == queue.state.root
     commands = (config.setup, config.check, task_check)
     # Without a check, setup must still pass: the next task could not start otherwise.
     if not any(commands):

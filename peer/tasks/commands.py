@@ -31,8 +31,10 @@ def submit_command(
             else:
                 integration.rebase_queue(peer, wire.trusted(MergeQueueState, (data or {})["queue"]))
         return peer.home.tasks.get_by_row_id(task.row_id)
-    if action in ("accept", "retry"):
-        return (queue.accept_result if action == "accept" else queue.retry_task)(peer, task.id)
+    if action == "retry":
+        return queue.retry_task(peer, task.id, skip_baseline=(data or {}).get("baseline") is False)
+    if action == "accept":
+        return queue.accept_result(peer, task.id)
     return {
         "tell": queue.add_note,
         "answer": queue.answer_question,

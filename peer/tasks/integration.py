@@ -77,6 +77,9 @@ def admit_task(peer: Context, task: Task, *, skip_baseline: bool = False) -> Non
     task = _update_code(peer, task, conflicts=0, failed_checks=0)
     queue = peer.home.merge_queues.find(task.code.queue)
     if queue is None:
+        if task.options.repo:  # A worker adds it to the queue of the user's current commit.
+            task = _update_code(peer, task, needs_baseline=True)
+            _apply(peer, task, "baseline pending")
         return
     if queue.state.baseline == "failed" or (skip_baseline and queue.state.baseline == "pending"):
         queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
@@ -180,7 +183,7 @@ def rebase_queue(peer: Context, state: MergeQueueState) -> None:
     if is_baseline_due(queue):
         for task in peer.home.tasks.list_by_queue(queue.id):
             if task.state in ("waiting", "open"):
-                task = _update_code(peer, task, needs_baseline=True)
+                _update_code(peer, task, needs_baseline=True)
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 
 
@@ -320,6 +323,7 @@ def record_landing(
     if commit is not None:
         assert queue is not None
         rev = _update_queue(peer, peer.home.merge_queues.get(queue.id), tip=commit).state.rev
+        columns["made"] = encode_metadata({**metadata, "commit": commit})
         changes |= {"landed": (*code.landed, commit), "last_rev": rev}
         if not code.landed:
             changes |= {"first_rev": rev, "parent": queue.state.tip}
@@ -401,6 +405,12 @@ def record_invalid_result(peer: Context, task: Task, reason: str) -> bool:
     reason = one_line(reason, _MAX_REASON_CHARS)
     columns = {"tries": failures, "not_before": retry_at_ms, "result": None, "made": "{}"}
     return _apply(peer, current, event, why=reason, **columns)
+
+
+def fail_task(peer: Context, task: Task, reason: str) -> bool:
+    """Fail a task that cannot go through the merge queue until the user has done something."""
+    current = _reload_unchanged(peer, None, task)
+    return current is not None and _apply(peer, current, "failed permanently", why=reason)
 
 
 def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> None:

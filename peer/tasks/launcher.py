@@ -24,6 +24,7 @@ from peer.tasks.environment import (
     list_worker_slots,
     slot_lock_name,
 )
+from peer.tasks.integration import list_ready_tasks
 from soma_protocol import HOUR_MS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
@@ -75,9 +76,37 @@ def start_worker(peer: Context) -> bool:
     return True
 
 
+def start_parallel_worker(peer: Context) -> None:
+    """Start another worker if a task is ready and a slot is free."""
+    if peer.home.tasks.has_open_task() and any(
+        not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in list_worker_slots(peer)
+    ):
+        start_worker(peer)
+
+
+def name_merge_lock(queue_id: str) -> str:
+    """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
+    return f"merge-{queue_id}.lock"
+
+
+def list_free_merge_queues(peer: Context) -> list[str]:
+    """Return the ids of the merge queues that have a step to run, and no worker that runs one.
+
+    A task without a repository is a queue of its own, which has the task's id.
+    """
+    queue_ids = [task.code.queue or task.id for task in list_ready_tasks(peer)]
+    return [
+        queue_id
+        for queue_id in dict.fromkeys([*peer.home.merge_queues.list_changed(), *queue_ids])
+        if not lock.is_held(peer.folder, name_merge_lock(queue_id))
+    ]
+
+
 def _is_worker_needed(peer: Context) -> bool:
     # Only a worker polls Telegram and sends notifications.
     if peer.settings.telegram.chat or is_scan_due(peer):
+        return True
+    if list_free_merge_queues(peer):
         return True
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()

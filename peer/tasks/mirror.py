@@ -1,23 +1,20 @@
-"""Keep one bare mirror for each submitter and repository in the peer's home.
+"""Keep the commits of a repository's tasks in a bare mirror in the peer's home.
 
-A mirror holds the commits of all tasks that one submitter has in one repository. No agent or check
-can see it; they get clones of a single branch. Its refs are:
-
-- `refs/heads/peer/ID`: the latest commit of a task, named as in the user's repository.
-- `refs/tasks/TASK/NAME`: other commits that a task still needs.
+No agent or check can see a mirror; they get checkouts of a single commit. It has no branches,
+because the database says which commit is the tip. Its refs `refs/kept/OWNER/HASH` only protect the
+commits of a task or a merge queue from garbage collection.
 
 Untrusted objects never go directly into a mirror. They are unpacked and checked in a temporary
 *staging repository*, and only accepted commits are fetched. For a local snapshot, that repository
 borrows the mirror's objects; for another peer's bundle, it never does.
 
-Every write holds the mirror's lock. Reads need none, because a mirror is deleted only when none of
-its tasks has a folder any more.
+Every change of refs holds the mirror's lock. Reads need none, because a mirror is deleted only when
+no merge queue uses it.
 """
 
 from __future__ import annotations
 
 import glob
-import hashlib
 import json
 import os
 import shutil
@@ -30,25 +27,12 @@ from peer.storage.paths import make_private_folder, write_private
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.paths import MIRRORS
-from peer.tasks.user_repository import UserRepository, name_branch
-from soma_protocol.errors import SomaError
+from peer.tasks.user_repository import UserRepository
 from soma_protocol.records import field_names, record
 
 _STAGING_REPOSITORY = "staging.git"  # In a task's folder.
 _KEPT_REFS = "refs/kept/"
 _RULES_FILE = "rules.json"
-_TASK_REFS = "refs/tasks/"
-
-
-def name_mirror(submitter: str, repository_id: str) -> str:
-    """Return the directory name of the peer's private git copy of one submitter's repository.
-
-    Args:
-        submitter: The full address of the peer that submitted the tasks.
-        repository_id: The path of a local git directory, or the root commit of a remote repository.
-    """
-    digest = hashlib.sha256(os.fsencode(f"{submitter}\0{repository_id}")).hexdigest()
-    return f"{digest[:32]}.git"
 
 
 class Mirror:
@@ -128,18 +112,6 @@ class Mirror:
                 self.git.run("update-ref", "--stdin", stdin=commands)
             self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
-    def register_task(self, task_id: str, object_format: str) -> None:
-        """Create this private repository if needed, and keep it while the task's folder exists."""
-        make_private_folder(self._parent)
-        with self._lock():
-            if not os.path.isdir(self.path):
-                temporary_path = f"{self.path}.tmp"
-                _create_bare_repository(temporary_path, object_format)
-                os.mkdir(os.path.join(temporary_path, "tasks"))
-                os.rename(temporary_path, self.path)
-            make_private_folder(os.path.join(self.path, "tasks", task_id))
-            self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
-
     def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
         """Copy a commit of the user's repository, with as much history as is available there."""
         git = Git.with_user_config(self.path, GIT_DIR=self.path)
@@ -157,20 +129,6 @@ class Mirror:
         with self._lock():
             self.git.fetch(staging.path, commits)
 
-    def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
-        """Move a task's branch, and protect its other commits from garbage collection.
-
-        Args:
-            task_id: The task's ID.
-            tip: The commit that the branch points to.
-            other_commits: The commits to keep, by ref name. Empty values are skipped.
-        """
-        refs = {f"{_TASK_REFS}{task_id}/{name}": commit for name, commit in other_commits.items()}
-        refs[f"refs/heads/{name_branch(task_id)}"] = tip
-        commands = "".join(f"update {ref} {commit}\n" for ref, commit in refs.items() if commit)
-        with self._lock():
-            self.git.run("update-ref", "--stdin", stdin=commands)
-
     def has_full_history(self, commit: str) -> bool:
         """Return whether all ancestors of a commit are present."""
         roots = self.git.run("rev-list", "--max-parents=0", commit).split()
@@ -181,47 +139,14 @@ class Mirror:
         options = ("-r", "-z", "--name-only", "--no-renames")
         return split_paths(self.git.run("diff-tree", *options, old_commit, new_commit))
 
-    def merge_commits(self, ours: str, theirs: str, author: str) -> str | None:
-        """Merge two commits and return the resulting commit, or None if they conflict.
-
-        Before version 2.38, git cannot merge without a working tree, so all diverged commits count
-        as conflicting.
-
-        Args:
-            ours: The first parent of the merge.
-            theirs: The second parent.
-            author: The author of the merge commit, if one is needed.
-        """
-        heads = self.git.run("merge-base", "--independent", ours, theirs).split()
-        if len(heads) == 1:
-            return heads[0]
-        tree = self.git.query("merge-tree", "--write-tree", "--no-messages", ours, theirs)
-        if not tree:
-            return None
-        return self.git.create_commit(tree, [ours, theirs], author, "Merge concurrent changes")
-
-    def prune(self, has_folder: Callable[[str], bool]) -> None:
-        """Drop the git refs of deleted tasks, and delete this repository once no task is left.
-
-        A mirror that is in use is left for the next call.
-        """
+    def delete(self) -> None:
+        """Delete the repository, unless another process is writing to it."""
         with lock.try_acquire(self._parent, self._lock_name) as is_locked:
-            if not is_locked or not os.path.isdir(self.path):
-                return
-            registry = os.path.join(self.path, "tasks")
-            task_ids = os.listdir(registry)
-            forgotten = [task_id for task_id in task_ids if not has_folder(task_id)]
-            if len(forgotten) == len(task_ids):
+            if is_locked and self.exists:
                 # An interruption must not leave half a mirror under the real name.
                 delete_tree(f"{self.path}.tmp")
                 os.rename(self.path, f"{self.path}.tmp")
                 delete_tree(f"{self.path}.tmp")
-                return
-            for task_id in forgotten:
-                patterns = (f"{_TASK_REFS}{task_id}", f"refs/heads/{name_branch(task_id)}")
-                commands = self.git.run("for-each-ref", "--format=delete %(refname)", *patterns)
-                self.git.run("update-ref", "--stdin", stdin=commands and f"{commands}\n")
-                os.rmdir(os.path.join(registry, task_id))
 
     @contextmanager
     def _lock(self) -> Iterator[None]:
@@ -280,17 +205,10 @@ def borrow_objects(object_directory: str, mirror: Mirror) -> None:
         file.write(os.fsencode(mirror.objects) + b"\n")
 
 
-def prune_mirrors(peer_folder: str, has_folder: Callable[[str], bool]) -> None:
-    """Remove deleted tasks from the peer's private git repositories, and delete unused ones.
-
-    Args:
-        peer_folder: The identity's directory.
-        has_folder: Returns whether the task with a given ID still has its folder.
-    """
-    for name in glob.glob("*.git", root_dir=os.path.join(peer_folder, MIRRORS)):
-        # One damaged mirror must not fail the tick; the next call tries again.
-        with suppress(OSError, SomaError):
-            Mirror(peer_folder, name).prune(has_folder)
+def list_mirrors(peer_folder: str) -> list[Mirror]:
+    """Return all mirrors in an identity's directory."""
+    names = glob.glob("*.git", root_dir=os.path.join(peer_folder, MIRRORS))
+    return [Mirror(peer_folder, name) for name in names]
 
 
 def _create_bare_repository(path: str, object_format: str) -> None:

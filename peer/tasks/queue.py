@@ -20,7 +20,7 @@ from peer.core.validation import validate_text
 from peer.mail.replies import send_reply
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import permissions
+from peer.tasks import integration, permissions
 from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.paths import get_task_dir
@@ -124,6 +124,8 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
         False if the attempt is no longer current, in which case its result is not accepted.
     """
     event: Event = "needs review" if task.options.review else "done"
+    if (task.options.repo or task.options.check) and not task.options.coordinator:
+        event = "enqueued"
     if task.options.question:
         return send_auto_answer(peer, task, result, metadata)
     with peer.home.db.atomic(durable=True):
@@ -188,33 +190,6 @@ def pause_for_answer(peer: Context, task: Task, question: str, metadata: str = "
         return apply_event(
             task, "asked", now_ms, question=question, result=None, made=metadata, why=""
         )
-
-
-def reject_result(peer: Context, task: Task, result: str, metadata: str, reason: str) -> bool:
-    """Return a result that failed its check to the agent, or to the user after the last attempt.
-
-    Args:
-        peer: The local peer.
-        task: The task as it was when the attempt started.
-        result: The result text, which is stored only after the last attempt.
-        metadata: The result metadata as a JSON object, including the check's output.
-        reason: The reason for the rejection, which the agent receives as a note.
-
-    Returns:
-        False if the attempt is no longer current.
-    """
-    home = peer.home
-    failures = task.failed_attempts + 1
-    now_ms = peer.clock.wall_ms()
-    changes = {"tries": failures, "made": metadata, "why": one_line(reason, 300)}
-    with home.transaction():
-        if failures >= tasks.MAX_ATTEMPTS:
-            return home.tasks.apply_event(task, "needs review", now_ms, result=result, **changes)
-        if is_applied := home.tasks.apply_event(task, "refused", now_ms, result=None, **changes):
-            home.tasks.add_note(
-                task, "", f"Your result was not accepted:\n{quote_untrusted(reason)}", now_ms
-            )
-        return is_applied
 
 
 def release_task(
@@ -323,6 +298,11 @@ def cancel_task(peer: Context, prefix: str, reason: str = "") -> Task:
 
 def accept_result(peer: Context, prefix: str) -> Task:
     """Accept the result of a task that is awaiting review, given a prefix of the task's ID."""
+    task = peer.home.tasks.get(prefix)
+    if task.options.repo and task.state == "review":
+        metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
+        made = integration.encode_metadata(metadata)
+        return _apply_user_event(peer, prefix, "enqueued", why="", made=made)
     return _apply_user_event(peer, prefix, "accepted", why="")
 
 
@@ -362,12 +342,13 @@ def answer_question(peer: Context, prefix: str, answer: str) -> Task:
     return _apply_user_event(peer, prefix, "answered", note)
 
 
-def retry_task(peer: Context, prefix: str) -> Task:
+def retry_task(peer: Context, prefix: str, *, skip_baseline: bool = False) -> Task:
     """Requeue a failed or stopped task, and the tasks that failed only because of it.
 
     Args:
         peer: The local peer.
         prefix: The task's ID or a unique prefix of it.
+        skip_baseline: Whether to start the task although its baseline fails.
 
     Raises:
         UsageError: The task belongs to another peer, is in another state or has a failed
@@ -384,8 +365,9 @@ def retry_task(peer: Context, prefix: str) -> Task:
     with peer.home.transaction():
         task = peer.home.tasks.get_by_row_id(task.row_id)
         check_dependencies(task.method, peer.home.tasks.list_dependencies(task))
-        if not peer.home.tasks.retry(task, now_ms):
+        if not integration.is_paused_by_baseline(task) and not peer.home.tasks.retry(task, now_ms):
             raise wrong_state_error(task, "retried")
+        integration.admit_task(peer, task, skip_baseline=skip_baseline)
         if cron:
             peer.home.tasks.reschedule(task.row_id, next_occurrence_ms(peer, cron, now_ms), now_ms)
     return peer.home.tasks.get_by_row_id(task.row_id)
@@ -407,6 +389,7 @@ def _apply_user_event(
         if note:
             peer.home.tasks.add_note(task, sender, note, now_ms)
         if event == "cancelled":
+            integration.withdraw_commits(peer, task)
             _notify_coordinator(peer, task, "declined", f"{peer.name} stopped the task")
             if task.assignee:
                 notify_assignee(peer, task, "cancelled", "")

@@ -9,8 +9,7 @@ from peer.core.context import Context
 from peer.sandbox.files import copy_untrusted_file
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
-from peer.tasks.paths import RESULT_DIR, get_task_dir
-from peer.tasks.task_branch import WORKSPACE
+from peer.tasks.paths import RESULT_DIR, WORKSPACE, get_task_dir
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 

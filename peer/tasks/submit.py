@@ -341,6 +341,7 @@ def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
                 priority=template.priority,
                 cause=template.id,
             )
+            integration.admit_task(peer, tasks.get(task_id))
             for note in tasks.list_notes(template):
                 tasks.add_note(tasks.get(task_id), note.sender, note.text, now_ms)
         tasks.reschedule(

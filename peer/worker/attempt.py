@@ -58,12 +58,14 @@ class Attempt:
         lock_fd: The slot lock that child processes inherit, or None if leftover processes of an
             earlier task still hold it.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
+        remarks: Sections for the agent's next prompt about the state of its working directory.
     """
 
     def __init__(self, peer: Context, task: Task, lock_fd: int | None, log: IO[str]) -> None:
         self.peer = peer
         self.task = task
         self.lock_fd = lock_fd
+        self.remarks: list[str] = []
         self._log = log
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0

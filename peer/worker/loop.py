@@ -2,7 +2,8 @@
 
 Each slot has a lock that the kernel releases when its worker exits for any reason. A running task
 whose slot is unlocked is therefore orphaned, so no task runs twice at once and none is lost.
-`methods` runs a task, and `attempt` stops it after a halt or cancellation.
+`methods` runs a task, and `attempt` stops it after a halt or cancellation. The merge queues run in
+a thread beside the slot.
 """
 
 from __future__ import annotations
@@ -29,9 +30,15 @@ from peer.tasks import (
 )
 from peer.tasks.check_slots import clean_up_checks
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
-from peer.tasks.launcher import MAX_IDLE_WAIT_MS, start_worker
+from peer.tasks.launcher import (
+    MAX_IDLE_WAIT_MS,
+    list_free_merge_queues,
+    start_parallel_worker,
+    start_worker,
+)
 from peer.tasks.process import kill_leftover_processes
 from peer.worker.attempt import find_work_blocker, format_attempt_id
+from peer.worker.merge_thread import MergeQueueThread
 from peer.worker.methods import reload_settings
 from peer.worker.outcome import AttemptOutcome
 
@@ -51,24 +58,36 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
         make_runner: Returns the function that runs tasks in a given slot.
     """
     inhibitor = SleepInhibitor()
+    merge_thread = MergeQueueThread(peer, _dispatch)
 
     def make_awake_runner(slot: int) -> TaskRunner:
         runner = make_runner(slot)
 
         def run_awake(peer: Context, task: Task) -> AttemptOutcome:
             awake.update_inhibitor(peer, inhibitor)
+            merge_thread.wake()  # The previous attempt's result lands while this one runs.
+            if task.options.repo:
+                start_parallel_worker(peer)
             return runner(peer, task)
 
         return run_awake
 
     try:
-        return _run_until_idle(peer, make_awake_runner, inhibitor)
+        return _run_until_idle(peer, make_awake_runner, inhibitor, merge_thread)
     finally:
+        merge_thread.stop()
         inhibitor.release()
 
 
+def _dispatch(peer: Context) -> None:
+    updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+
+
 def _run_until_idle(
-    peer: Context, make_runner: Callable[[int], TaskRunner], inhibitor: SleepInhibitor
+    peer: Context,
+    make_runner: Callable[[int], TaskRunner],
+    inhibitor: SleepInhibitor,
+    merge_thread: MergeQueueThread,
 ) -> int:
     identity_files = stat_identity_files(peer.folder)
 
@@ -79,12 +98,17 @@ def _run_until_idle(
     _notify_user(peer, force=True)
     while True:
         recover_orphaned_tasks(peer)
-        updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+        _dispatch(peer)
         count = _run_in_free_slot(peer, make_runner)
+        total += count or 0
+        merge_thread.wake()
         _notify_user(peer)
+        if merge_thread.is_busy:
+            awake.update_inhibitor(peer, inhibitor)
+        if merge_thread.wait_for_step():
+            continue
         if count is None:
             return total  # Other workers hold all slots.
-        total += count
         has_work = peer.home.tasks.has_open_task() or dispatch.has_dispatchable_task(peer)
         if has_work and not find_work_blocker(peer):
             continue  # A task arrived during the exit, or was waiting for a free slot.
@@ -185,8 +209,6 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
         queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
     elif outcome.question:
         queue.pause_for_answer(peer, task, outcome.question, outcome.metadata)
-    elif outcome.rejection:
-        queue.reject_result(peer, task, outcome.result, outcome.metadata, outcome.rejection)
     else:
         queue.finish_attempt(peer, task, outcome.result, outcome.metadata)
 
@@ -213,6 +235,8 @@ def _wait_for_due_task(
             elif not is_due_soon:
                 return False
             if (due_ms is not None and due_ms <= now_ms) or peer.home.tasks.has_open_task():
+                return True
+            if list_free_merge_queues(peer):
                 return True
             sleep_ms(_WAIT_INTERVAL_MS)
     return False

@@ -26,9 +26,9 @@ from peer.tasks.paths import FILES
 from peer.tasks.process import TaskProcess
 from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
-from peer.worker.check import run_and_check
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import reject_task
+from peer.worker.work import run_and_save
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import SHELL, THINK, parse_sleep_seconds
@@ -58,7 +58,7 @@ def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
                 update_sandbox_notice(peer, is_restricting=attempt.sandbox_mode == "no-shell")
             if need := _find_unmet_need(attempt):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
-            return run_and_check(
+            return run_and_save(
                 attempt, _run_agent_task if uses_agent(peer, task.method) else _run_command
             )
 

@@ -15,7 +15,6 @@ class AttemptOutcome:
         error: The error to show to the user, or empty after a success.
         is_permanent: Whether a retry would not help.
         retry_at_ms: If set, the task is requeued for this Unix time and no failure is counted.
-        rejection: The reason why the task's check rejected the result.
         question: The agent's question for the submitter, which takes the place of a result.
     """
 
@@ -24,5 +23,4 @@ class AttemptOutcome:
     error: str = ""
     is_permanent: bool = False
     retry_at_ms: int | None = None
-    rejection: str = ""
     question: str = ""

@@ -19,6 +19,7 @@ from peer.tasks.context_files import CHECK_OUTPUT, collect_context_files
 from peer.tasks.paths import FILES, SKILLS
 from peer.tasks.permissions import get_access_level
 from peer.tasks.setup import list_excluded_paths
+from peer.tasks.workspace import PreparedWorkspace
 from peer.views.task_notes import LIMITS_REMINDER, format_note
 from peer.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from soma_protocol.errors import UsageError
@@ -30,16 +31,32 @@ _INSTRUCTION_FILES = ("CLAUDE.md", ".claude/CLAUDE.md", "AGENTS.md")
 _MAX_INSTRUCTION_BYTES = 32 * 1024
 _INTERRUPTED = "You were interrupted. Check what your last step did before you repeat it."
 _REPOSITORY = (
-    "You are in a private git clone. The files that you leave in it are committed for you, except"
-    " those that git ignores; your own commits are not kept. Submodules and files with a git filter"
-    " (git-crypt, LFS) are read-only."
+    "You are in a private git clone, which has the accepted work of earlier tasks. The files that"
+    " you leave in it are committed for you, except those that git ignores; your own commits are"
+    " not kept. Submodules and files with a git filter (git-crypt, LFS) are read-only."
 )
 _FRESH_CHECKOUT = (
     "Checks run in a fresh checkout of your result. It has the ignored files that .peer.toml copies"
     " or sets up, but none that you add, such as installed packages. Changes to .peer.toml have no"
     " effect on this task."
 )
+_MOVED = (
+    "Your working directory has been updated to the latest accepted commits, and your own changes"
+    " are applied on top. Read a file again before you edit it."
+)
+_MARKED_CONFLICTS = (
+    "These files have conflict markers. The lines after <<<<<<< are accepted work, and those before"
+    " >>>>>>> are yours. Edit the files so that they keep the purpose of both, remove the markers,"
+    " and finish again. You need no git command."
+)
+_UNMARKED_CONFLICTS = (
+    "These paths conflict too, but have no markers. A file that one side deleted and the other"
+    " changed is present again. A binary file has the accepted content, not yours. A file whose"
+    " path became a directory has a name with `~`. Decide what each should be, and say so in your"
+    " result."
+)
 _MAX_LISTED_PATHS = 20
+_MAX_LISTED_CONFLICTS = 100
 _CONFINEMENT = {
     "on": (
         "Your commands run in a sandbox. They can write only your working directory, $HOME and"
@@ -83,10 +100,10 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
         ]
     with peer.home.transaction():
         peer.home.tasks.mark_notes_delivered(notes)
-    note_texts = [format_note(peer, task, note) for note in notes]
+    note_texts = [*(format_note(peer, task, note) for note in notes), *attempt.remarks]
 
     if session is not None:
-        opening = [_INTERRUPTED] if was_interrupted or not notes else []
+        opening = [_INTERRUPTED] if was_interrupted or not note_texts else []
         return join_sections([*opening, *note_texts, *_describe_context_files(attempt)])
     prompt = join_sections([*_describe_task(attempt, has_tools), *note_texts])
     # The author of a question may erase it later, so no copy is kept.
@@ -94,6 +111,24 @@ def build_prompt(attempt: Attempt, session: Session | None, *, has_tools: bool =
         with open(os.path.join(attempt.folder, PROMPT_FILE), "w", encoding="utf-8") as file:
             file.write(prompt)
     return prompt
+
+
+def describe_workspace(workspace: PreparedWorkspace) -> list[str]:
+    """Return the sections of a prompt that say how an agent's files have changed meanwhile."""
+    sections = [_MOVED] if workspace.has_moved else []
+    for heading, paths in (
+        (_MARKED_CONFLICTS, workspace.marked_conflicts),
+        (_UNMARKED_CONFLICTS, workspace.unmarked_conflicts),
+    ):
+        if paths:
+            listing = "\n".join(paths[:_MAX_LISTED_CONFLICTS]).encode(errors="replace").decode()
+            sections.append(f"{heading}\n{quote_untrusted(listing)}")
+    return sections
+
+
+def describe_refusal(reason: str) -> str:
+    """Return the section of a prompt that asks an agent to correct a refused change."""
+    return f"Your result was not accepted. Correct this, then finish:\n{quote_untrusted(reason)}"
 
 
 def join_sections(sections: Sequence[str]) -> str:

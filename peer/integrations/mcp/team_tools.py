@@ -30,7 +30,7 @@ from peer.tasks import confinement
 from peer.tasks.dispatch import list_squad_members
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.permissions import list_shared_squads
-from peer.tasks.user_repository import UserRepository, name_branch
+from peer.tasks.user_repository import UserRepository
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT, infer_method
@@ -90,8 +90,8 @@ class TaskSubmitter:
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, why=''))}"
         if options.repo:
             yield (
-                f"it works on the branch {name_branch(task.id)} of {sanitize_line(options.repo)}, "
-                "from the last commit and without uncommitted changes"
+                f"it works on the last commit of {sanitize_line(options.repo)} and on unmerged"
+                " tasks, without uncommitted changes; the user merges it with `peer task merge`"
             )
         elif method == AGENT:
             yield "it has no repository and sees only your text and its dependencies' results"

@@ -1,0 +1,372 @@
+"""Run the merge queues that this peer coordinates: baselines, checks and landings.
+
+A queue does one step at a time under its own lock, and needs no agent slot. To land a result, it
+merges the task's saved work onto the tip of the integration branch, checks that commit in a fresh
+checkout, and records it. `peer.tasks.integration` makes the decisions, and ignores a step whose
+task or branch has changed in the meantime. A step that is killed is therefore simply repeated.
+
+Only the database and the mirror are needed, so a coordinator need not have the user's repository.
+The check of a task without a repository also runs here.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from peer.core import lock
+from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.paths import make_private_folder
+from peer.storage.tasks import Task
+from peer.tasks import artifacts, checks, integration, saved_work
+from peer.tasks.adoption import adopt_task, lacks_merge_queue
+from peer.tasks.diff import affects_check
+from peer.tasks.git import infer_object_format
+from peer.tasks.launcher import list_free_merge_queues, name_merge_lock
+from peer.tasks.merge import update_user_branch
+from peer.tasks.merge_trees import list_leftover_markers
+from peer.tasks.mirror import Mirror, open_staging_repository
+from peer.tasks.paths import LOG, RESULT_DIR, get_task_dir
+from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
+from peer.tasks.repositories import (
+    find_user_repository,
+    open_mirror,
+    require_mirror,
+)
+from peer.tasks.result_files import locate_working_directory
+from peer.tasks.user_repository import name_integration_branch
+from peer.tasks.workspace import delete_workspace
+from peer.worker.attempt import MAX_LOG_BYTES, find_work_blocker
+from peer.worker.methods import reload_settings
+from soma_protocol import canonical
+from soma_protocol.errors import SomaError, UsageError
+
+_CANNOT_RUN_STATUSES = (126, 127)  # A shell's: the program is not executable, or not found.
+_POLL_INTERVAL_MS = 250
+_HALT_CHECK_INTERVAL_MS = 5_000
+
+
+def run_merge_queues(
+    peer: Context,
+    after_step: Callable[[], None] = lambda: None,
+    should_stop: Callable[[], bool] = lambda: False,
+) -> None:
+    """Run the steps of all merge queues that no other worker is running, until none is left.
+
+    Args:
+        peer: The local peer.
+        after_step: Called after each step, which may have let other tasks start.
+        should_stop: Polled regularly. An unfinished step is abandoned once it returns True.
+    """
+    # The list is read again after each lock is released, so no task that arrives late is missed.
+    while queue_ids := list_free_merge_queues(peer):
+        for queue_id in queue_ids:
+            if should_stop() or find_work_blocker(peer):
+                return
+            with lock.try_acquire(peer.folder, name_merge_lock(queue_id)) as is_locked:
+                if not is_locked:
+                    continue
+                _run_next_step(peer, queue_id, should_stop)
+                _publish_changes(peer, queue_id)
+                after_step()
+                if peer.folder and peer.home.tasks.exists(queue_id):
+                    _delete_task_lock(peer, queue_id)
+
+
+def _delete_task_lock(peer: Context, task_id: str) -> None:
+    """Delete the lock file of a task without a repository, unless the task is still waiting."""
+    if peer.home.tasks.get(task_id).is_finished:
+        with suppress(OSError):
+            os.unlink(os.path.join(peer.folder or "", name_merge_lock(task_id)))
+
+
+def _run_next_step(peer: Context, queue_id: str, should_stop: Callable[[], bool]) -> None:
+    ready = integration.list_ready_tasks(peer)
+    task = next((task for task in ready if (task.code.queue or task.id) == queue_id), None)
+    if task is None:
+        return
+    reload_settings(peer)
+    step = _Step(peer, task, should_stop)
+    try:
+        with step.open_log():
+            step.run()
+    except checks.CheckStoppedError:
+        pass
+    except (OSError, SomaError) as error:
+        is_waiting = isinstance(error, checks.CheckBlockedError | artifacts.CommitsMissingError)
+        with peer.home.transaction():
+            integration.postpone_task(peer, step.task, str(error), is_error=not is_waiting)
+
+
+def _publish_changes(peer: Context, queue_id: str) -> None:
+    """Set the user's branch to a queue's recorded tip, and delete the checkouts of merged tasks."""
+    changes = peer.home.merge_queues.list_changed().get(queue_id)
+    if changes is None:
+        return
+    if (queue := peer.home.merge_queues.find(queue_id)) is not None:
+        # After a failure, the user's commands update the branch, and retention deletes the files.
+        with suppress(OSError):
+            update_user_branch(peer, queue)
+        with suppress(OSError, SomaError):
+            _delete_merged_workspaces(peer, queue)
+    with peer.home.transaction(durable=False):
+        peer.home.merge_queues.clear_changes(queue_id, changes)
+
+
+def _delete_merged_workspaces(peer: Context, queue: MergeQueue) -> None:
+    home = peer.home
+    merged = [
+        task
+        for task in home.tasks.list_by_queue(queue.id)
+        if task.code.merged and os.path.lexists(locate_working_directory(peer, task))
+    ]
+    for task in merged:
+        delete_workspace(get_task_dir(peer, task.id))
+    if merged:
+        open_mirror(peer, queue).collect_garbage(
+            lambda owner_id: home.tasks.exists(owner_id) or bool(home.merge_queues.find(owner_id))
+        )
+
+
+class _Step:
+    """One baseline, check or landing, with the task and the queue as they were at its start."""
+
+    def __init__(self, peer: Context, task: Task, should_stop: Callable[[], bool]) -> None:
+        self.task = task
+        self._peer = peer
+        self._queue: MergeQueue | None = None
+        self._is_worker_stopping = should_stop
+        self._polled_ms = peer.clock.monotonic_ms()
+        self._halt_checked_ms = self._polled_ms
+        self._log: Callable[[str], None] = lambda line: None
+
+    @contextmanager
+    def open_log(self) -> Iterator[None]:
+        """Append the output of the step's commands to the task's log."""
+        folder = get_task_dir(self._peer, self.task.id)
+        make_private_folder(folder)
+        with open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as file:
+
+            def write_line(line: str) -> None:
+                with suppress(OSError):  # A full disk must not abort the check.
+                    if file.tell() < MAX_LOG_BYTES:
+                        print(line, file=file, flush=True)
+
+            self._log = write_line
+            yield
+
+    def run(self) -> None:
+        """Do the next thing that the task needs, and record the result."""
+        peer = self._peer
+        if not self._receive_commits():
+            return
+        queue = self._queue
+        if queue is None:
+            self._check_directory()
+        elif integration.is_baseline_due(queue):
+            self._run_baseline(queue)
+        elif self.task.state == "waiting":
+            self._try_task_check(queue)
+        else:
+            with peer.home.transaction():
+                if not integration.is_current(peer, queue, self.task):
+                    return
+                if integration.fail_without_predecessor(peer, self.task):
+                    return
+                self.task = integration.update_authors(peer, peer.home.tasks.get(self.task.id))
+            self._land(queue, require_mirror(peer, queue))
+
+    def _receive_commits(self) -> bool:
+        """Import what other peers have sent for the task, and return whether it can continue."""
+        peer = self._peer
+        task = self.task
+        if lacks_merge_queue(task):
+            try:
+                adopt_task(peer, task)
+            except UsageError as error:
+                with peer.home.transaction():
+                    integration.fail_task(peer, task, str(error))
+            return False  # The task now belongs under its queue's lock.
+        if task.code.queue is not None:
+            self._queue = artifacts.unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
+        try:
+            self.task = artifacts.unpack_received(peer, task)
+        except SomaError as error:
+            if task.state != "merging" or isinstance(error, artifacts.CommitsMissingError):
+                raise
+            with peer.home.transaction():
+                if isinstance(error, ChangeRefusedError):
+                    integration.record_failed_check(peer, None, task, str(error), None)
+                else:
+                    integration.record_invalid_result(peer, task, str(error))
+            return False
+        return (self.task.state, self.task.attempt) == (task.state, task.attempt)
+
+    def _should_stop(self) -> bool:
+        if self._is_worker_stopping():
+            return True
+        now_ms = self._peer.clock.monotonic_ms()
+        if now_ms - self._polled_ms < _POLL_INTERVAL_MS:
+            return False
+        self._polled_ms = now_ms
+        if now_ms - self._halt_checked_ms >= _HALT_CHECK_INTERVAL_MS:
+            self._halt_checked_ms = now_ms
+            if find_work_blocker(self._peer):
+                return True
+        return not integration.is_current(self._peer, self._queue, self.task)
+
+    def _run_checks(self, queue: MergeQueue, commit: str, task: Task | None) -> checks.CheckResult:
+        return checks.run_checks(
+            self._peer, queue, commit, task, log=self._log, should_stop=self._should_stop
+        )
+
+    def _run_baseline(self, queue: MergeQueue) -> None:
+        self._log("--- baseline")
+        result = self._run_checks(queue, queue.state.root, None)
+        failure = result.describe() if result.status else ""
+        with self._peer.home.transaction():
+            integration.record_baseline(self._peer, queue, failure, _describe_check(result))
+
+    def _try_task_check(self, queue: MergeQueue) -> None:
+        """Let a task start unless its own check cannot even be run. It may still fail."""
+        peer = self._peer
+        command = self.task.options.check
+        result = checks.CheckResult()
+        if command and not any(
+            other.options.check == command
+            and other.state in ("open", "running", "merging", "done")
+            and not (other.code.needs_baseline or other.code.merged)
+            for other in peer.home.tasks.list_by_queue(queue.id)
+        ):
+            self._log("--- baseline of the task's check")
+            # The tip has the task's predecessors, which may have added the program.
+            result = self._run_checks(queue, queue.state.tip, self.task)
+        cannot_run = result.is_task_check and result.status in _CANNOT_RUN_STATUSES
+        failure = result.describe() if cannot_run else ""
+        with peer.home.transaction():
+            integration.record_task_baseline(
+                peer, queue, self.task, failure, _describe_check(result)
+            )
+
+    def _land(self, queue: MergeQueue, mirror: Mirror) -> None:
+        peer = self._peer
+        task = self.task
+        tip = queue.state.tip
+        tree = self._merge_result(queue, mirror)
+        if tree is None:
+            return
+        commit = None
+        if tree != mirror.git.resolve_tree(tip):
+            attempts = peer.home.tasks.list_attempts(task)
+            author = (attempts[-1].worker if attempts else "") or peer.address
+            message = saved_work.format_commit_message(task)
+            commit = mirror.git.create_commit(tree, [tip], author, message)
+            mirror.keep_commits(queue.id, commit)
+        result = self._run_checks(queue, commit or tip, task)
+        commits = [*task.code.landed, commit] if commit else task.code.landed
+        summary = saved_work.summarize_changes(mirror, commits)
+        metadata = self._read_metadata() | saved_work.describe_changes(summary)
+        metadata["branch"] = name_integration_branch(peer.name, queue.state.target)
+        if result.command:
+            config = queue.state.config
+            commands = f"{config.setup} {config.check} {task.options.check}"
+            judges = [path for path in summary.paths if affects_check(path, commands)]
+            metadata["check"] = _describe_check(result) | {
+                "judges": saved_work.limit_file_list(judges),
+                "tree": tree,
+            }
+        self._record_verdict(result, commit, metadata)
+
+    def _merge_result(self, queue: MergeQueue, mirror: Mirror) -> str | None:
+        """Return the tip's tree with the task's work, or None after recording why there is none."""
+        peer = self._peer
+        task = self.task
+        saved = task.code.saved
+        root = queue.state.root
+        tip = queue.state.tip
+        if saved is None:
+            return mirror.git.resolve_tree(tip)
+        if task.code.is_withdrawn and saved_work.is_merged_by_user(mirror, task, saved, root):
+            with peer.home.transaction():
+                integration.record_manual_merge(peer, queue, task)
+            return None
+        result = saved_work.merge_saved_work(mirror, task, saved, tip, root)
+        reported = self._read_metadata().get("conflicts")
+        known_conflicts = reported if isinstance(reported, list) else []
+        if paths := result.conflicts or list_leftover_markers(
+            mirror, tip, result.tree, known_conflicts
+        ):
+            self._log(f"--- conflict in {format_paths(paths)}")
+            with peer.home.transaction():
+                integration.record_conflict(
+                    peer, queue, task, format_paths(paths), has_leftovers=not result.conflicts
+                )
+            return None
+        try:
+            if task.code.is_withdrawn or task.code.base != tip:
+                self._check_read_only_paths(queue, mirror, result.tree)
+        except ChangeRefusedError as error:
+            self._log(f"--- {error}")
+            with peer.home.transaction():
+                integration.record_failed_check(peer, queue, task, str(error), None)
+            return None
+        return result.tree
+
+    def _check_read_only_paths(self, queue: MergeQueue, mirror: Mirror, tree: str) -> None:
+        """Check a merged tree again, because a newer commit can have added a git filter."""
+        folder = get_task_dir(self._peer, self.task.id)
+        rules = mirror.read_rules()
+        with open_staging_repository(folder, infer_object_format(tree), rules, mirror) as staging:
+            repository = find_user_repository(queue)
+            check_read_only_paths(staging, queue.state.tip, tree, [queue.state.root], repository)
+
+    def _check_directory(self) -> None:
+        """Run the check of a task without a repository in its working directory."""
+        metadata = self._read_metadata()
+        directory = locate_working_directory(self._peer, self.task)
+        if "by" in metadata and metadata.get("files"):
+            # The check gets copies. In the result directory it could replace the files with links.
+            delete_tree(directory)
+            folder = get_task_dir(self._peer, self.task.id)
+            shutil.copytree(os.path.join(folder, RESULT_DIR), directory)
+        elif not os.path.lexists(directory):
+            make_private_folder(directory)
+        result = checks.CheckResult()
+        if self.task.options.check:
+            result = checks.run_directory_check(
+                self._peer, self.task, directory, log=self._log, should_stop=self._should_stop
+            )
+            metadata["check"] = _describe_check(result) | {"judges": []}
+        self._record_verdict(result, None, metadata)
+
+    def _record_verdict(
+        self, result: checks.CheckResult, commit: str | None, metadata: dict[str, Any]
+    ) -> None:
+        peer = self._peer
+        with peer.home.transaction():
+            if result.status:
+                reason = result.describe()
+                integration.record_failed_check(peer, self._queue, self.task, reason, metadata)
+            else:
+                integration.record_landing(peer, self._queue, self.task, commit, metadata)
+
+    def _read_metadata(self) -> dict[str, Any]:
+        """Return the task's result metadata, without the verdict of an earlier check."""
+        metadata: dict[str, Any] = canonical.decode(self.task.metadata_json.encode())
+        metadata.pop("check", None)
+        return metadata
+
+
+def _describe_check(result: checks.CheckResult) -> dict[str, Any]:
+    """Return the entry `check` of a task's result metadata."""
+    return {
+        "status": result.status,
+        "said": result.output,
+        "command": result.command,
+        "sandbox": result.sandbox,
+    }

@@ -1,0 +1,161 @@
+"""Prepare the directory of an attempt, run its agent or command, and save the work.
+
+In a repository, the work of every attempt is saved, even after a question or an error. A change
+that cannot be saved goes back to the agent within the same attempt, so it never leaves this
+machine. Checks are left to the merge queue of the task's coordinator.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any
+
+from peer.core.text import one_line
+from peer.storage.paths import make_private_folder, write_private
+from peer.tasks import artifacts, workspace
+from peer.tasks.adoption import adopt_task, lacks_merge_queue
+from peer.tasks.integration import encode_metadata
+from peer.tasks.methods import uses_agent
+from peer.tasks.paths import RESULT_DIR
+from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.repositories import open_mirror
+from peer.tasks.saved_work import describe_changes, limit_file_list, summarize_changes
+from peer.tasks.updates import PACKED, truncate_for_message
+from peer.worker.attempt import Attempt
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.prompt import describe_refusal, describe_workspace
+from soma_protocol import HOUR_MS, canonical, wire
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import replace
+
+MAX_REFUSALS = 3  # Per attempt. The task then fails.
+_FULL_RESULT_FILE = "whole-result.txt"  # Attached if the result is too long for a message.
+
+Work = Callable[[Attempt], AttemptOutcome]
+
+
+def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
+    """Prepare a task's inputs and working directory, call `work`, and save what it has produced."""
+    peer = attempt.peer
+    try:
+        task = artifacts.unpack_received(peer, attempt.task)
+        if lacks_merge_queue(task):
+            task = adopt_task(peer, task)
+        attempt.task = attempt.task._replace(code_json=task.code_json)
+        if (interruption := attempt.check_interrupt()) is not None:
+            return interruption
+    except artifacts.CommitsMissingError as error:
+        return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
+    except (OSError, SomaError) as error:
+        return _describe_error(error)
+    outcome = _run_until_saved(attempt, work)
+    if not attempt.task.coordinator:
+        return outcome
+    try:
+        return _pack_result(attempt, outcome)
+    except (OSError, SomaError) as error:
+        return outcome if outcome.error else _describe_error(error)
+
+
+def _describe_error(error: Exception) -> AttemptOutcome:
+    is_permanent = isinstance(error, UsageError)
+    return AttemptOutcome(error=one_line(str(error), 500), is_permanent=is_permanent)
+
+
+def _run_until_saved(attempt: Attempt, work: Work) -> AttemptOutcome:
+    """Run the agent again for as long as its change is refused, up to `MAX_REFUSALS` times."""
+    refusal = ""
+    for _ in range(MAX_REFUSALS):
+        try:
+            outcome = _prepare_directory(attempt, refusal)
+            if outcome is None:
+                if (failure := attempt.run_setup()) is not None:
+                    return failure
+                workspace.mark_unsaved(attempt.folder)
+        except (OSError, SomaError) as error:
+            return _describe_error(error)
+        outcome = outcome or work(attempt)
+        try:
+            return _save_work(attempt, outcome)
+        except ChangeRefusedError as error:
+            attempt.write_log(f"--- {error}")
+            if outcome.error:
+                return outcome
+            refusal = str(error)
+        except (OSError, SomaError) as error:
+            return outcome if outcome.error else AttemptOutcome(error=one_line(str(error), 300))
+        _store_result(attempt, None, "{}")
+    return AttemptOutcome(error=refusal, is_permanent=True)
+
+
+def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
+    """Prepare the inputs and the workspace. Return the result if the agent has finished already."""
+    task = attempt.task
+    # If there is already a result, only saving it was interrupted.
+    is_finished = task.result is not None and not refusal
+    attempt.remarks = [describe_refusal(refusal)] if refusal else []
+    if task.options.repo:
+        with attempt.confine_snapshot() as confine:
+            prepared = workspace.prepare_workspace(attempt.peer, task, confine)
+        attempt.remarks += describe_workspace(prepared)
+        if is_finished and (prepared.marked_conflicts or prepared.unmarked_conflicts):
+            is_finished = False
+            _store_result(attempt, None, "{}")
+    attempt.prepare_inputs()
+    if is_finished:
+        return AttemptOutcome(result=task.result or "", metadata=task.metadata_json)
+    return None
+
+
+def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+    """Save the working directory of a task with a repository, and complete the metadata."""
+    peer = attempt.peer
+    task = attempt.task
+    metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
+    if uses_agent(peer, task.method):
+        metadata.setdefault("sandbox", attempt.weakest_sandbox_mode())
+    if task.options.repo:
+        with attempt.confine_snapshot() as confine:
+            saved, state = workspace.save_workspace(peer, task, confine)
+        with peer.home.transaction():
+            current = peer.home.tasks.get_by_row_id(task.row_id)
+            is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)
+            if is_same_attempt and current.state == "running":
+                peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+        mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        metadata |= describe_changes(summarize_changes(mirror, [saved]))
+        details = {
+            "omitted": state.reserved_paths,
+            "conflicts": limit_file_list(state.conflicts),
+            "unmarked_conflicts": limit_file_list(state.unmarked_conflicts),
+        }
+        metadata |= {name: value for name, value in details.items() if value}
+    return replace(outcome, metadata=encode_metadata(metadata))
+
+
+def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+    """Store the files, commits and transcript to return to the coordinator, even after an error."""
+    peer = attempt.peer
+    metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
+    metadata.pop(PACKED, None)
+    result = None if outcome.error or outcome.question else outcome.result
+    if result and truncate_for_message(result) != result:
+        folder = os.path.join(attempt.folder, RESULT_DIR)
+        make_private_folder(folder)
+        write_private(os.path.join(folder, _FULL_RESULT_FILE), result.encode())
+        metadata["files"] = list(dict.fromkeys([*metadata.get("files", ()), _FULL_RESULT_FILE]))
+    if not _store_result(attempt, result, encode_metadata(metadata)):
+        return outcome
+    task = peer.home.tasks.get_by_row_id(attempt.task.row_id)
+    packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
+    metadata[PACKED] = [wire.dump(file) for file in packed]
+    outcome = replace(outcome, metadata=encode_metadata(metadata))
+    _store_result(attempt, result, outcome.metadata)
+    return outcome
+
+
+def _store_result(attempt: Attempt, result: str | None, metadata: str) -> bool:
+    task = attempt.task
+    with attempt.peer.home.transaction():
+        return attempt.peer.home.tasks.submit_result(task.id, task.attempt, result, metadata)
