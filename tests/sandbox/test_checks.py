@@ -30,7 +30,7 @@ def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[Check
 
 
 def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepository) -> None:
-    """CHECK-8."""
+    """SETUP-8."""
     cache = Path(project.peer.folder or "", "repositories")
     (project.path / "install.sh").write_text("mkdir ~/.cache && echo genuine >~/.cache/package")
     project.submit(setup="sh install.sh", check="cat ~/.cache/package")
@@ -63,7 +63,7 @@ def test_setup_gets_the_users_indexes_without_credentials(
 
 
 def test_only_an_approved_port_is_reachable(project: CheckedRepository) -> None:
-    """CHECK-9."""
+    """SETUP-9."""
     with serve_tcp() as port, serve_tcp() as other_port:
         check = f"{query_port(port)} && ! {query_port(other_port)} 2>/dev/null"
         project.submit(setup=query_port(port), check=check, ports=[port])
@@ -80,7 +80,7 @@ def test_only_an_approved_port_is_reachable(project: CheckedRepository) -> None:
 def test_approval_covers_one_origin_and_no_larger_request(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """CHECK-9."""
+    """SETUP-9."""
     peer = project.peer
     project.submit(hosts=["example.org"], ports=[5432])
     queue = project.queue

@@ -38,7 +38,7 @@ def project(tmp_path: Path) -> Iterator[CheckedRepository]:
 
 
 def test_commands_run_in_order_and_come_from_the_users_commit(project: CheckedRepository) -> None:
-    """CHECK-1, CHECK-3."""
+    """SETUP-1, SETUP-3."""
     project.submit(
         "echo task >>order; cat order", setup="echo setup >order", check="echo check >>order"
     )
@@ -67,7 +67,7 @@ def test_failing_line_fails_a_check_of_several_lines(project: CheckedRepository)
 def test_failure_is_repeated_once_in_a_fresh_checkout(
     project: CheckedRepository, tmp_path: Path, failures: int, status: int
 ) -> None:
-    """CHECK-3, CHECK-4."""
+    """SETUP-3, SETUP-4."""
     runs = tmp_path / "runs"
     project.submit(check=f"mkdir once && echo >>{runs} && [ $(wc -l <{runs}) -gt {failures} ]")
     assert project.check().status == status
@@ -77,7 +77,7 @@ def test_failure_is_repeated_once_in_a_fresh_checkout(
 def test_pass_counts_until_the_tree_or_a_copied_file_changes(
     project: CheckedRepository, tmp_path: Path
 ) -> None:
-    """CHECK-4."""
+    """SETUP-4."""
     runs = tmp_path / "runs"
     (project.path / ".env").write_text("a")
     project.submit(check=f"cat .env >>{runs}", copy=[".env"])
@@ -91,7 +91,7 @@ def test_pass_counts_until_the_tree_or_a_copied_file_changes(
 def test_check_that_hangs_times_out_once(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """CHECK-5."""
+    """SETUP-5."""
     monkeypatch.setattr(runner, "_MINUTE_MS", 2_000)
     project.submit(check=f"echo $$ >>{tmp_path}/pids; exec sleep 600", timeout=1)
     assert project.check().status == 124
@@ -100,7 +100,7 @@ def test_check_that_hangs_times_out_once(
 
 
 def test_stopping_ends_detached_processes(project: CheckedRepository, tmp_path: Path) -> None:
-    """CHECK-5."""
+    """SETUP-5."""
     pid_file = tmp_path / "pid"
     project.submit(check=f"setsid sleep 600 & echo $! >pid; mv pid {pid_file}; wait")
     with pytest.raises(CheckStoppedError):
@@ -111,7 +111,7 @@ def test_stopping_ends_detached_processes(project: CheckedRepository, tmp_path: 
 def test_processes_of_a_killed_caller_are_ended_but_not_before(
     project: CheckedRepository, tmp_path: Path
 ) -> None:
-    """CHECK-5."""
+    """SETUP-5."""
     pid_file = tmp_path / "pid"
     project.submit(check=f"echo $$ >pid; mv pid {pid_file}; exec sleep 600")
     with subprocess.Popen([sys.executable, "-c", RUN_BASELINE, project.cli.home]) as caller:
@@ -129,7 +129,7 @@ def test_processes_of_a_killed_caller_are_ended_but_not_before(
 def test_agents_task_runs_no_command_without_a_sandbox(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """CHECK-6."""
+    """SETUP-6."""
     monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
     project.submit(by_agent=True, setup=f"touch {tmp_path}/ran")
     with pytest.raises(CheckBlockedError):
@@ -141,7 +141,7 @@ def test_agents_task_runs_no_command_without_a_sandbox(
 def test_link_in_a_result_does_not_redirect_a_copied_file(
     project: CheckedRepository, tmp_path: Path, link: str
 ) -> None:
-    """CHECK-7."""
+    """SETUP-7."""
     outside = tmp_path / "outside"
     outside.mkdir()
     project.submit(check="true", copy=["secrets"])
@@ -157,7 +157,7 @@ def test_link_in_a_result_does_not_redirect_a_copied_file(
 def test_received_copies_replace_earlier_ones_and_stay_below_the_listed_paths(
     project: CheckedRepository,
 ) -> None:
-    """CHECK-7."""
+    """SETUP-7."""
     project.submit(copy=[".env", "secrets"])
     queue = project.queue._replace(submitter="scout@lab", path="")
     store_received_copies(project.peer, queue, {".env": b"old"})

@@ -30,7 +30,7 @@ def read_config(repository: Path) -> RepositoryConfig:
 
 
 def test_committed_values_count_and_uncommitted_ones_give_a_warning(repo: Path) -> None:
-    """CHECK-1."""
+    """SETUP-1."""
     options = TaskOptions(repo=str(repo))
     (repo / ".peer.toml").write_text('check = "draft"\n')
     assert read_config(repo) == RepositoryConfig()
@@ -69,14 +69,14 @@ def test_committed_values_count_and_uncommitted_ones_give_a_warning(repo: Path) 
     ],
 )
 def test_invalid_statement_is_rejected_with_its_line(repo: Path, statement: str) -> None:
-    """CHECK-2."""
+    """SETUP-2."""
     commit_config(repo, f'setup = """\ncheck = 1\n"""\n{statement}\n')
     with pytest.raises(UsageError, match=r"\.peer\.toml, line 4: "):
         read_config(repo)
 
 
 def test_invalid_file_submits_nothing(shop: RepositoryPeer) -> None:
-    """CHECK-2."""
+    """SETUP-2."""
     commit_config(shop.repo, 'chek = "make"\n')
     arguments = ["do", "--as", "core", "--engine", "hand", "--repo", str(shop.repo), "fix it"]
     shop.cli(*arguments, code=2)
@@ -96,7 +96,7 @@ def test_copy_lists_ignored_files_and_skips_tracked_ones(repo: Path) -> None:
 
 @pytest.mark.parametrize("entry", ["file.env", "directory.env/key", "directory.env", "unignored"])
 def test_copy_refuses_links_and_files_that_are_not_ignored(repo: Path, entry: str) -> None:
-    """CHECK-7."""
+    """SETUP-7."""
     (repo.parent / "key").write_text("secret")
     (repo / ".gitignore").write_text("*.env\n")
     write_config(repo, copy=[entry])
