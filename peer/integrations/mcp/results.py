@@ -87,11 +87,12 @@ def _has_ended(peer: Peer, task_id: str) -> bool:
 
 
 def _receive_task_updates(peer: Peer, task_id: str) -> None:
-    """Receive halts and updates from a task's assignee, even if nothing else runs ticks."""
+    """Receive halts and updates from a task's worker or coordinator, even if nothing else runs ticks."""
     if _has_ended(peer, task_id):
         return
     peer.inbox()
-    if peer.home.tasks.list_dispatched() and peer.home.received.count_ready_items():
+    is_remote = peer.home.tasks.get(task_id).coordinator or peer.home.tasks.list_dispatched()
+    if is_remote and peer.home.received.count_ready_items():
         peer.caller = Caller()  # Items that a tick sends are not the session's.
         with suppress(ShareError):  # The shared folder may return before the wait is over.
             peer.tick()

@@ -33,7 +33,8 @@ from peer.locator import Locator
 from peer.mail.send import build_insight, send_items
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, submit
+from peer.tasks import submit
+from peer.tasks.commands import submit_command
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.environment import AGENT_VARIABLE
 from peer.tasks.methods import list_skills
@@ -224,10 +225,8 @@ class _AttemptTools:
             other
         ) and other not in peer.home.tasks.list_ancestry(own_task):
             raise UsageError(f"{id} is neither a parent nor a subtask of your task")
-        if other.state == "needs_input" and other.cause == own_task.id:
-            queue.answer_question(peer.context, other.id, text)
-        else:
-            queue.add_note(peer.context, other.id, text)
+        is_answer = other.state == "needs_input" and other.cause == own_task.id
+        submit_command(peer.context, other, "answer" if is_answer else "tell", text)
         yield "The note will be delivered"
 
 

@@ -61,10 +61,10 @@ class TaskSubmitter:
         """Submit a background task to another agent, which does not see your conversation.
 
         on, squad: run it on that peer, or on a free member of that squad, instead of this machine.
-        repo: "." gives it your repository at the last commit, and it returns a branch; "none" gives
+        repo: "." gives it your repository at the last commit, and your user merges it; "none" gives
         it no repository. The default is "." on this machine and "none" on another peer.
         check: a shell command that must succeed on the result, such as "make test".
-        after: comma-separated IDs of your earlier tasks; it starts after them, with their results.
+        after: comma-separated IDs of your earlier tasks; it gets their results and their code.
         """
         context = peer.context
         read_local_documents(context)  # A squad or a halt may be newer than the last tick.
@@ -87,7 +87,7 @@ class TaskSubmitter:
         notes += (describe_blocker(context, method, options) or "").splitlines()
         task = peer.do(text, options=options, after=dependencies)
         self._added_ids.add(task.id)
-        yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, why=''))}"
+        yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if options.repo:
             yield (
                 f"it works on the last commit of {sanitize_line(options.repo)} and on unmerged"

@@ -30,7 +30,8 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.replies import send_reply
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, submit
+from peer.tasks import submit
+from peer.tasks.commands import submit_command
 from soma_protocol.errors import SomaError
 
 LABEL = "telegram"
@@ -206,7 +207,10 @@ def _handle_text(peer: Context, entry: _Input) -> str:
                     else "sent"
                 )
             case ["/answer", task_id, answer]:
-                task = queue.answer_question(peer, task_id, answer)
+                task = submit_command(peer, peer.home.tasks.get(task_id), "answer", answer)
+                if task.pending_action:
+                    coordinator = peer.short_name(task.coordinator)
+                    return f"task {task.id[:8]} continues when {coordinator} receives your answer"
                 return f"task {task.id[:8]} continues with your answer"
             case ["/report"]:
                 return format_outgoing_report(peer, 24)
