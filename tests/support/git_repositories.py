@@ -6,19 +6,25 @@ import json
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
 from peer.core.context import Context, open_peer
+from peer.core.settings_editor import update_settings
+from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import retention, submit
 from peer.tasks.bundles import Bundle, parse_bundle
 from peer.tasks.paths import MIRRORS, get_task_dir
-from peer.tasks.snapshot import run_unconfined
-from peer.tasks.workspace import TaskCommit, commit_workspace, prepare_workspace
+from peer.tasks.repositories import open_mirror
+from peer.tasks.snapshot import Confine, run_unconfined
+from peer.tasks.workspace import mark_unsaved, prepare_workspace, save_workspace
+from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
+from peer.worker.methods import make_task_runner
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import make_network
@@ -50,18 +56,39 @@ class RepositoryPeer:
         run_git(self.repo, "commit", "-qm", "start")
         self.script = base / "agent.sh"
         self.prompts = base / "prompts"
-        self.cli("config", "set", "engines.hand", f"sh {self.script}", "--as", "core")
+        # With a second slot, a worker would start another one that outlives it.
+        settings = {"engines.hand": f"sh {self.script}", "work.slots": "1"}
+        update_settings(str(self.cli.get_peer_dir("core")), settings)
         self.peer: Context = open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
 
-    def add_task(self, **overrides: Any) -> Task:
+    def add_task(self, text: str = "fix the price", *after: Task, **overrides: Any) -> Task:
         """Add a task for the scripted agent in the repository."""
         options = TaskOptions(engine="hand", **{"repo": str(self.repo), **overrides})
-        return submit.add_task(self.peer, "fix the price", options=options)
+        return submit.add_task(self.peer, text, options=options, after=[task.id for task in after])
 
     def run_worker(self, script: str) -> None:
         """Run the queued tasks in a worker process, with `script` as the agent."""
-        self.script.write_text(f'printf "%s\\0" "$1" >> {self.prompts}\n{script}\n')
+        self._write_agent(script)
         self.cli.run(["work", "--as", "core"])
+
+    def run_agents(self, script: str) -> None:
+        """Run the tasks that are ready in this process, and leave their results in `merging`."""
+        self._write_agent(script)
+        run_slot(self.peer, 0, make_task_runner(0))
+
+    def run_merge_queues(self) -> None:
+        """Run all baselines, checks and landings that are ready in this process."""
+        run_merge_queues(self.peer)
+
+    def run_until_idle(self, script: str) -> None:
+        """Alternate between the merge queues and the agents in this process until both rest."""
+        self.run_merge_queues()
+        while homes.has_open_task(self.peer):
+            self.run_agents(script)
+            self.run_merge_queues()
+
+    def _write_agent(self, script: str) -> None:
+        self.script.write_text(f'printf "%s\\0" "$1" >> {self.prompts}\n{script}\n')
 
     def list_prompts(self) -> list[str]:
         """Return the prompts that the agent has received so far."""
@@ -76,9 +103,19 @@ class RepositoryPeer:
     def get_task_dir(self, task: Task) -> Path:
         return Path(get_task_dir(self.peer, task.id))
 
+    def get_queue(self, task: Task) -> MergeQueue:
+        return homes.get_merge_queue(self.peer, self.reload(task))
+
+    def get_mirror(self, task: Task) -> Path:
+        return Path(open_mirror(self.peer, self.get_queue(task)).path)
+
+    def list_outcomes(self, task: Task) -> list[str | None]:
+        """Return the outcome of each attempt at a task."""
+        return [attempt.outcome for attempt in homes.list_attempts(self.peer, task)]
+
     def read_branch_file(self, task: Task, name: str) -> str:
-        """Return the content of a file on a task's branch."""
-        return run_git(self.repo, "show", f"peer/{task.id[:8]}:{name}")
+        """Return the content of a file on a task's integration branch in the user's repository."""
+        return run_git(self.repo, "show", f"{self.get_metadata(task)['branch']}:{name}")
 
     def commit_files(self, files: dict[str, str]) -> None:
         """Write files to the user's repository and commit them on the current branch."""
@@ -126,17 +163,33 @@ def global_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
+class SavedWork(NamedTuple):
+    """A commit in the mirror with an agent's files, and the paths that differ from its base."""
+
+    commit: str
+    changed_files: tuple[str, ...]
+
+
 def run_script(shop: RepositoryPeer, task: Task, script: str) -> Path:
     """Prepare a task's workspace, run a script there as its agent, and return the directory."""
-    directory = prepare_workspace(shop.peer, task, run_unconfined).directory
+    directory = prepare_workspace(shop.peer, shop.reload(task), run_unconfined).directory
+    mark_unsaved(str(shop.get_task_dir(task)))
     subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
     return Path(directory)
 
 
-def run_attempt(shop: RepositoryPeer, task: Task, script: str) -> TaskCommit:
-    """Run a script as a task's agent and commit its work."""
+def save_work(shop: RepositoryPeer, task: Task, confine: Confine = run_unconfined) -> SavedWork:
+    """Save a task's workspace as its work, without changing the task's state."""
+    commit, _ = save_workspace(shop.peer, shop.reload(task), confine)
+    homes.update_task_code(shop.peer, task, saved=commit)
+    mirror = open_mirror(shop.peer, shop.get_queue(task))
+    return SavedWork(commit, tuple(mirror.list_changed_files(f"{commit}^", commit)))
+
+
+def run_attempt(shop: RepositoryPeer, task: Task, script: str) -> SavedWork:
+    """Run a script as a task's agent and save its work."""
     run_script(shop, task, script)
-    return commit_workspace(shop.peer, task, run_unconfined)
+    return save_work(shop, task)
 
 
 def read_objects(repository: Path) -> bytes:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.storage import statistics
+from peer.storage.merge_queues import MergeQueue
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
-from peer.storage.tasks import Task, TaskNote
+from peer.storage.tasks import Task, TaskAttempt, TaskNote
+from soma_protocol.records import replace
 from soma_protocol.tasks import Event, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 
@@ -166,3 +168,20 @@ def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
 def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:
     """Return the tasks that a task depends on, oldest first."""
     return _get_home(owner).tasks.list_dependencies(task)
+
+
+def list_attempts(owner: HomeOwner, task: Task) -> list[TaskAttempt]:
+    """Return the attempts at a task, oldest first."""
+    return _get_home(owner).tasks.list_attempts(task)
+
+
+def get_merge_queue(owner: HomeOwner, task: Task) -> MergeQueue:
+    """Return the merge queue of a task with a repository."""
+    return _get_home(owner).merge_queues.get(task.code.queue)
+
+
+def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
+    """Change fields of a task's `TaskCode`."""
+    tasks = _get_home(owner).tasks
+    with _get_home(owner).db.atomic():
+        tasks.set_code(task, replace(tasks.get(task.id).code, **changes))
