@@ -143,7 +143,7 @@ def _describe_ready_task(task: Row) -> Entry:
         facts.append(format_dollars(round(task["cost"] * 1_000_000)))
     if task["conflicts"]:
         facts.append(f"conflicts with your branch in {one_line(', '.join(task['conflicts']), 100)}")
-    return Entry(f"{task['id'][:8]}  {one_line(task['text'], 68)}", " · ".join(facts))
+    return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
 
 
 def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:

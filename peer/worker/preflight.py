@@ -17,6 +17,7 @@ from peer.tasks.current_repository import select_repository
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan
+from peer.tasks.squads import find_squad_coordinator
 from peer.worker import billing, select_engine
 from peer.worker.select_engine import predict_engine
 from soma_protocol.records import replace
@@ -126,30 +127,42 @@ def collect_warnings(
 
 
 def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
-    """Return warnings that submitted tasks need this machine, or lack their predecessors' code."""
-    unfinished = [task for task in tasks if not task.is_finished]
-    duties = dict.fromkeys(duty for task in unfinished for duty in _list_local_duties(peer, task))
-    warnings = list_access_warnings(peer, tasks)
+    """Say which peers coordinate some submitted tasks, and whether this machine may sleep."""
+    remote = [task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task)]
+    duties = dict.fromkeys(duty for task in tasks for duty in _list_local_duties(peer, task))
+    coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
+    notes = []
+    if coordinators:
+        is_independent = not duties and all(task.coordinator or task.is_finished for task in tasks)
+        notes.append(
+            f"coordinated by {' and '.join(coordinators)}"
+            + (", so this machine may sleep" if is_independent else "")
+        )
     if duties:
-        warnings.append(f"keep this machine awake: only it can {' and '.join(duties)}")
-    if any(
-        task.options.repo and any(other.options.repo for other in dependencies)
-        for task in unfinished
-        if (dependencies := peer.home.tasks.list_dependencies(task))
-    ):
-        warnings.append("a dependent task gets its predecessors' results, but not their commits")
-    return warnings
+        notes.append(f"keep this machine awake: only it can {' and '.join(duties)}")
+    for squad in sorted({task.options.squad for task in remote if not task.coordinator} - {""}):
+        if not find_squad_coordinator(peer, squad):
+            notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")
+    return notes
+
+
+def _runs_elsewhere(peer: Context, task: Task) -> bool:
+    options = task.options
+    return bool(options.squad or (options.on and peer.full_address(options.on) != peer.address))
 
 
 def _list_local_duties(peer: Context, task: Task) -> list[str]:
     """Return the steps of a task on another peer that stall while its submitter sleeps."""
-    options = task.options
-    if not options.is_remote or (options.on and peer.full_address(options.on) == peer.address):
+    if task.is_finished:
         return []
+    is_remote = _runs_elsewhere(peer, task)
+    dependencies = peer.home.tasks.list_dependencies(task)
     duties = {
-        "assign tasks to the squad": options.squad,
-        "start dependent tasks": task.open_dependencies,
-        "start recurring tasks": options.every,
-        "check results": options.check,
+        "start recurring tasks": is_remote and task.options.every,
+        "assign the tasks": is_remote and not task.coordinator and not task.options.every,
+        "start a task after one of another coordinator": any(
+            other.coordinator != task.coordinator and not other.is_finished
+            for other in dependencies
+        ),
     }
     return [duty for duty, applies in duties.items() if applies]

@@ -45,6 +45,12 @@ echo '$(_result_event 0.03 "\"result\":\"$1\"")'
 SCRIPT
 }
 
+# Put a `claude` on PATH that does the two tasks of the night in docs/guides/tasks.md.
+install_fake_claude_for_shop() {
+    install_fake_claude "Done." \
+        'case $prompt in *Document*) cp price.txt NEWS ;; *) echo 12 > price.txt ;; esac'
+}
+
 # Put a `claude` on PATH that plays the overnight session of docs/guides/brain.md. As the brain it
 # proposes a README review and, once it has seen the result, a risky release. It also runs the
 # review and one task of the user.
