@@ -316,6 +316,12 @@ class TasksApi(RuntimeApi):
         from peer.views.tasks import get_task_details
 
         row = self.home.tasks.get(id)
+        if self.home.transfers.has_pending():
+            from peer.tasks.artifacts import unpack_pending
+
+            # This completes the task's folder. Its record can be shown in any case.
+            with suppress(OSError, SomaError):
+                row = unpack_pending(self.context, row)
         return self._as_task(row, **get_task_details(self.context, row))
 
     def tell_task(self, id: str, text: str) -> Task:
