@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
-from soma_protocol.errors import ShareError, TimedOutError
+from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.tasks import SETTLED_STATES
 
 if TYPE_CHECKING:

@@ -1,0 +1,43 @@
+"""Put a repository task into the states in which it receives commits from another peer."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.core.context import Context
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
+from soma_protocol.records import replace
+
+
+def get_task_queue(peer: Context, task: Task) -> MergeQueue:
+    """Return a task's merge queue."""
+    return peer.home.merge_queues.get(task.code.queue)
+
+
+def await_result(peer: Context, task: Task) -> Task:
+    """Make a task `merging`, as after the message in which a worker reports its first attempt."""
+    with peer.home.transaction():
+        base = get_task_queue(peer, task).state.tip if task.code.queue else None
+        peer.home.tasks.set_code(task, replace(task.code, base=base))
+        sql = "UPDATE task SET state = 'merging', attempt = 1, result = 'ok' WHERE id = ?"
+        peer.home.db.write(sql, task.id)
+    return peer.home.tasks.get(task.id)
+
+
+def store_replica(
+    peer: Context, task: Task, coordinator: str, queue_changes: dict[str, Any], **code_changes: Any
+) -> Task:
+    """Make a task and its queue replicas in which a coordinator ("" for none) names any commits."""
+    with peer.home.transaction():
+        queue = get_task_queue(peer, task)
+        state = replace(queue.state, **queue_changes)
+        peer.home.merge_queues.put(queue._replace(coordinator=coordinator, state=state))
+        peer.home.db.write("UPDATE task SET coordinator = ? WHERE id = ?", coordinator, task.id)
+        peer.home.tasks.set_code(task, replace(peer.home.tasks.get(task.id).code, **code_changes))
+    return peer.home.tasks.get(task.id)
+
+
+def count_received_attachments(peer: Context) -> int:
+    """Return the number of received attachments that have not been released."""
+    return int(peer.home.db.read("SELECT count(*) FROM attachment WHERE mine = 0")[0][0])
