@@ -16,3 +16,4 @@ from tests.support.homes._messages import *
 from tests.support.homes._pages import *
 from tests.support.homes._state import *
 from tests.support.homes._tasks import *
+from tests.support.homes._transfers import *
