@@ -57,7 +57,7 @@ class RepositoryPeer:
         self.script = base / "agent.sh"
         self.prompts = base / "prompts"
         # With a second slot, a worker would start another one that outlives it.
-        settings = {"engines.hand": f"sh {self.script}", "work.slots": "1"}
+        settings = {"engines.hand": f"sh {self.script}", "work.slots": 1}
         update_settings(str(self.cli.get_peer_dir("core")), settings)
         self.peer: Context = open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
 
