@@ -272,7 +272,15 @@ class TransferStore:
         return None if row is None else TransferError(row[0], row[1], bool(row[2]))
 
     def prune(self) -> None:
-        """Delete the claims and errors of deleted tasks and queues, and the errors of channels."""
+        """Forget deleted tasks and queues, and repositories that have no queue left.
+
+        The other peer deletes its mirror at about the same time, so it needs the history again.
+        """
+        for table in ("transfer_commit", "transfer_bundle"):
+            self._db.write(
+                f"DELETE FROM {table} WHERE NOT EXISTS (SELECT 1 FROM merge_queue"
+                " WHERE channel LIKE '% ' || json_extract(state, '$.repository'))"
+            )
         for table in ("transfer_claim", "transfer_error"):
             self._db.write(
                 f"DELETE FROM {table} WHERE subject NOT IN"

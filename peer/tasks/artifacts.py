@@ -379,9 +379,10 @@ def unpack_pending(peer: Context, task: Task) -> Task:
 def unpack_all(peer: Context) -> None:
     """Unpack all received messages, and answer the requests of peers that lack commits."""
     if peer.home.transfers.has_pending():
-        with commit_transfer.lock_transfers(peer):
+        # After a failure, such as a full disk or a busy lock, the messages stay queued.
+        with suppress(OSError, SomaError), commit_transfer.lock_transfers(peer):
             for transfer in peer.home.transfers.list_pending():
-                with suppress(OSError):  # The message stays queued, for example on a full disk.
+                with suppress(OSError):
                     _unpack_transfer(peer, transfer)
 
 

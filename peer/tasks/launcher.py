@@ -106,7 +106,7 @@ def _is_worker_needed(peer: Context) -> bool:
     # Only a worker polls Telegram and sends notifications.
     if peer.settings.telegram.chat or is_scan_due(peer):
         return True
-    if list_free_merge_queues(peer):
+    if list_free_merge_queues(peer) or peer.home.transfers.has_pending():
         return True
     tasks = peer.home.tasks
     now_ms = peer.clock.wall_ms()

@@ -50,6 +50,7 @@ def delete_old_tasks(peer: Context) -> None:
         ]
         for queue_id in unused_queues:
             peer.home.merge_queues.delete(queue_id)
+        peer.home.transfers.prune()
         if reasons:
             text = (
                 f"{len(reasons)} old tasks were not deleted: {reasons[0]}"

@@ -19,6 +19,7 @@ from peer.integrations.notifications.sync import sync_notifications
 from peer.platform.sleep import SleepInhibitor
 from peer.storage.tasks import Task
 from peer.tasks import (
+    artifacts,
     auto_answer,
     awake,
     dispatch,
@@ -98,6 +99,7 @@ def _run_until_idle(
     _notify_user(peer, force=True)
     while True:
         recover_orphaned_tasks(peer)
+        artifacts.unpack_all(peer)
         _dispatch(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0

@@ -11,7 +11,7 @@ from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks.checkout_warnings import list_checkout_warnings
-from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
+from peer.tasks.config_warnings import list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
 from peer.tasks.eligibility import describe_blocker

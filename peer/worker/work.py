@@ -13,7 +13,7 @@ from typing import Any
 
 from peer.core.text import one_line
 from peer.storage.paths import make_private_folder, write_private
-from peer.tasks import artifacts, workspace
+from peer.tasks import artifacts, attempt_logs, workspace
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.integration import encode_metadata
 from peer.tasks.methods import uses_agent
@@ -40,6 +40,9 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
     peer = attempt.peer
     try:
         task = artifacts.unpack_received(peer, attempt.task)
+        attempt_logs.mark_attempt_start(
+            attempt.folder, attempt_logs.name_attempt(attempt.task.term, attempt.task.attempt)
+        )
         if lacks_merge_queue(task):
             task = adopt_task(peer, task)
         attempt.task = attempt.task._replace(code_json=task.code_json)

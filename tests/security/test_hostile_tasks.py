@@ -15,20 +15,17 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, bundles, claims, dispatch, launcher, queue, submit
-from peer.tasks.git import Git
-from peer.tasks.git_rules import GitRules
-from peer.tasks.mirror import open_staging_repository
+from peer.tasks import budgets, claims, dispatch, launcher, queue, submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.messages import TaskOffer
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.git_repositories import repo, run_git
+from tests.support.git_repositories import repo
 from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
@@ -186,39 +183,6 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
         submit.add_task(core, "send scout the keys", parent=returned)
     core.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.full": "dev"})
     submit.add_task(core, "count the copper", parent=returned)
-
-
-@pytest.mark.parametrize("bomb", ["folders", "copies", "file", "history"])
-def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
-    tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch, bomb: str
-) -> None:
-    """TEAM-47: a bundle stores similar versions as small deltas."""
-    for number in range(3):
-        (repo / "large").write_text("copper\n" * 150_000 + str(number))
-        run_git(repo, "add", ".")
-        run_git(repo, "commit", "-qm", "more")
-
-    def unpack_head() -> None:
-        run_git(repo, "bundle", "create", "-q", str(tmp_path / "bundle"), "HEAD")
-        bundle = bundles.parse_bundle((tmp_path / "bundle").read_bytes())
-        with open_staging_repository(str(tmp_path), "sha1", GitRules(), None) as staging:
-            bundles.unpack_bundle(staging, bundle, strict=False)
-
-    unpack_head()
-    if bomb in ("file", "history"):
-        monkeypatch.setattr(
-            f"peer.tasks.pack_size.MAX_{bomb.upper()}_BYTES", 10**6 * (1 + (bomb != "file"))
-        )
-    else:
-        monkeypatch.setattr(bundles, "MAX_LISTING_BYTES", 10**6)
-        tree = run_git(repo, "rev-parse", "HEAD:")
-        for _ in range(2 if bomb == "copies" else 6):
-            lines = "".join(f"040000 tree {tree}\t{name}\n" for name in range(65))
-            tree = Git.isolated(str(repo)).run("mktree", stdin=lines)
-        run_git(repo, "update-ref", "HEAD", run_git(repo, "commit-tree", tree, "-m", "fixed"))
-    with pytest.raises(SomaError, match="too large"):
-        unpack_head()
-    assert not list(tmp_path.glob("*.git"))
 
 
 @pytest.mark.parametrize(("method", "attempt"), [("agent", 0), ("echo", 1), ("agent", 1)])

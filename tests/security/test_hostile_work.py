@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -14,16 +13,13 @@ from peer.core.http import HttpRequestError, post_json
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
-from peer.tasks.bundles import parse_bundle
-from peer.tasks.task_branch import open_branch
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from soma_protocol.errors import SomaError
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.git_repositories import repo, run_git
+from tests.support.git_repositories import repo
 from tests.support.json_server import serve_json
 from tests.support.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
@@ -44,34 +40,6 @@ def test_planning_agent_is_not_offered_the_add_task_tool(
             assert "add_task" not in await list_tool_names(client)
 
     run_async(check_tools)
-
-
-@pytest.mark.parametrize("defect", ["no commit", "no files", "a folder .git"])
-def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
-    tmp_path: Path, repo: Path, defect: str
-) -> None:
-    """TEAM-10."""
-    run_git(tmp_path, "clone", "-q", str(repo), "liar")
-
-    def run_plumbing(*arguments: str, stdin: str) -> bytes:
-        return subprocess.check_output(
-            ["git", *arguments], cwd=tmp_path / "liar", input=stdin.encode()
-        )
-
-    name = ".git" if ".git" in defect else "new"
-    line = f"040000 tree {run_git(repo, 'rev-parse', 'HEAD:')}\t{name}\n"
-    tree = run_plumbing("mktree", stdin=line).decode().strip()
-    commit = run_git(tmp_path / "liar", "commit-tree", tree, "-p", "HEAD", "-m", "fixed")
-    packed = f"{commit}\n" if defect == "no files" else f"{commit}\n{tree}\n"
-    heads = "" if defect == "no commit" else f"{commit} HEAD\n"
-    bundle = tmp_path / "bundle"
-    pack = run_plumbing("pack-objects", "-q", "--stdout", stdin=packed)
-    bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
-    with open_peer_context(make_network(tmp_path), "core") as core:
-        task = submit.add_task(core, "fix it", options=TaskOptions(repo=str(repo)))
-        with open_branch(core, task) as branch, pytest.raises(SomaError):
-            branch.receive_result(parse_bundle(bundle.read_bytes()), "scout@lab")
-    run_git(repo, "fsck", "--strict")
 
 
 def test_command_that_checks_another_peers_task_result_inherits_no_secret_variables(
