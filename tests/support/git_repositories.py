@@ -18,8 +18,10 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import retention, submit
 from peer.tasks.bundles import Bundle, parse_bundle
+from peer.tasks.commands import submit_command
+from peer.tasks.integration import rebase_queue
 from peer.tasks.paths import MIRRORS, get_task_dir
-from peer.tasks.repositories import open_mirror
+from peer.tasks.repositories import open_mirror, prepare_submission
 from peer.tasks.snapshot import Confine, run_unconfined
 from peer.tasks.workspace import mark_unsaved, prepare_workspace, save_workspace
 from peer.worker.loop import run_slot
@@ -124,6 +126,17 @@ class RepositoryPeer:
             (self.repo / name).write_text(text)
         run_git(self.repo, "add", "--force", "--", *files)
         run_git(self.repo, "commit", "-qm", "add files")
+
+    def command(self, task: Task, action: str, text: str = "", **data: Any) -> None:
+        """Apply a user's command to a task without starting a worker."""
+        submit_command(self.peer, self.reload(task), action, text, data)
+
+    def advance_branch(self, files: dict[str, str]) -> None:
+        """Commit files as the user, and rebase the merge queue on that commit."""
+        self.commit_files(files)
+        state = prepare_submission(self.peer, str(self.repo), "")
+        with self.peer.home.transaction():
+            rebase_queue(self.peer, state)
 
     def list_mirrors(self) -> list[Path]:
         """Return the peer's mirrors."""

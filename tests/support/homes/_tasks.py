@@ -185,3 +185,9 @@ def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
     tasks = _get_home(owner).tasks
     with _get_home(owner).db.atomic():
         tasks.set_code(task, replace(tasks.get(task.id).code, **changes))
+
+
+def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
+    """Add or replace a merge queue."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).merge_queues.put(queue)
