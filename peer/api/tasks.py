@@ -139,7 +139,7 @@ class TasksApi(RuntimeApi):
             if remaining_ms <= 0:
                 raise TimedOutError("the plan has not finished yet; see `peer tasks`")
             # Waiting for a remote task also fetches the results of the other remote tasks.
-            row = next((row for row in active if row.assignee or row.coordinator), active[0])
+            row = next((row for row in active if row.options.is_remote), active[0])
             with suppress(TimedOutError):
                 wait_ms = min(remaining_ms, 2 * _WORKER_CHECK_INTERVAL_MS)
                 self.wait_for(self._as_task(row), wait_ms / 1000)
@@ -250,8 +250,7 @@ class TasksApi(RuntimeApi):
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
                 start_worker(self.context)
                 worker_checked_ms = now_ms
-            is_remote = row.assignee is not None or row.coordinator
-            if is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
+            if row.options.is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
                 changes = self._tick_if_changed(changes)
                 mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)
@@ -373,11 +372,29 @@ class TasksApi(RuntimeApi):
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
         if not self.home.agent_sessions.list_claims():
             return  # Skips a slow import.
-        from peer.tasks import claims, updates
+        from peer.tasks import claims, dispatch
 
-        for task in claims.release_orphaned_tasks(self.context):
-            updates.flush_task_updates(self.context, task)
-            self._start_worker_for(task)
+        if released := claims.release_orphaned_tasks(self.context):
+            dispatch.sync_tasks(self.context, released)
+            self._start_worker_for_all(released)
+
+    def move_tasks(self, source: str, destination: str) -> list[Task]:
+        """Give all your unmerged tasks on one coordinator to another, and return them.
+
+        Running attempts start again from their last saved work.
+
+        Args:
+            source: The name of the peer that coordinates the tasks now.
+            destination: The name of the new coordinator, which may be this peer.
+
+        Raises:
+            NotFoundError: The destination is unknown, or the source has none of your tasks.
+            UsageError: The destination cannot take the tasks.
+            HumanNeededError: The caller is an agent.
+        """
+        from peer.tasks import takeover
+
+        return self._start_worker_for_all(takeover.move_tasks(self.context, source, destination))
 
     def finish_task(self, id: str, text: str) -> Task:
         """Submit the result of a task that was claimed with `take_task`, and return the task.

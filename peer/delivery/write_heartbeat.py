@@ -111,5 +111,7 @@ def _load_capacity(peer: Context) -> Capacity | None:
         return None
     fields = canonical.decode(data)
     return Capacity(
-        free=fields.pop("free"), **{name: tuple(values) for name, values in fields.items()}
+        free=fields.pop("free"),
+        version=fields.pop("version", 1),
+        **{name: tuple(values) for name, values in fields.items()},
     )

@@ -35,7 +35,7 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Request,
-    TaskOffer,
+    TaskRequest,
     build_item,
     item_hash,
     load_stored_item,
@@ -268,7 +268,7 @@ def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord)
 def _get_task_id(peer: Context, request: ApprovalRecord) -> str:
     """Return the id of the task that a request asks to run."""
     body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
-    assert isinstance(body, TaskOffer)
+    assert isinstance(body, TaskRequest)
     return body.task
 
 

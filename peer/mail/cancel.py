@@ -14,7 +14,6 @@ from peer.mail.mailbox import ALL
 from peer.storage import Home
 from peer.storage.messages import StoredMessage
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.messages import TaskOffer
 from soma_protocol.records import record
 
 
@@ -40,15 +39,15 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
 
     Raises:
         NotFoundError: No message has that prefix.
-        UsageError: The message is a task offer or was written by another peer.
+        UsageError: The message is about a task or was written by another peer.
         SomaError: The message has already been signed and sent.
     """
     with home.transaction():
         message = home.messages.get(prefix)
         short_id = message.id[:8]
-        if message.kind == TaskOffer.kind:
+        if message.kind.startswith("task"):
             raise UsageError(
-                f"{short_id} is a task offer; stop the task with `peer task cancel ID`"
+                f"{short_id} is a message about a task; stop the task with `peer task cancel ID`"
             )
         if message.is_internal:
             raise SomaError(f"cannot cancel {short_id}: it is already in this peer's inbox")

@@ -62,8 +62,8 @@ def record_release(peer: Context, task: Task) -> None:
     store = peer.home.agent_sessions
     short_id = task.id[:8]
     outcome = f"was queued again; `peer task show {short_id}` shows its state"
-    if task.options.coordinator:
-        outcome = f"was returned to {peer.short_name(task.options.coordinator)}, which wrote it"
+    if task.coordinator:
+        outcome = f"was returned to {peer.short_name(task.coordinator)}, which coordinates it"
     text = (
         f"Task {short_id} was released, because the previous session here ended without finishing "
         f"it. It {outcome}. Its text begins: {one_line(task.text, _MAX_TITLE_CHARS)}"

@@ -31,7 +31,7 @@ from peer.simulation.results import RoundStats, RunResult, merge_results, merge_
 from peer.simulation.world import InvariantViolation, World
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, SQUAD_ROLE_PREFIX
-from soma_protocol.messages import TaskOffer
+from soma_protocol.messages import TaskRequest
 from soma_protocol.signing import root_fingerprint
 
 MIN_CACHE_ENTRIES = 4_000
@@ -205,7 +205,7 @@ def _draw_tick_offset_ms(world: World, instance: Instance) -> int:
 
 def _send_planned_message(world: World, instance: Instance, to: list[str], body: Any) -> None:
     if _is_running(world, instance) and not instance.running_processes:
-        if isinstance(body, TaskOffer):
+        if isinstance(body, TaskRequest):
             workers.submit_task(world, instance, to, body.text)
         else:
             world.send_message(instance, to, body)

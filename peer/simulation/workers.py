@@ -16,7 +16,7 @@ from peer.simulation.instance import ENGINE, Instance
 from peer.simulation.world import World
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import dispatch, permissions, queue, submit, updates
+from peer.tasks import commands, dispatch, permissions, submit, updates
 from peer.worker import loop, rate_limits
 from peer.worker.attempt import Attempt, find_work_blocker
 from peer.worker.outcome import AttemptOutcome
@@ -80,7 +80,7 @@ def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -
         and not find_work_blocker(peer)
         and world.make_rng("stops", text).roll_permille(CANCEL_PERMILLE)
     ):
-        queue.cancel_task(peer, dispatched[-1].id)
+        commands.cancel_task(peer, dispatched[-1].id)
         world.totals["tasks_stopped"] += 1
     # An agent task outside the squad would need approval, which simulated stewards deny.
     shared_squads = permissions.list_shared_squads(peer, peer.full_address(options.on or peer.name))
@@ -127,7 +127,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
             instance.agents.remove(agent)
             _finish_task(peer, agent.attempt.task, outcome)
     # A peer that reused a name is in no squad, so its tasks need approval.
-    for received in peer.home.tasks.list_received():
+    for received in peer.home.tasks.list_foreign(peer.address):
         if received.awaiting_approval:
             with peer.home.transaction():
                 peer.home.tasks.deny(received.id, "a steward said no", peer.clock.wall_ms())
@@ -180,8 +180,7 @@ def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
 
 def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     loop.commit_outcome(peer, task, outcome)
-    if task.options.coordinator:
-        updates.flush_outbox(peer, [task.options.coordinator])
+    dispatch.sync_tasks(peer, [task])
 
 
 def format_result(lease_id: str, worker: str) -> str:

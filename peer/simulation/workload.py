@@ -15,7 +15,7 @@ from peer.simulation.ledger import ALL
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskOffer
+from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
 from soma_protocol.tasks import AGENT
 
 TOPICS = ("copper", "tin", "iron", "salt")
@@ -67,7 +67,7 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
     if kind == "question":
         return Question(text=text, topics=topics)
     if kind == "task":
-        return TaskOffer(task="", method=AGENT, text=text)
+        return TaskRequest(task="", method=AGENT, text=text)
     if kind == "alert":
         return Alert(text=text, severity=rng.choice(("info", "warn", "critical")))
     return Note(text=text)

@@ -23,7 +23,7 @@ from soma_protocol.governance.documents import DECISION, Decision, scope_contain
 from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
 from soma_protocol.governance.request import ParsedRequest, get_policy_kind, parse_request
 from soma_protocol.governance.trust import EXPIRY_GRACE_MS
-from soma_protocol.messages import Encrypted, Item, Request, TaskOffer, load_stored_item
+from soma_protocol.messages import Encrypted, Item, Request, TaskRequest, load_stored_item
 from soma_protocol.records import record
 
 APPROVAL_TTL_DAYS = 7
@@ -308,7 +308,7 @@ def _describe_request(peer: Context, body: Request, request: ParsedRequest) -> t
     encrypted = request.item.head.kind == Encrypted.kind
     recipient = "all peers" if request.effect == "publish" else request.audience
     action = f"requests approval to {request.effect} this {kind} to {recipient}"
-    if isinstance(request.item.body, TaskOffer):
+    if isinstance(request.item.body, TaskRequest):
         action = (
             "requests approval to run this task on its own machine with method "
             f"{request.item.body.method}"

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from peer.storage.relays import RelayStore
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
+    from peer.storage.task_sync import TaskSyncStore
     from peer.storage.tasks import TaskStore
     from peer.storage.transfers import TransferStore
     from peer.storage.vectors import VectorStore
@@ -117,6 +118,7 @@ class Home:
     sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
+    task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")

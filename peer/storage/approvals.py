@@ -86,6 +86,11 @@ class ApprovalStore:
         sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
         return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
 
+    def is_task_requested(self, task_id: str) -> bool:
+        """Return whether a request to run a task awaits a steward's decision."""
+        sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'open'"
+        return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
+
     def list_unfinished(self) -> list[ApprovalRecord]:
         """Return the requests that are open, or approved but not yet sent, oldest first."""
         rows = self._db.read_cached(

@@ -65,7 +65,8 @@ class MergeQueueStore:
                 queue.id,
             )
         self._db.write(
-            "INSERT OR REPLACE INTO merge_queue VALUES (?, ?, ?, ?, ?)",
+            "INSERT INTO merge_queue VALUES (?1, ?2, ?3, ?4, ?5, NULL) ON CONFLICT (id) DO UPDATE"
+            " SET submitter = ?2, coordinator = ?3, path = ?4, state = ?5",
             queue.id,
             queue.submitter,
             queue.coordinator,
@@ -85,6 +86,17 @@ class MergeQueueStore:
         """Record that a number of changes has been handled, unless there are more by now."""
         sql = "DELETE FROM merge_queue_change WHERE queue = ? AND changes = ?"
         self._db.write(sql, queue_id, changes)
+
+    def set_origin(self, state: MergeQueueState) -> None:
+        """Record the user's commit and settings that were last submitted for a stored queue."""
+        encoded = canonical.encode(wire.dump(state)).decode()
+        self._db.write("UPDATE merge_queue SET origin = ? WHERE id = ?", encoded, state.id)
+
+    def find_origin(self, queue_id: str | None) -> MergeQueueState | None:
+        """Return what `set_origin` stored, or else the queue's state; None if it is unknown."""
+        sql = "SELECT coalesce(origin, state) FROM merge_queue WHERE id = ?"
+        row = self._db.read_one(sql, queue_id)
+        return None if row is None else _load_queue("", "", "", row[0]).state
 
     def delete(self, queue_id: str) -> None:
         """Delete a queue that no task refers to."""

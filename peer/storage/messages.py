@@ -102,7 +102,7 @@ _FORWARDED_COLUMNS = (
 IN_INBOX_SQL = (
     "item.mine = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
-    " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step')"
+    " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step') AND item.kind NOT LIKE 'task-%'"
     " AND (item.kind NOT IN ('escalation', 'request', 'digest')"
     " OR item.id IN (SELECT item FROM matter))"
 )

@@ -146,7 +146,7 @@ class SentStore:
         row = self._db.read_one(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND mine = 1"
-            " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step')",
+            " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step') AND kind NOT LIKE 'task-%'",
             audience,
             since_ms,
         )

@@ -10,9 +10,6 @@ from soma_protocol.tasks import Level
 
 Json = dict[str, Any]
 
-# Existing homes and SQL queries use this key for `TaskOptions.coordinator`.
-_STORED_COORDINATOR_KEY = "keeper"
-
 
 @record(kw_only=True)
 class TaskOptions:
@@ -37,14 +34,12 @@ class TaskOptions:
             permissions.
         on: The peer that should run the task.
         squad: The squad of which one member should run the task.
-        coordinator: For a received task, the full address of its coordinator.
-        lease: For a received task, the lease duration in milliseconds.
-        tokens: For a received task, the token limit that its coordinator set.
+        lease: On a worker, the lease duration in milliseconds.
+        tokens: On a worker, the token limit that the coordinator set for all local attempts.
+        allowance: The same for money, in millionths of a US dollar.
         no_sandbox: Whether the user wants this local task to run unconfined.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
-        submitter_checks: Whether the peer that submitted the task will run a check on its result.
-        submitter_answers: Whether the peer that submitted the task can receive questions.
     """
 
     engine: str = ""
@@ -62,14 +57,12 @@ class TaskOptions:
     question: str = ""
     on: str = ""
     squad: str = ""
-    coordinator: str = ""
     lease: int = 0
     tokens: int = 0
+    allowance: int = 0
     no_sandbox: bool = False
     send_copies: bool = False
     by_agent: bool = False
-    submitter_checks: bool = False
-    submitter_answers: bool = False
 
     @property
     def is_remote(self) -> bool:
@@ -79,7 +72,7 @@ class TaskOptions:
     @property
     def needs_postprocessing(self) -> bool:
         """Whether the result must be committed, checked, packed or unpacked before it counts."""
-        return bool(self.repo or self.check or self.coordinator or self.is_remote)
+        return bool(self.repo or self.check or self.is_remote)
 
     def to_json_text(self) -> str:
         """Return the options that differ from the defaults, as JSON."""
@@ -91,8 +84,6 @@ class TaskOptions:
             for name, value in fields.items()
             if value != getattr(DEFAULT_TASK_OPTIONS, name)
         }
-        if "coordinator" in changed:
-            changed[_STORED_COORDINATOR_KEY] = changed.pop("coordinator")
         return canonical.encode(changed).decode() if changed else "{}"
 
     @classmethod
@@ -106,8 +97,6 @@ class TaskOptions:
 def decode_options(text: str) -> Json:
     """Decode stored task options into a JSON object keyed by `TaskOptions` attribute names."""
     fields: Json = canonical.decode(text.encode())
-    if _STORED_COORDINATOR_KEY in fields:
-        fields["coordinator"] = fields.pop(_STORED_COORDINATOR_KEY)
     return fields
 
 

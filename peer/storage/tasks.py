@@ -130,17 +130,13 @@ class Task(NamedTuple):
 
     @property
     def lease_id(self) -> str:
-        """The `ID:ATTEMPT` by which the peer that assigned the task identifies this attempt."""
-        is_local = not self.options.coordinator
-        return f"{self.id}:{self.attempt}" if is_local else (self.key or "").partition("/")[2]
+        """The `ID:TERM:ATTEMPT` by which heartbeats identify the current attempt."""
+        return f"{self.id}:{self.term}:{self.attempt}"
 
     @property
     def can_ask(self) -> bool:
         """Whether its agent may pause the task with a question for the submitter."""
-        options = self.options
-        if options.question or self.method == tasks.THINK:
-            return False
-        return options.submitter_answers or not options.coordinator
+        return not self.options.question and self.method != tasks.THINK
 
     @property
     def is_finished(self) -> bool:
@@ -222,7 +218,9 @@ _SET_OPEN_DEPENDENCIES = (
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _OPEN_LOCALLY = "state = 'open' AND worker IS NULL"
-_RECEIVED = "json_extract(options, '$.keeper') IS NOT NULL"
+_FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
+# A replica changes locally only while it is assigned to a local worker.
+_CHANGES_LOCALLY = "(coordinator = '' OR worker IS NULL)"
 _FINISHED = "state IN ('done', 'failed', 'cancelled')"  # Must match the index `task_over`.
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
@@ -308,46 +306,15 @@ class TaskStore:
             plan,
         )
         if after:
-            rows = [(dependency.row_id, row_id) for dependency in after]
-            self._db.write_many("INSERT OR IGNORE INTO task_after VALUES (?, ?)", rows)
-            self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n = ?", row_id)
+            self.add_dependencies(self.get_by_row_id(row_id), after)
             self._db.write("UPDATE task SET state = 'waiting' WHERE n = ? AND waits > 0", row_id)
         return self.get_by_row_id(row_id)
 
-    def find_latest_by_key_prefix(self, prefix: str) -> Task | None:
-        """Return the newest task whose key has a prefix, such as an earlier remote attempt."""
-        row = self._db.read_one(
-            f"{_SELECT_TASKS} WHERE key >= ? AND key < ? ORDER BY n DESC LIMIT 1",
-            prefix,
-            prefix + "\x7f",
-        )
-        return None if row is None else Task(*row)
-
-    def find_by_remote_id(self, prefix: str) -> list[Task]:
-        """Return up to two received tasks whose id at the assigning peer starts with a prefix."""
-        sql = f"{_SELECT_TASKS} WHERE {_RECEIVED} AND instr(key, ?) LIMIT 2"
-        return [Task(*row) for row in self._db.read(sql, f"/{prefix}")] if prefix else []
-
-    def renew_assignment(
-        self, task: Task, key: str, cause: str, options: TaskOptions, now_ms: int
-    ) -> None:
-        """Restart a received task that its coordinator has assigned to this peer again.
-
-        Args:
-            task: The task from the earlier attempt.
-            key: The key of the new attempt.
-            cause: The id of the new offer.
-            options: The options from the new offer.
-            now_ms: The current time.
-        """
-        self._db.write(
-            "UPDATE task SET key = ?, cause = ?, options = ? WHERE n = ?",
-            key,
-            cause,
-            options.to_json_text(),
-            task.row_id,
-        )
-        self.apply_event(task, "reassigned", now_ms, **_RESET_COLUMNS, day=None)
+    def add_dependencies(self, task: Task, after: Sequence[Task]) -> None:
+        """Make a task depend on others, and count those that it still waits for."""
+        rows = [(dependency.row_id, task.row_id) for dependency in after]
+        self._db.write_many("INSERT OR IGNORE INTO task_after VALUES (?, ?)", rows)
+        self._db.write(f"UPDATE task SET {_SET_OPEN_DEPENDENCIES} WHERE n = ?", task.row_id)
 
     def get(self, prefix: str) -> Task:
         """Return the task whose id starts with a prefix.
@@ -442,7 +409,7 @@ class TaskStore:
         """
         rows = self._db.read_cached(
             "SELECT min(not_before), max(since) FROM task WHERE state = 'waiting'"
-            f" AND waits + held = 0 AND NOT {_NEEDS_BASELINE} UNION ALL"
+            f" AND waits + held = 0 AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} UNION ALL"
             " SELECT min(not_before), max(since) FROM task WHERE state = 'scheduled'"
         )
         return min(
@@ -461,7 +428,7 @@ class TaskStore:
         """
         return self._db.write(
             "UPDATE task SET state = 'open', since = ? WHERE state = 'waiting' AND waits + held = 0"
-            f" AND NOT {_NEEDS_BASELINE} AND (not_before <= ? OR since > ?)",
+            f" AND NOT {_NEEDS_BASELINE} AND {_CHANGES_LOCALLY} AND (not_before <= ? OR since > ?)",
             now_ms,
             now_ms,
             now_ms + _CLOCK_SKEW_MS,
@@ -493,14 +460,16 @@ class TaskStore:
         return self._db.read_one(f"SELECT 1 FROM task WHERE {_OPEN_LOCALLY} LIMIT 1") is not None
 
     def has_active_task(self) -> bool:
-        """Return whether any task is ready, running on any peer, or waiting only for a retry."""
-        sql = (
-            "SELECT 1 FROM task WHERE state = 'running' UNION ALL"
-            " SELECT 1 FROM task WHERE state = 'merging' UNION ALL"
-            " SELECT 1 FROM task WHERE state = 'open' UNION ALL"
-            " SELECT 1 FROM task WHERE state = 'waiting' AND waits + held = 0 LIMIT 1"
-        )
-        return self._db.read_one(sql) is not None
+        """Return whether a task needs this peer now, or is waiting only for a retry.
+
+        A task that another peer coordinates counts only while it is assigned to a local worker.
+        """
+        conditions = ("state = 'running'", "state = 'open'", "state = 'merging'")
+        queries = [
+            f"SELECT 1 FROM task WHERE {condition} AND {_CHANGES_LOCALLY}"
+            for condition in (*conditions, "state = 'waiting' AND waits + held = 0")
+        ]
+        return self._db.read_one(f"{' UNION ALL '.join(queries)} LIMIT 1") is not None
 
     def claim(self, slot: int, now_ms: int) -> Task | None:
         """Start the most urgent, then oldest, open local task, or return None if there is none.
@@ -513,8 +482,8 @@ class TaskStore:
         if row is None:
             return None
         self._db.write(
-            "UPDATE task SET state = 'running', attempt = attempt + 1, slot = ?, since = ?"
-            " WHERE n = ?",
+            "UPDATE task SET state = 'running', attempt = attempt + (coordinator = ''), slot = ?,"
+            " since = ? WHERE n = ?",
             slot,
             now_ms,
             *row,
@@ -548,21 +517,42 @@ class TaskStore:
 
     def list_awaiting_dispatch(self) -> list[Task]:
         """Return the remote tasks that are ready but have no assignee, most urgent first."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'open' AND worker = '' ORDER BY priority, n"
-        return [Task(*row) for row in self._db.read(sql)]
+        condition = "state = 'open' AND worker = '' AND coordinator = ''"
+        rows = self._db.read(f"{_SELECT_TASKS} WHERE {condition} ORDER BY priority, n")
+        return [Task(*row) for row in rows]
 
     def list_dispatched(self) -> list[Task]:
         """Return the tasks that are running on an assignee rather than in a local worker."""
         sql = f"{_SELECT_TASKS} WHERE state = 'running' AND worker IS NOT NULL ORDER BY n"
         return [Task(*row) for row in self._db.read(sql)]
 
-    def list_received(self) -> list[Task]:
-        """Return the unfinished tasks received from other peers."""
-        condition = f"{_RECEIVED} AND (state <> 'open' OR worker IS NULL)"
+    def list_foreign(self, local_address: str) -> list[Task]:
+        """Return the unfinished tasks that this peer coordinates or runs for another peer."""
         rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE NOT {_FINISHED} AND {condition} ORDER BY n"
+            f"{_SELECT_TASKS} WHERE {_FOREIGN} AND NOT {_FINISHED}"
+            f" AND ({_CHANGES_LOCALLY} OR (state = 'running' AND worker = ?)) ORDER BY n",
+            local_address,
         )
         return [Task(*row) for row in rows]
+
+    def list_coordinated_for_others(self) -> list[Task]:
+        """Return all tasks of other peers that this peer coordinates."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND coordinator = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read(sql)]
+
+    def list_own_remote(self) -> list[Task]:
+        """Return the user's tasks for other peers, each after its dependencies; none recurring."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE submitter = '' AND json_extract(options, '$.every') IS NULL AND"
+            " coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL"
+            " ORDER BY n"
+        )
+        return [Task(*row) for row in rows]
+
+    def list_own_replicas(self) -> list[Task]:
+        """Return the user's tasks that other peers coordinate, each after its dependencies."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND submitter = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read_cached(sql)]
 
     def count_local_active(self) -> int:
         """Count the tasks that are running locally or waiting only for a free worker."""
@@ -589,16 +579,17 @@ class TaskStore:
         Returns:
             False if another process changed the task first.
         """
-        return bool(
-            self._db.write(
-                "UPDATE task SET state = 'running', attempt = attempt + 1, worker = ?, since = ?"
-                " WHERE n = ? AND state = 'open' AND attempt = ?",
-                assignee,
-                now_ms,
-                task.row_id,
-                task.attempt,
-            )
+        changed = self._db.write(
+            "UPDATE task SET state = 'running', attempt = attempt + 1, worker = ?, since = ?"
+            " WHERE n = ? AND state = 'open' AND attempt = ? AND coordinator = ''",
+            assignee,
+            now_ms,
+            task.row_id,
+            task.attempt,
         )
+        if changed:
+            self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None))
+        return bool(changed)
 
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
@@ -654,8 +645,8 @@ class TaskStore:
             **columns: Further columns of the table `task` to set.
 
         Returns:
-            False if the event is not allowed in that state, or another process changed the task
-            first.
+            False if the event is not allowed in that state, another process changed the task
+            first, or the row is a replica.
         """
         state = tasks.next_state(task.state, event)
         if state is None:
@@ -669,12 +660,13 @@ class TaskStore:
         assignments = "".join(f", {name} = ?" for name in columns)
         changed = self._db.write(
             f"UPDATE task SET state = ?, since = ?{assignments}"
-            " WHERE n = ? AND state = ? AND attempt = ?",
+            " WHERE n = ? AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
             state,
             now_ms,
             *columns.values(),
             task.row_id,
             task.state,
+            task.term,
             task.attempt,
         )
         if changed and event in tasks.EVENT_OUTCOMES:
@@ -690,6 +682,15 @@ class TaskStore:
         if changed and state in tasks.FINISHED_STATES:
             self._release_dependents(task, state, now_ms)
         return bool(changed)
+
+    def set_replica_state(self, task: Task, state: State, now_ms: int) -> None:
+        """Give a replica a state, and update the local tasks that depend on it."""
+        sql = "UPDATE task SET state = ?, since = ? WHERE n = ? AND state <> ?"
+        if self._db.write(sql, state, now_ms, task.row_id, state):
+            if state in tasks.FINISHED_STATES:
+                self._release_dependents(task, state, now_ms)
+            else:
+                self._recount_dependents(task)
 
     def _release_dependents(self, task: Task, state: State, now_ms: int) -> None:
         """Unblock the dependents of a finished task, or fail them if it did not succeed."""
@@ -714,26 +715,28 @@ class TaskStore:
     def _list_dependents(self, task: Task, state: State) -> list[Task]:
         rows = self._db.read(
             f"{_SELECT_TASKS} WHERE n IN (SELECT task FROM task_after WHERE before = ?) AND state "
-            "= ?",
+            "= ? AND coordinator = ''",
             task.row_id,
             state,
         )
         return [Task(*row) for row in rows]
 
-    def retry(self, task: Task, now_ms: int) -> bool:
+    def retry(self, task: Task, now_ms: int) -> list[Task]:
         """Requeue a finished task with fresh attempts, and the dependents that failed with it.
 
         Returns:
-            False if the task cannot be retried in its state.
+            The requeued tasks; none if the task cannot be retried in its state.
         """
         if not self.apply_event(task, "retried", now_ms, **_RESET_COLUMNS, day=None):
-            return False
+            return []
+        row_ids = [task.row_id]
         if task.options.every:
             self._db.write("UPDATE task SET state = 'scheduled' WHERE n = ?", task.row_id)
         self._recount_dependents(task)
         # The task may have unmet dependencies, and an aggregate that was ready has one again.
         self._db.write(
             "UPDATE task SET state = 'waiting' WHERE state = 'open' AND waits + held > 0"
+            " AND coordinator = ''"
         )
         for dependent in self._list_dependents(task, "failed"):
             failed_dependencies = [
@@ -742,12 +745,14 @@ class TaskStore:
                 if other.state in ("failed", "cancelled")
             ]
             if dependent.open_dependencies and not failed_dependencies:
-                self.retry(dependent, now_ms)
-        return True
+                row_ids += [revived.row_id for revived in self.retry(dependent, now_ms)]
+        return [self.get_by_row_id(row_id) for row_id in row_ids]
 
     def approve(self, task_id: str, now_ms: int) -> None:
         """Release a task that was waiting for a steward's approval."""
-        self._db.write("UPDATE task SET held = 0 WHERE id = ?", task_id)
+        self._db.write(
+            "UPDATE task SET held = 0, why = iif(submitter = '', why, '') WHERE id = ?", task_id
+        )
         self.promote_due(now_ms)
 
     def is_awaiting_approval(self, task_id: str) -> bool:
@@ -764,16 +769,18 @@ class TaskStore:
             now_ms: The current time.
         """
         if self.is_awaiting_approval(task_id):
-            self.apply_event(self.get(task_id), "failed permanently", now_ms, held=0, why=reason)
+            task = self.get(task_id)
+            if task.coordinator:  # The next tick reports this to the coordinator.
+                sql = "UPDATE task SET state = 'failed', held = 0, why = ? WHERE n = ?"
+                self._db.write(sql, reason, task.row_id)
+            else:
+                self.apply_event(task, "failed permanently", now_ms, held=0, why=reason)
 
     def list_unreported_denials(self) -> list[Task]:
-        """Return the received tasks whose denial was not yet reported to the assigning peer."""
-        sql = f"{_SELECT_TASKS} WHERE state = 'failed' AND tries = 0 AND {_RECEIVED}"
+        """Return the assigned attempts whose denial was not yet reported to their coordinator."""
+        sql = f"{_SELECT_TASKS} WHERE {_FOREIGN} AND state = 'failed' AND coordinator <> ''"
+        sql += " AND worker IS NULL"
         return [Task(*row) for row in self._db.read_cached(sql)]
-
-    def mark_denial_reported(self, task: Task) -> None:
-        """Record that the peer that assigned a task was told that its approval was denied."""
-        self._db.write("UPDATE task SET tries = 1 WHERE n = ?", task.row_id)
 
     def submit_result(
         self, task_id: str, attempt: int, result: str | None, metadata_json: str
@@ -988,7 +995,7 @@ class TaskStore:
         """
         rows = self._db.read_cached(
             "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            f" WHERE began >= ? AND (? OR task NOT IN (SELECT n FROM task WHERE {_RECEIVED}))",
+            " WHERE began >= ? AND (? OR task NOT IN (SELECT n FROM task WHERE submitter <> ''))",
             since_ms,
             include_received,
         )
@@ -1013,20 +1020,20 @@ class TaskStore:
         ]
 
     def sum_task_usage(self, task: Task) -> tuple[int, int]:
-        """Return the tokens and micro-USD used by a task and its subtasks.
+        """Return the tokens and micro-USD used by a task and its subtasks."""
+        return self._sum_tree_usage(task, "1")
 
-        For a received task, all of its attempts count.
-        """
-        key_prefix = f"{(task.key or '').rpartition(':')[0]}:" if task.options.coordinator else None
+    def sum_local_usage(self, task: Task) -> tuple[int, int]:
+        """Return the same as `sum_task_usage`, but without the attempts of other peers at it."""
+        return self._sum_tree_usage(task, "(task <> ?1 OR instr(engine, '@') = 0)")
+
+    def _sum_tree_usage(self, task: Task, condition: str) -> tuple[int, int]:
         rows = self._db.read_cached(
-            "WITH RECURSIVE tree (n, id) AS"
-            " (SELECT n, id FROM task WHERE n = ? OR (key >= ? AND key < ?)"
+            "WITH RECURSIVE tree (n, id) AS (SELECT n, id FROM task WHERE n = ?1"
             " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id)"
             " SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            " WHERE task IN (SELECT n FROM tree)",
+            f" WHERE task IN (SELECT n FROM tree) AND {condition}",
             task.row_id,
-            key_prefix,
-            key_prefix and f"{key_prefix}\x7f",
         )
         return rows[0][0], rows[0][1]
 

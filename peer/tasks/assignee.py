@@ -1,241 +1,166 @@
-"""Accept tasks from other peers and track them: the assignee's side of `dispatch`.
+"""Run the attempts that another peer assigns to this one: the worker's side of `dispatch`.
 
-A received task is stored like a local one, with its coordinator's address in its options.
-It is added in the same transaction as the message that offered it, and ends in the same transaction
-that queues the report. Only its coordinator can cancel it remotely.
+While it has an attempt, a replica moves through the states `waiting` (for an approval), `open` and
+`running` like a local task. The attempt ends in the same transaction that queues its report, and
+the replica then waits for the coordinator's next record.
 """
 
 from __future__ import annotations
 
-import os
-
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
-from peer.storage.task_options import TaskOptions
-from peer.tasks import permissions
-from peer.tasks.artifacts import has_commits, list_file_names
+from peer.storage.tasks import Task
+from peer.tasks import integration, permissions, queue
 from peer.tasks.engine_status import has_available_engine
 from peer.tasks.methods import list_methods, uses_agent
-from peer.tasks.paths import WORKSPACE, get_task_dir
-from peer.tasks.updates import report_to_coordinator, send_update
+from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.messages import Item, TaskOffer, TaskUpdate
 from soma_protocol.peer_documents import Capacity
-from soma_protocol.tasks import BUILTIN_METHODS, LEVELS, LOCAL_ONLY_METHODS, SHELL, Level
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
+from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
 
 CAPACITY_KEY = "work"  # The stored `Capacity` that heartbeats advertise.
-_EARLY_CANCELS_KEY_PREFIX = (
-    "overtaken:"  # Followed by a coordinator: cancellations that preceded their offer.
-)
 
 
-def build_remote_key(coordinator: str, task: str, attempt: int) -> str:
-    """Return the local idempotency key of a task that another peer assigned.
-
-    Args:
-        coordinator: The full address of the peer that owns the task.
-        task: The task's ID on that peer.
-        attempt: The attempt number, or 0 for a task that is only advertised.
-    """
-    return f"{coordinator}/{task}:{attempt}"
-
-
-def accept_offer(peer: Context, item: Item) -> str | None:
-    """Queue a task that another peer asks the local peer to run, or reply with a refusal.
+def start_assignment(
+    peer: Context, task: Task, assignment: Assignment, *, was_claimed: bool
+) -> str | None:
+    """Queue an attempt that was just assigned to the local peer, or reply with a refusal.
 
     Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The replica, with the record that assigned the attempt.
+        assignment: The terms of the attempt.
+        was_claimed: Whether the local user asked for the task, and will do it by hand.
 
     Returns:
         The reason if permissions refused the task, otherwise None.
     """
-    offer = item.body
-    coordinator = item.head.author
+    home = peer.home
     now_ms = peer.clock.wall_ms()
-    assert isinstance(offer, TaskOffer)
-    key = build_remote_key(coordinator, offer.task, offer.attempt)
-    if (existing := peer.home.tasks.get_by_key(key)) is not None:
-        if existing.is_finished:  # The coordinator restored a backup and is asking again.
-            is_done = existing.state == "done"
-            report_to_coordinator(
-                peer,
-                existing,
-                "done" if is_done else "declined",
-                existing.result or existing.reason,
-            )
+    _apply_terms(peer, task, assignment)
+    home.task_sync.update(task.row_id, worker=peer.address if was_claimed else None)
+    home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
+    task = home.tasks.get_by_row_id(task.row_id)
+    if assignment.epoch not in (None, home.state.epoch):
+        reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
+        queue.end_assignment(peer, task, "decline", reason)
         return None
-    # The coordinator will offer it again if necessary.
-    if offer.epoch not in (None, peer.home.state.epoch):
-        _reply_to_offer(
-            peer,
-            coordinator,
-            offer,
-            "declined",
-            f"{peer.name} was restored or reset (a new epoch) after this task was assigned",
-        )
+    if was_claimed:
+        home.tasks.start_session(task, peer.address, "", None, now_ms)
+        for text in assignment.context.values():  # A person reads these among the notes.
+            home.tasks.add_note(task, task.coordinator, text, now_ms)
         return None
-    if f"{offer.task}:{offer.attempt}" in _list_early_cancels(peer, coordinator):
-        _reply_to_offer(peer, coordinator, offer, "declined", "")
-        return None
-    previous = peer.home.tasks.find_latest_by_key_prefix(
-        build_remote_key(coordinator, offer.task, 0).removesuffix("0")
-    )
-    previous = (
-        previous if previous and permissions.can_resume_remote_task(peer, previous, offer) else None
-    )
-    task_id = previous.id if previous else canonical.encode_base32(peer.entropy.random_bytes(16))
-    options = _build_options(peer, item, offer, task_id)
     try:
-        if offer.method not in list_methods(peer) or offer.method in LOCAL_ONLY_METHODS:
-            raise UsageError(f"method {offer.method[:40]!r} is not available to other peers")
-        decision = permissions.authorize_task(peer, offer.method, offer.text, None, options)
-        # A resumed task is authorized when it starts.
-        if decision.verdict == "approve" and not previous:
-            permissions.request_run_approval(peer, task_id, offer.text, offer.method, decision)
-            _reply_to_offer(
-                peer,
-                coordinator,
-                offer,
-                "note",
-                f"waiting for a steward's approval: {decision.rule}",
-                is_held=True,
-            )
+        if rule := permissions.admit_foreign_task(peer, task):
+            home.task_sync.update(task.row_id, state="waiting", held=1)
+            report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
     except (HumanNeededError, UsageError) as error:
-        _reply_to_offer(peer, coordinator, offer, "refused", f"{peer.name} refused: {error}")
+        queue.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
         return str(error)
-    if previous:  # Reuse the directory and the agent session.
-        peer.home.tasks.renew_assignment(previous, key, item.id, options, now_ms)
-    else:
-        peer.home.tasks.add(
-            task_id,
-            offer.text,
-            offer.method,
-            options,
-            now_ms,
-            key=key,
-            priority=item.head.priority,
-            cause=item.id,
-            awaiting_approval=decision.verdict == "approve",
-        )
-    if offer.before:
-        peer.home.tasks.add_note(peer.home.tasks.get(task_id), coordinator, offer.before, now_ms)
     return None
 
 
-def _build_options(peer: Context, item: Item, offer: TaskOffer, task_id: str) -> TaskOptions:
-    """Return the options for running an offered task locally."""
-    coordinator = item.head.author
-    level: Level = next((name for name in LEVELS if name == offer.level), "normal")
-    files = item.head.attachments
-    repo = os.path.join(get_task_dir(peer, task_id), WORKSPACE) if has_commits(files) else ""
-    tokens, micro_usd = _total_budgets(peer, coordinator, offer)
-    return TaskOptions(
-        coordinator=coordinator,
-        level=level,
-        budget=micro_usd,
-        tokens=tokens,
-        lease=offer.lease,
-        repo=repo,
-        files=list_file_names(files),
-        by_agent=offer.by_agent,
-        submitter_checks=bool(offer.check),
-        submitter_answers=offer.questions,
+def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
+    """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
+    home = peer.home
+    pairs = zip(
+        (assignment.tokens, assignment.budget), home.tasks.sum_local_usage(task), strict=True
     )
-
-
-def _list_early_cancels(peer: Context, coordinator: str) -> list[str]:
-    return (peer.home.state.get_text(_EARLY_CANCELS_KEY_PREFIX + coordinator) or "").split()
-
-
-def _total_budgets(peer: Context, coordinator: str, offer: TaskOffer) -> list[int]:
-    """Return the token and money limits for all local attempts: the offer's plus earlier usage."""
-    previous = peer.home.tasks.find_latest_by_key_prefix(f"{coordinator}/{offer.task}:")
-    spent = peer.home.tasks.sum_task_usage(previous) if previous else (0, 0)
-    pairs = zip((offer.tokens, offer.budget), spent, strict=True)
-    return [
+    tokens, micro_usd = (
         min(allowance + used, limits.int_abs_max) if allowance else 0 for allowance, used in pairs
-    ]
+    )
+    options = replace(task.options, lease=assignment.lease, tokens=tokens, allowance=micro_usd)
+    check = canonical.decode(task.metadata_json.encode()).get("check")
+    home.task_sync.update(
+        task.row_id,
+        options=options.to_json_text(),
+        result=None,
+        made=integration.encode_metadata({"check": check} if check else {}),
+    )
+    home.task_sync.set_context(task.row_id, assignment.context)
+    known_texts = {note.text for note in home.tasks.list_notes(task)}
+    if assignment.background and assignment.background not in known_texts:
+        home.tasks.add_note(task, task.coordinator, assignment.background, peer.clock.wall_ms())
 
 
-def _reply_to_offer(
-    peer: Context,
-    coordinator: str,
-    offer: TaskOffer,
-    step: str,
-    text: str,
-    *,
-    is_held: bool = False,
+def reply_to_assignment(
+    peer: Context, coordinator: str, record: TaskRecord, action: str, text: str
 ) -> None:
-    made = {"held": True} if is_held else {}
-    update = TaskUpdate(task=offer.task, attempt=offer.attempt, step=step, text=text, made=made)
-    send_update(peer, coordinator, update)
+    """Answer an assignment for which no replica was stored. Call inside a transaction."""
+    event = TaskEvent(
+        task=record.id, term=record.term, attempt=record.attempt, action=action, text=text
+    )
+    send_update(peer, coordinator, event)
 
 
-def handle_coordinator_update(peer: Context, item: Item) -> str | None:
-    """Apply a note or cancellation from the peer that assigned a task to the local peer.
+def holds_attempt(peer: Context, task: Task) -> bool:
+    """Return whether the local peer has an unfinished attempt at another coordinator's task."""
+    is_claimed = (task.state, task.assignee) == ("running", peer.address)
+    return bool(task.coordinator) and (task.assignee is None or is_claimed)
 
-    Must be called inside a transaction.
 
-    Returns:
-        The reason if the task is unknown, otherwise None.
+def report_stopped_attempt(peer: Context, task: Task) -> None:
+    """Report the usage of a local attempt that its coordinator has ended, in a transaction.
+
+    This frees the rest of the attempt's allowance.
     """
-    update = item.body
-    coordinator = item.head.author
-    now_ms = peer.clock.wall_ms()
-    assert isinstance(update, TaskUpdate)
-    task = peer.home.tasks.get_by_key(build_remote_key(coordinator, update.task, update.attempt))
-    if task is None:
-        # The offer may still arrive on a page of an older epoch.
-        if update.step == "cancelled" and update.attempt:
-            cancels = [*_list_early_cancels(peer, coordinator), f"{update.task}:{update.attempt}"]
-            peer.home.state.put(
-                _EARLY_CANCELS_KEY_PREFIX + coordinator, " ".join(cancels[-limits.held_tasks_max :])
-            )
-        return f"task {update.task[:8]} from {coordinator} is not known to this peer"
-    if task.is_finished:
-        return None  # The outcome has already been reported.
-    if update.step == "cancelled":
-        peer.home.tasks.apply_event(
-            task, "cancelled", now_ms, why=update.text or f"{coordinator} stopped the task"
-        )
-        if task.options.budget or task.options.tokens:
-            # This releases the rest of the allowance.
-            report_to_coordinator(peer, task, "declined", "")
-        elif any(peer.home.tasks.sum_task_usage(task)):
-            report_to_coordinator(peer, task, "note", "")  # This reports the usage.
-    elif update.text:
-        peer.home.tasks.add_note(task, coordinator, update.text, now_ms)
-    return None
+    has_allowance = task.options.allowance or task.options.tokens
+    if holds_attempt(peer, task) and (has_allowance or any(peer.home.tasks.sum_local_usage(task))):
+        report_to_coordinator(peer, task, "decline")
+
+
+def report_start(peer: Context, task: Task) -> None:
+    """Tell the coordinator of a task that was held for approval that the task has now started."""
+    if task.coordinator and permissions.is_approved(peer, task):
+        with peer.home.transaction():
+            report_to_coordinator(peer, task, "start")
+        flush_outbox(peer, [task.coordinator])
 
 
 def cancel_unauthorized_tasks(peer: Context) -> None:
-    """Cancel the tasks, and their subtasks, that came from a peer now halted or removed.
+    """End the tasks, and their subtasks, whose submitter or coordinator is halted or removed.
 
-    A stolen peer would not cancel them itself. A halted coordinator (the assigning peer) is
-    notified, so that it can reassign the task later.
+    A stolen peer would not cancel them itself.
     """
-    authorization = get_authorization(peer)
-    tasks = peer.home.tasks
-    for task in tasks.list_received():
-        coordinator = task.options.coordinator
-        is_member = authorization.admits(coordinator)
-        if "@" in peer.short_name(coordinator) or (
-            is_member and not authorization.get_halts_for(coordinator)
-        ):
-            continue
-        reason = (
-            f"{peer.short_name(coordinator)} is {'halted' if is_member else 'no longer a member'}"
+    store = peer.home.tasks
+    for task in store.list_foreign(peer.address):
+        problems = (
+            _describe_lost_rights(peer, name) for name in (task.submitter, task.coordinator)
         )
+        reason = next(filter(None, problems), None)
+        if reason is None:
+            continue
+        now_ms = peer.clock.wall_ms()
         with peer.home.transaction():
-            pending = [task]
+            current = store.get_by_row_id(task.row_id)
+            if holds_attempt(peer, current):
+                queue.end_assignment(peer, current, "decline", reason)
+                if current.submitter:
+                    store.set_replica_state(current, "cancelled", now_ms)
+                    peer.home.task_sync.update(current.row_id, why=reason)
+            elif not current.is_finished:
+                queue.apply_cancellation(peer, current, reason)
+            pending = store.list_subtasks(task)
             while pending:
-                current = tasks.get_by_row_id(pending.pop().row_id)
-                pending += tasks.list_subtasks(current)
-                is_cancelled = tasks.apply_event(
-                    current, "cancelled", peer.clock.wall_ms(), why=reason
-                )
-                if is_cancelled and is_member and current.row_id == task.row_id:
-                    report_to_coordinator(peer, current, "declined", reason)
+                subtask = pending.pop()
+                pending += store.list_subtasks(subtask)
+                if not subtask.is_finished:
+                    queue.apply_cancellation(peer, subtask, reason)
+
+
+def _describe_lost_rights(peer: Context, address: str) -> str | None:
+    authorization = get_authorization(peer)
+    name = peer.short_name(address) if address else "@"
+    if "@" in name:
+        return None  # The local peer, or a peer in another cluster.
+    if not authorization.admits(address):
+        return f"{name} is no longer a member"
+    return f"{name} is halted" if authorization.get_halts_for(address) else None
 
 
 def record_capacity(peer: Context, *, may_act: bool) -> None:
@@ -250,9 +175,9 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
     tasks = peer.home.tasks
     for task in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
-            report_to_coordinator(peer, task, "refused", task.reason)
-            tasks.mark_denial_reported(task)
-    encoded = canonical.encode(wire.dump(get_local_capacity(peer) if may_act else Capacity(free=0)))
+            queue.end_assignment(peer, task, "refuse", task.reason)
+    capacity = get_local_capacity(peer) if may_act else Capacity(free=0, version=WORK_VERSION)
+    encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get_bytes(CAPACITY_KEY) != encoded:
         with peer.home.transaction(durable=False):
             peer.home.state.put(CAPACITY_KEY, encoded)
@@ -274,9 +199,11 @@ def get_local_capacity(peer: Context) -> Capacity:
         and (method != SHELL or work.shell == "yes")
         and (has_agent or not uses_agent(peer, method))
     ]
+    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.coordinator]
     return Capacity(
         free=max(work.slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
         labels=tuple(work.labels.split()),
-        holds=tuple(task.lease_id for task in tasks.list_received()[: limits.held_tasks_max]),
+        holds=tuple(lease_ids[: limits.held_tasks_max]),
+        version=WORK_VERSION,
     )

@@ -71,7 +71,7 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
             awaiting_approval=needs_approval,
         )
         if needs_approval:
-            permissions.request_run_approval(peer, task_id, text, AGENT, run_decision)
+            permissions.request_run_approval(peer, peer.home.tasks.get(task_id), run_decision)
     return None
 
 

@@ -200,7 +200,7 @@ def schedule_cycle(peer: Context) -> str:
 
 def _is_user_task(peer: Context, task: Task) -> bool:
     """Return whether the user submitted a task, and it is not a `report` task."""
-    is_from_other_peer = task.options.coordinator or task.options.question
+    is_from_other_peer = task.submitter or task.options.question
     return not (
         is_from_other_peer or task.method == "report" or permissions.is_brain_task(peer, task)
     )
@@ -291,7 +291,7 @@ def _format_outcome(task: Task) -> str:
 
 def _list_recent_proposals(peer: Context) -> Iterator[str]:
     for task in peer.home.tasks.list_by_state(_ALL_STATES, LABEL, 10):
-        if not task.options.coordinator:
+        if not task.submitter:
             yield f"{task.id[:8]} {task.state}: {one_line(task.text, 100)}{_format_outcome(task)}"
     for task in peer.home.tasks.list_by_state(("done",), THINK, 5):
         if task.method == THINK:

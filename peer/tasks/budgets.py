@@ -124,12 +124,22 @@ def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
     """
     if any(allowance):
         fields = [task.id, task.attempt, task.assignee, peer.clock.wall_ms(), allowance]
-        peer.home.state.put(_RESERVATION_KEY_PREFIX + task.lease_id, canonical.encode(fields))
+        peer.home.state.put(
+            f"{_RESERVATION_KEY_PREFIX}{task.id}:{task.attempt}", canonical.encode(fields)
+        )
     for reservation in _load_reservations(peer):
         if not peer.home.tasks.exists(reservation.task):
             peer.home.state.delete(
                 f"{_RESERVATION_KEY_PREFIX}{reservation.task}:{reservation.attempt}"
             )
+
+
+def get_reserved_allowance(peer: Context, task: Task) -> Allowance:
+    """Return the tokens and money that are set aside for a task's current attempt."""
+    for reservation in _load_reservations(peer):
+        if (reservation.task, reservation.attempt) == (task.id, task.attempt):
+            return reservation.allowance[0], reservation.allowance[1]
+    return 0, 0
 
 
 def release_allowance(peer: Context, task: Task, worker: str, attempt: int) -> Allowance:
@@ -193,8 +203,14 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
         options = ancestor.options
         reason = f"the budget of task {ancestor.id[:8]} is exhausted"
         if options.tokens:
-            remaining = options.tokens - tasks.sum_task_usage(ancestor)[0]
+            remaining = options.tokens - tasks.sum_local_usage(ancestor)[0]
             yield Budget("tokens", remaining, f"{reason} ({options.tokens} tokens)", refills=False)
+        if options.allowance:
+            remaining = options.allowance - tasks.sum_local_usage(ancestor)[1]
+            dollars = format_dollars(options.allowance)
+            yield Budget("money", remaining, f"{reason} ({dollars})", refills=False)
+        if ancestor.coordinator:
+            continue  # Its coordinator has divided the remaining budgets.
         if options.budget and not options.every:
             remaining = options.budget - tasks.sum_task_usage(ancestor)[1]
             yield Budget(

@@ -1,4 +1,4 @@
-"""The message handler for task offers and task updates."""
+"""The message handler for the submissions, records and events of tasks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from soma_protocol.handler import HandlerView, Received
 
 
 def handle_task_message(received: Received, view: HandlerView) -> list[Effect]:
-    """Return the action that processes a received task assignment or progress update.
+    """Return the action that processes a received message about a task.
 
     Nothing is returned if the message is not addressed to this peer.
     """

@@ -117,10 +117,15 @@ def _is_worker_needed(peer: Context) -> bool:
         and not lock.is_held(peer.folder, WAITING_LOCK)
     ):
         return True
-    if tasks.list_awaiting_dispatch():
-        from peer.tasks.dispatch import has_dispatchable_task  # Deferred: ticks load this module.
+    sync = peer.home.task_sync
+    if (
+        tasks.list_awaiting_dispatch()
+        or sync.list_unsent_records()
+        or sync.list_unsent_submissions()
+    ):
+        from peer.tasks import dispatch  # Deferred: ticks load this module.
 
-        if has_dispatchable_task(peer):
+        if dispatch.has_dispatchable_task(peer) or dispatch.has_unsent_messages(peer):
             return True
     # If one of these slots is unlocked, its worker has died.
     occupied_slots = {task.slot or 0 for task in tasks.list_running()}

@@ -7,15 +7,18 @@ for exactly that command. A subtask never has more permissions than its parent, 
 modify only its own subtasks. Everything is evaluated again when a task starts.
 
 A task from another peer needs approval too, unless it uses a built-in method, or uses an agent and
-the two peers share a squad. That agent can access only its directory and public knowledge, unless
-the squad is listed in `work.full`. The same applies to a local task once another peer has worked on
-it.
+this peer shares a squad with its submitter, its coordinator and the authors of the unmerged commits
+in its base. One approval covers its text, setup and checks, and all its attempts here. That agent
+can access only its directory and public knowledge, unless the squad is listed in `work.full`. The
+same applies to a local task once another peer has worked on it.
 
 `confinement` decides how a task's commands are sandboxed.
 """
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 from collections.abc import Sequence
 
@@ -26,14 +29,24 @@ from peer.governance.authorization import get_authorization
 from peer.governance.policy import PolicyDecision, evaluate_run_policy
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
+from peer.tasks import queue
 from peer.tasks.environment import TASK_VARIABLE
-from peer.tasks.methods import uses_agent
+from peer.tasks.methods import list_methods, uses_agent
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import TaskOffer
-from soma_protocol.tasks import AGENT, MAX_SUBTASK_DEPTH, SHELL, THINK, AccessLevel
+from soma_protocol.messages import TaskRequest
+from soma_protocol.records import replace
+from soma_protocol.tasks import (
+    AGENT,
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    MAX_SUBTASK_DEPTH,
+    SHELL,
+    THINK,
+    AccessLevel,
+)
 
 MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
 
@@ -106,13 +119,7 @@ def authorize_task(
         peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
     )
     _reject_if_forbidden(peer, decision)
-    if method == SHELL and options.files and (options.is_remote or decision.verdict == "approve"):
-        raise UsageError(
-            "a shell task that needs approval cannot have attachments, because the steward would "
-            "not see them; put everything into the command"
-        )
-    if options.coordinator:
-        _check_remote_task(peer, method, options, decision)
+    _reject_unseen_files(method, options, decision)
     return decision
 
 
@@ -187,6 +194,7 @@ def _evaluate_run_policy(
     *,
     is_from_agent: bool,
     is_remote: bool = False,
+    parties: Sequence[str] = (),
 ) -> PolicyDecision:
     """Combine the charters' verdict on a method with the default rules and the user's settings."""
     methods = [method]
@@ -203,9 +211,11 @@ def _evaluate_run_policy(
             "approve", RUN_EFFECT, method, "the brain (the task planner) marked the task as risky"
         )
     # No steward is asked about a shell task while shell tasks are disabled.
-    may_need_approval = options.coordinator and (method != SHELL or is_shell_enabled)
-    if may_need_approval and (reason := _get_approval_reason(peer, method, options.coordinator)):
-        return PolicyDecision("approve", RUN_EFFECT, methods[-1], reason)
+    for address in parties if method != SHELL or is_shell_enabled or is_remote else ():
+        if reason := _get_approval_reason(
+            peer, method, address, runs_code=bool(options.check or options.repo)
+        ):
+            return PolicyDecision("approve", RUN_EFFECT, methods[-1], reason)
     if method != SHELL or is_remote:
         return decision
     if is_from_agent and not (is_shell_enabled and _has_shell_rule(peer)):
@@ -217,46 +227,107 @@ def _evaluate_run_policy(
     return decision
 
 
-def _check_remote_task(
-    peer: Context, method: str, options: TaskOptions, decision: PolicyDecision
-) -> None:
-    """Raise UsageError for a received task that is refused without asking a steward."""
+def admit_foreign_task(peer: Context, task: Task) -> str:
+    """Check a task that another peer has submitted or assigned here, inside a transaction.
+
+    Returns:
+        The rule that requires a steward's approval, which has been requested, or else "".
+
+    Raises:
+        UsageError: The task is refused without asking a steward.
+        HumanNeededError: Policy forbids the task.
+    """
+    options = task.options
+    runs_here = bool(task.coordinator) or peer.full_address(options.on or "") == peer.address
     # The command could run untrusted code from the repository.
-    if options.repo and not uses_agent(peer, method):
-        raise UsageError(f"method {method} cannot be used with a repository")
+    if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
+        raise UsageError(f"method {task.method} cannot be used with a repository")
+    if task.method in LOCAL_ONLY_METHODS or (runs_here and task.method not in list_methods(peer)):
+        raise UsageError(f"method {task.method[:40]!r} is not available to other peers")
     if (
-        decision.verdict == "approve"
-        and len(peer.home.approvals.list_open()) >= limits.held_tasks_max
+        not runs_here
+        and list_shared_squads(peer, task.submitter)
+        and not _list_commands(peer, task)
     ):
+        return ""  # This peer only coordinates. The worker decides for itself.
+    decision = _evaluate_task(peer, task, is_remote=not runs_here)
+    _reject_if_forbidden(peer, decision)
+    _reject_unseen_files(task.method, options, decision)
+    if decision.verdict != "approve" or is_approved(peer, task):
+        return ""
+    if len(peer.home.approvals.list_open()) >= limits.held_tasks_max:
         # The remaining room is for local requests.
         raise UsageError("too many requests are waiting for a steward's approval")
+    request_run_approval(peer, task, decision)
+    return decision.rule
 
 
-def can_resume_remote_task(peer: Context, earlier: Task, offer: TaskOffer) -> bool:
-    """Return whether a task that is assigned again may reuse its earlier directory and session.
+def _evaluate_task(peer: Context, task: Task, *, is_remote: bool = False) -> PolicyDecision:
+    """Return the policy's decision on a stored task, given the peers that control what it runs."""
+    parties = {task.submitter, task.coordinator} - {""}
+    if parties:
+        parties |= {*task.code.authors} - {peer.address}
+    # Within a squad, sandboxed setup and checks are as free as agents.
+    is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
+    commands = _list_commands(peer, task) if parties else task.options.check
+    options = replace(task.options, check="" if is_within_squad else commands)
+    return _evaluate_run_policy(
+        peer,
+        task.method,
+        options,
+        is_from_agent=task.depth > 0,
+        is_remote=is_remote,
+        parties=sorted(parties),
+    )
 
-    The method and text must be unchanged. An approval covers one attempt, so a task that needed one
-    is never resumed.
 
-    Args:
-        peer: The local peer.
-        earlier: The local task of the previous attempt.
-        offer: The coordinator's new offer.
+def _list_commands(peer: Context, task: Task) -> str:
+    """Return the setup and the checks that run for a task, one per line."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
+    return "\n".join(filter(None, (*commands, task.options.check)))
+
+
+def _name_approval(peer: Context, task: Task) -> str:
+    """Return a name for all that one approval covers: a task's origin, text and commands."""
+    content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task)])
+    return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
+
+
+def is_approved(peer: Context, task: Task) -> bool:
+    """Return whether a steward has approved a task with its present setup and checks."""
+    return peer.home.approvals.is_task_approved(_name_approval(peer, task))
+
+
+def find_missing_approval(peer: Context, task: Task) -> PolicyDecision | None:
+    """Return the decision that keeps a task's commands from running here, or None if they may.
+
+    A coordinator calls this before a baseline or a check, because a rebase can change them.
     """
-    needed_approval = earlier.awaiting_approval or peer.home.approvals.is_task_approved(earlier.id)
-    return not needed_approval and (earlier.method, earlier.text) == (offer.method, offer.text)
+    decision = _evaluate_task(peer, task, is_remote=True)
+    is_blocked = decision.verdict == "forbidden" or (
+        decision.verdict == "approve" and not is_approved(peer, task)
+    )
+    return decision if is_blocked else None
 
 
-def _get_approval_reason(peer: Context, method: str, coordinator: str) -> str:
+def _reject_unseen_files(method: str, options: TaskOptions, decision: PolicyDecision) -> None:
+    if method == SHELL and options.files and (options.is_remote or decision.verdict == "approve"):
+        raise UsageError(
+            "a shell task that needs approval cannot have attachments, because the steward would "
+            "not see them; put everything into the command"
+        )
+
+
+def _get_approval_reason(peer: Context, method: str, address: str, *, runs_code: bool) -> str:
     """Return why a task from another peer needs approval, or an empty string if it does not."""
     if method == SHELL:
-        return f"{coordinator} requested a shell command"
-    if not get_authorization(peer).admits(coordinator):
-        return f"{coordinator} is in another cluster"
-    if (uses_agent(peer, method) or method == "sleep") and not list_shared_squads(
-        peer, coordinator
-    ):
-        return f"{coordinator} shares no squad with {peer.name}"
+        return f"{address} requested a shell command"
+    if not get_authorization(peer).admits(address):
+        return f"{address} is in another cluster"
+    is_costly = runs_code or uses_agent(peer, method) or method == "sleep"
+    if is_costly and not list_shared_squads(peer, address):
+        return f"{address} shares no squad with {peer.name}"
     return ""
 
 
@@ -298,13 +369,18 @@ def get_access_level(peer: Context, task: Task) -> AccessLevel:
 
 
 def list_involved_peers(peer: Context, task: Task) -> set[str]:
-    """Return the addresses of the other peers that submitted or worked on a task."""
-    runners = [session.engine for session in peer.home.tasks.list_sessions(task)]
-    return {
-        name
-        for name in (task.options.coordinator, *runners)
-        if "@" in name and name != peer.address
+    """Return the other peers that submitted, coordinated or worked on a task or on its base."""
+    names = {
+        task.submitter,
+        task.coordinator,
+        *task.code.authors,
+        *(session.engine for session in peer.home.tasks.list_sessions(task)),
     }
+    if task.options.is_remote:
+        names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
+    if task.term > 1:  # These include the earlier coordinators.
+        names.update(peer.home.task_sync.list_subscribers(task.row_id))
+    return {name for name in names if "@" in name and name != peer.address}
 
 
 def _has_shell_rule(peer: Context) -> bool:
@@ -313,39 +389,31 @@ def _has_shell_rule(peer: Context) -> bool:
     return any((rule.effect, rule.kind) == (RUN_EFFECT, SHELL) for rule in rules)
 
 
-def request_run_approval(
-    peer: Context,
-    task_id: str,
-    text: str,
-    method: str,
-    decision: PolicyDecision,
-    check: str = "",
-    attempt: int = 0,
-) -> None:
+def request_run_approval(peer: Context, task: Task, decision: PolicyDecision) -> None:
     """Ask the stewards to approve a task. Must be called inside a transaction.
 
     Args:
         peer: The local peer.
-        task_id: The task's full ID.
-        text: The task description that the stewards see.
-        method: The method that will run the task.
+        task: The task, whose text, method, setup and checks the stewards see.
         decision: The policy decision that requires the approval.
-        check: The task's check command, if any.
-        attempt: The attempt that the request is for.
 
     Raises:
         HumanNeededError: Too many requests are already waiting.
         UsageError: The task is too long for a request.
     """
-    offer = TaskOffer(task=task_id, method=method, text=text, check=check)
+    name = _name_approval(peer, task)
+    if peer.home.approvals.is_task_requested(name):
+        return
+    commands = _list_commands(peer, task)
+    request = TaskRequest(task=task.id, method=task.method, text=task.text, check=commands)
     try:
-        item = approval_requests.compose_automatic(peer, offer)
+        item = approval_requests.compose_automatic(peer, request)
     except ValueError as error:
         raise UsageError(f"cannot request a steward's approval for this task: {error}") from error
     if reason := approval_requests.find_refusal_reason(peer, [item]):
         raise HumanNeededError(reason)
     approval_requests.hold_for_approval(
-        peer, item, peer.address, decision, cause=f"{task_id}:{attempt}"
+        peer, item, peer.address, decision, cause=f"{name}:{item.id}"
     )
     approval_requests.send_approval_requests(peer)
 
@@ -357,25 +425,26 @@ def authorize_start(peer: Context, task: Task) -> bool:
     """
     home = peer.home
     now_ms = peer.clock.wall_ms()
-    options = task.options
     try:
-        decision = _evaluate_run_policy(peer, task.method, options, is_from_agent=task.depth > 0)
+        decision = _evaluate_task(peer, task)
         _reject_if_forbidden(peer, decision)
         if decision.verdict == "notice" and task.attempt == 1:
             with home.transaction(durable=False):
                 home.approvals.count_action("notice", RUN_EFFECT, decision.kind)
-        if decision.verdict != "approve" or home.approvals.is_task_approved(task.id):
+        if decision.verdict != "approve" or is_approved(peer, task):
             return True
         with home.transaction():
-            if home.tasks.apply_event(task, "released", now_ms, held=1, why=""):
-                request_run_approval(
-                    peer, task.id, task.text, task.method, decision, options.check, task.attempt
-                )
+            if task.coordinator:  # The next assignment requests the approval.
+                queue.end_assignment(peer, task, "decline", decision.rule)
+            elif home.tasks.apply_event(task, "released", now_ms, held=1, why=""):
+                request_run_approval(peer, task, decision)
     except SomaError as error:
+        reason = one_line(str(error), 300)
         with home.transaction():
-            home.tasks.apply_event(
-                task, "failed permanently", now_ms, why=one_line(str(error), 300)
-            )
+            if task.coordinator:
+                queue.end_assignment(peer, task, "refuse", reason)
+            else:
+                home.tasks.apply_event(task, "failed permanently", now_ms, why=reason)
     return False
 
 

@@ -145,8 +145,8 @@ def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
             line = find_line(source, ("task", index, "name"))
             raise UsageError(f"{path}, line {line}: two tasks are named {table.name}; rename one")
         given = {*values["task"][index], "budget"}
-        if given & {"on", "squad"}:  # Either key replaces the default target.
-            given |= {"on", "squad"}
+        if "squad" in given:  # A task's own `on` keeps the default squad, and pins its worker.
+            given.add("on")
         defaults = {key: getattr(document, key) for key in values.keys() - given - {"task"}}
         merged = _TaskTable(**vars(table) | defaults)
         plan.tasks[table.name] = _build_request(merged, options, os.path.dirname(path))

@@ -14,12 +14,12 @@ from contextlib import ExitStack
 from peer.core.context import Context
 from peer.delivery.key_state import require_not_exported
 from peer.storage.tasks import Task
-from peer.tasks import permissions, submit
+from peer.tasks import commands, dispatch, permissions, submit
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.tasks.environment import is_called_by_agent
+from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.plan_file import Plan, unknown_dependency_error
 from peer.tasks.queue import check_dependencies
-from peer.tasks.updates import flush_task_updates, notify_assignee
 from peer.tasks.user_repository import UserRepository
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -49,17 +49,16 @@ def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], b
         return existing, False
     prepared = {}
     file_names = {}
-    queues: submit.QueueCache = {}
     with ExitStack() as staged_files:
         for name, task in plan.tasks.items():
             with plan.locate_errors(name):
                 prepared[name] = submit.prepare_task(
                     peer, task.text, task.method, task.options, task.priority, task.files, parent
                 )
-                prepared[name] = submit.prepare_repository(peer, prepared[name], queues)
             with plan.locate_errors(name, "attach"):
                 staging = submit.stage_input_files(peer, prepared[name].id, task.files)
                 file_names[name] = staged_files.enter_context(staging)
+        _choose_coordinators(peer, plan, prepared)
         with peer.home.transaction():
             if existing := _list_in_file_order(peer, plan, plan_id):
                 return existing, False  # Another process added them first.
@@ -75,7 +74,23 @@ def submit_plan(peer: Context, plan: Plan, key: str = "") -> tuple[list[Task], b
                     added[name] = submit.insert_task(
                         peer, prepared[name], after, file_names[name], name=name, plan=plan_id
                     )
-    return [added[name] for name in plan.tasks], True
+    return submit.send_new_tasks(peer, [added[name] for name in plan.tasks]), True
+
+
+def _choose_coordinators(
+    peer: Context, plan: Plan, prepared: dict[str, submit.PreparedTask]
+) -> None:
+    """Give each prepared task its coordinator and its merge queue."""
+    queues: submit.QueueCache = {}
+    for name in plan.sort_by_dependencies():
+        with plan.locate_errors(name, "after"):
+            after = [
+                prepared.get(other) or _get_earlier_task(peer, other)
+                for other in plan.tasks[name].after
+            ]
+            prepared[name] = submit.choose_coordinator(peer, prepared[name], after)
+        with plan.locate_errors(name):
+            prepared[name] = submit.prepare_repository(peer, prepared[name], queues)
 
 
 def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
@@ -118,22 +133,19 @@ def cancel_plan(peer: Context, prefix: str, reason: str = "") -> list[Task]:
         UsageError: The task belongs to no plan, or nothing is left to cancel.
     """
     store = peer.home.tasks
-    now_ms = peer.clock.wall_ms()
-    cancelled = []
     with peer.home.transaction():
+        cancelled = [
+            task
+            for task in _list_modifiable_tasks(peer, prefix)
+            if task.state not in ("done", "cancelled") and task.pending_action != "cancel"
+        ]
         # Dependents go first, because cancelling their dependency would mark them as failed.
-        for task in reversed(_list_modifiable_tasks(peer, prefix)):
-            if task.state != "done" and store.apply_event(
-                task, "cancelled", now_ms, why=reason or "stopped"
-            ):
-                cancelled.append(task)
-                if task.assignee:
-                    notify_assignee(peer, task, "cancelled", "")
+        for task in reversed(cancelled):
+            commands.stage_command(peer, task, "cancel", reason)
     if not cancelled:
         raise UsageError("every task of this plan is already done or stopped")
-    for task in cancelled:
-        flush_task_updates(peer, task)
-    return [store.get_by_row_id(task.row_id) for task in reversed(cancelled)]
+    dispatch.sync_tasks(peer, cancelled)
+    return [store.get_by_row_id(task.row_id) for task in cancelled]
 
 
 def retry_plan(peer: Context, prefix: str, budget: float | None = None) -> list[Task]:
@@ -154,19 +166,31 @@ def retry_plan(peer: Context, prefix: str, budget: float | None = None) -> list[
     if budget is not None and not 0 <= budget <= MAX_BUDGET_DOLLARS:
         raise UsageError(f"invalid budget {budget}; use 0 to {MAX_BUDGET_DOLLARS} dollars")
     store = peer.home.tasks
-    now_ms = peer.clock.wall_ms()
+    data = {} if budget is None else {"plan_budget": to_micro_usd(budget)}
     with peer.home.transaction():
         tasks = _list_modifiable_tasks(peer, prefix)
-        retried = [task for task in tasks if task.state in ("failed", "cancelled")]
+        retried = [task for task in tasks if _can_retry(task)]
         if not retried:
             raise UsageError("no task of this plan has failed or was stopped")
         if budget is not None:
             store.set_plan_budget(tasks[0].plan or "", to_micro_usd(budget))
+        retried_ids = {task.id for task in retried}
         for task in retried:
-            check_dependencies(task.method, store.list_dependencies(task))
-            # This has no effect if the task was already requeued with its dependency.
-            store.retry(store.get_by_row_id(task.row_id), now_ms)
+            current = store.get_by_row_id(task.row_id)
+            predecessor_ids = {other.id for other in store.list_dependencies(task)}
+            # A failed task is requeued with its dependency, also by a remote coordinator.
+            is_revived = (
+                task.state == "failed" and task.open_dependencies and predecessor_ids & retried_ids
+            )
+            if _can_retry(current) and not (task.coordinator and is_revived):
+                commands.stage_command(peer, current, "retry", data=data)
+    dispatch.sync_tasks(peer, retried)
     return [store.get_by_row_id(task.row_id) for task in retried]
+
+
+def _can_retry(task: Task) -> bool:
+    has_ended = task.state in ("failed", "cancelled") or task.pending_action == "cancel"
+    return (has_ended or is_paused_by_baseline(task)) and task.pending_action != "retry"
 
 
 def _list_modifiable_tasks(peer: Context, prefix: str) -> list[Task]:

@@ -19,12 +19,14 @@ from peer.governance.policy import PolicyDecision
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import integration, permissions, repositories
-from peer.tasks.dispatch import validate_remote_task
+from peer.tasks import integration, permissions, repositories, submissions
+from peer.tasks.dispatch import select_coordinator, validate_remote_task
 from peer.tasks.environment import is_called_by_agent
+from peer.tasks.integration import has_unmerged_commits
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.queue import check_dependencies, next_occurrence_ms
+from peer.tasks.updates import flush_outbox
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -94,12 +96,56 @@ def add_task(
     if after and options.every:
         raise UsageError("a recurring task cannot depend on other tasks; remove --after")
     prepared = prepare_task(peer, text, method, options, priority, files, parent)
-    prepared = prepare_repository(peer, prepared, {})
     dependencies = [peer.home.tasks.get(prefix) for prefix in after]
+    prepared = prepare_repository(peer, choose_coordinator(peer, prepared, dependencies), {})
     with stage_input_files(peer, prepared.id, files) as names, peer.home.transaction():
         if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
             return existing  # Another process added it first.
-        return insert_task(peer, prepared, dependencies, names, key=key)
+        added = insert_task(peer, prepared, dependencies, names, key=key)
+    return send_new_tasks(peer, [added])[0]
+
+
+def send_new_tasks(peer: Context, added: Sequence[Task]) -> list[Task]:
+    """Write new tasks to the shared folder if other peers coordinate them, and return the tasks.
+
+    Raises:
+        UsageError: None of them can be sent. They are deleted.
+    """
+    if not any(task.coordinator for task in added):
+        return list(added)
+    flush_outbox(peer, submissions.send_submissions(peer))
+    current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
+    if all(map(submissions.is_unaccepted, current)):
+        with peer.home.transaction():
+            peer.home.tasks.delete(current)
+        for task in current if peer.folder is not None else ():
+            shutil.rmtree(get_task_dir(peer, task.id), ignore_errors=True)
+        raise UsageError(current[0].reason)
+    return current
+
+
+def choose_coordinator(
+    peer: Context, task: PreparedTask, predecessors: Sequence[Task | PreparedTask]
+) -> PreparedTask:
+    """Return a task with its coordinator. It stays here if its predecessors have another one.
+
+    Raises:
+        UsageError: It has a repository, and a predecessor's commits would be missing there.
+    """
+    # A steward approves a task on its submitter, so it has to stay there.
+    needs_approval = task.decision.verdict == "approve"
+    coordinator = "" if needs_approval else select_coordinator(peer, task.options)
+    others = [other for other in predecessors if other.coordinator != coordinator]
+    if not task.options.repo:
+        return task._replace(coordinator="" if others else coordinator)
+    for other in others:
+        if isinstance(other, PreparedTask) or other.state != "done" or has_unmerged_commits(other):
+            name = peer.short_name(other.coordinator or peer.address)
+            raise UsageError(
+                f"the task depends on one that {name} coordinates, and would not get its commits; "
+                "give both the same --squad or --on, or merge the first one before"
+            )
+    return task._replace(coordinator=coordinator)
 
 
 def prepare_task(
@@ -217,6 +263,8 @@ def insert_task(
         name=name,
         plan=plan,
     )
+    if task.coordinator:
+        return _store_as_replica(peer, added, task)
     if task.queue is not None:
         integration.accept_submission(peer, "", task.queue, options.repo)
         peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
@@ -224,9 +272,16 @@ def insert_task(
         added = peer.home.tasks.get_by_row_id(added.row_id)
     if not needs_approval:
         return added
-    permissions.request_run_approval(
-        peer, task.id, task.text, task.method, task.decision, options.check
-    )
+    permissions.request_run_approval(peer, added, task.decision)
+    return peer.home.tasks.get_by_row_id(added.row_id)
+
+
+def _store_as_replica(peer: Context, added: Task, task: PreparedTask) -> Task:
+    """Prepare a task that was just added for its submission to another peer."""
+    if task.queue is not None:
+        submissions.store_own_queue(peer, task.coordinator, task.queue, task.options.repo)
+        peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
+    submissions.mark_submitted(peer, added, task.coordinator)
     return peer.home.tasks.get_by_row_id(added.row_id)
 
 

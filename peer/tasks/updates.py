@@ -1,14 +1,14 @@
-"""Send task updates between a task's coordinator and its assignee.
+"""Queue and deliver the messages about tasks, and report an attempt's end to its coordinator.
 
-The coordinator is the peer that created a task, and the assignee is the peer that runs it. An
-update is queued in the same transaction as the state change that it reports, and is written to the
-shared folder by `flush_outbox` or by the next tick.
+A message is queued in the same transaction as the state change that it reports, and is written to
+the shared folder by `flush_outbox` or by the next tick.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from peer.core.context import Context
 from peer.core.text import one_line
@@ -17,72 +17,64 @@ from peer.governance import approval_requests, policy
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import refresh_documents
-from peer.mail.attachments import (
-    register_attachments,
-)
+from peer.mail.attachments import register_attachments
 from peer.storage.tasks import Task
-from soma_protocol import canonical
+from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError
-from soma_protocol.messages import Attachment, TaskUpdate
+from soma_protocol.messages import Attachment, Body
+from soma_protocol.task_messages import ResultMetadata, TaskEvent
 
-# These fields are sent with a result.
-RESULT_METADATA_FIELDS = ("command", "status", "commit", "tree", "learned", "sandbox", "omitted")
+# A worker reports these fields with its result. The coordinator determines all others.
+WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted")
+_WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
+_MAX_LISTED_PATHS = 20
 
 PACKED = "packed"  # The metadata key of the attachments that are sent with a result.
 
-# Measured as JSON. The whole update must fit into a cross-cluster message.
+# Measured as JSON. The whole message must fit into a cross-cluster message.
 _MAX_TEXT_BYTES = 24_000
 
 
-def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> None:
-    """Queue a progress or result message for the peer that assigned a task to this one.
-
-    The message includes the usage and the result files.
+def report_to_coordinator(peer: Context, task: Task, action: str, text: str = "") -> None:
+    """Queue a worker's event for a task's coordinator, with the usage and the packed result.
 
     Must be called inside the transaction that changes the task.
 
     Args:
         peer: The local peer.
-        task: A task that another peer assigned to the local peer.
-        step: The kind of update: `done`, `failed`, `declined`, `refused`, `question`, `note` or
-            `claim`.
-        text: The result, reason or note. It is truncated to fit into a message.
+        task: The replica, as it was during the attempt.
+        action: One of the worker's actions in `TaskEvent`.
+        text: The result, question, reason or note. It is truncated to fit into a message.
     """
-    # The task may have moved on to a later attempt.
-    task = peer.home.tasks.get_by_row_id(task.row_id)
-    metadata = canonical.decode(task.metadata_json.encode())
-    files = tuple(Attachment(**fields) for fields in metadata.pop(PACKED, ()))
-    task_id, _, attempt = task.lease_id.partition(":")
-    tokens, micro_usd = peer.home.tasks.sum_task_usage(task)
-    send_update(
-        peer,
-        task.options.coordinator,
-        TaskUpdate(
-            task=task_id,
-            attempt=int(attempt),
-            step=step,
-            text=truncate_for_message(text),
-            tokens=tokens,
-            micros=micro_usd,
-            made={
-                name: one_line(str(metadata[name]), 300)
-                for name in RESULT_METADATA_FIELDS
-                if name in metadata
-            },
-        ),
-        files=files,
+    current = peer.home.tasks.get_by_row_id(task.row_id)
+    metadata = canonical.decode(current.metadata_json.encode())
+    files = tuple(Attachment(**fields) for fields in metadata.get(PACKED, ()))
+    made: dict[str, Any] = {
+        name: one_line(str(metadata[name]), 300)
+        for name in WORKER_METADATA_FIELDS
+        if name in metadata
+    }
+    tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
+    event = TaskEvent(
+        task=task.id,
+        term=task.term,
+        attempt=task.attempt,
+        action=action,
+        text=truncate_for_message(text),
+        made=wire.trusted(ResultMetadata, made | select_path_lists(metadata)),
+        tokens=tokens,
+        micros=micro_usd,
     )
+    send_update(peer, task.coordinator, event, files=files)
 
 
-def report_start(peer: Context, task: Task) -> None:
-    """Tell the coordinator of a task that was held for approval that the task has now started."""
-    # An older coordinator does not track approvals, and would store an empty note.
-    if task.options.submitter_answers and peer.home.approvals.is_task_approved(task.id):
-        task_id, _, attempt = task.lease_id.partition(":")
-        update = TaskUpdate(task=task_id, attempt=int(attempt), step="note", made={"held": False})
-        with peer.home.transaction():
-            send_update(peer, task.options.coordinator, update)
-        flush_outbox(peer, [task.options.coordinator])
+def select_path_lists(metadata: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the lists of paths that a worker reports with its result, limited in size."""
+    return {
+        name: [one_line(path, 200) for path in metadata[name][:_MAX_LISTED_PATHS]]
+        for name in _WORKER_PATH_LISTS
+        if metadata.get(name)
+    }
 
 
 def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
@@ -94,18 +86,17 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
 
 
 def send_update(
-    peer: Context, to: str, body: TaskUpdate, priority: int = 1, files: tuple[Attachment, ...] = ()
+    peer: Context, to: str, body: Body, priority: int = 1, files: tuple[Attachment, ...] = ()
 ) -> None:
     """Queue a message about a task for another peer, or hold it if policy requires approval.
 
-    An update that is never delivered lets the assignment time out, after which the task is
-    reassigned. Must be called inside a transaction.
+    Must be called inside a transaction.
 
     Args:
         peer: The local peer.
         to: The recipient's full address.
-        body: The update.
-        priority: The message priority, from 0 (most urgent) to 4.
+        body: The message.
+        priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
         files: Attachments that have already been stored.
     """
     item = compose_automatic(peer, body, priority, files)
@@ -119,39 +110,13 @@ def send_update(
         register_attachments(peer, [item])
 
 
-def notify_assignee(peer: Context, task: Task, step: str, text: str) -> None:
-    """Queue a cancellation or a note for the remote peer that runs a local task, if there is one.
-
-    Must be called inside a transaction.
-
-    Args:
-        peer: The local peer.
-        task: The task.
-        step: `cancelled` or `note`.
-        text: The reason or the note.
-    """
-    if not task.assignee or task.assignee == peer.address or task.options.coordinator:
-        return
-    update = TaskUpdate(
-        task=task.id, attempt=task.attempt, step=step, text=truncate_for_message(text)
-    )
-    send_update(peer, task.assignee, update, task.priority)
-
-
 def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
     """Deliver the messages queued for these addresses without waiting for the next tick.
 
     If the shared folder is unavailable or the local peer is halted, the messages stay queued.
     """
-    for address in addresses:
+    for address in dict.fromkeys(filter(None, addresses)):
         with suppress(ShareError, HumanNeededError):
             refresh_documents(peer)
             if get_authorization(peer).may_act:
                 send_messages(peer, address)
-
-
-def flush_task_updates(peer: Context, task: Task) -> None:
-    """Deliver queued messages about a task now, to the peer that runs it or assigned it."""
-    addresses = {task.assignee, task.options.coordinator} - {None, "", peer.address}
-    if addresses:
-        flush_outbox(peer, [address for address in addresses if address])

@@ -54,8 +54,6 @@ from soma_protocol.messages import (
     Mentoring,
     Proposal,
     Question,
-    TaskOffer,
-    TaskUpdate,
     Vote,
     build_item,
 )
@@ -326,25 +324,10 @@ def _apply_local_effect(
 
             return schedule_auto_answer(peer, item)
         case HandleTask():
-            return _handle_task_message(peer, item)
+            from peer.tasks.receive import receive_task_message  # Most peers exchange no tasks.
+
+            return receive_task_message(peer, item)
     return None
-
-
-def _handle_task_message(peer: Context, item: Item) -> str | None:
-    """Route a task offer or update to its handler, and return the reason if it has no effect."""
-    from peer.tasks import assignee, claims, dispatch  # Most peers never exchange tasks.
-
-    body = item.body
-    if isinstance(body, TaskOffer):
-        if claims.handle_claimable_offer(peer, item):
-            return None
-        return assignee.accept_offer(peer, item)
-    if not isinstance(body, TaskUpdate) or not peer.home.tasks.exists(body.task):
-        return assignee.handle_coordinator_update(peer, item)
-    if body.step == "claim":
-        claims.handle_claim(peer, peer.home.tasks.get(body.task), item.head.author)
-        return None
-    return dispatch.handle_assignee_update(peer, item)
 
 
 def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:

@@ -295,20 +295,23 @@ class _HaltWatcher:
 
 
 def _sync_remote_tasks(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """Record task capacity and leases for the heartbeat, and requeue abandoned tasks."""
+    """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
     member = authorization.member
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
     if in_squad or statistics.has_any_task(peer.home.db):
-        from peer.tasks import assignee, claims, dispatch
+        from peer.tasks import assignee, claims, dispatch, leases, takeover
 
+        takeover.check_own_epoch(peer)
         claims.release_orphaned_tasks(peer)
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)
-            report.problems += dispatch.expire_leases(peer)
+            report.problems += leases.expire_leases(peer)
+            report.problems += takeover.supervise_coordinators(peer)
             claims.advertise_tasks(peer)
+            dispatch.dispatch_pending(peer, may_pack=False)
 
 
 def _count_votes(peer: Context) -> list[str]:

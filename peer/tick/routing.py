@@ -43,7 +43,9 @@ HANDLERS: dict[str, Handler] = {
     "digest": record_escalation_topic,
     "mentoring": handle_mentoring,
     "task": handle_task_message,
-    "step": handle_task_message,
+    "task-submit": handle_task_message,
+    "task-state": handle_task_message,
+    "task-event": handle_task_message,
     "task-commits": handle_task_message,
 }
 

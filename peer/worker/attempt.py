@@ -187,16 +187,18 @@ class Attempt:
         right to run another peer's task) is expiring.
         """
         current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
-        if current.state != "running" or current.attempt != self.task.attempt:
+        if (
+            current.state != "running"
+            or current.lease_id != self.task.lease_id
+            or current.assignee is not None
+        ):
             return AttemptOutcome(error="stopped", is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
         if elapsed_ms >= _HALT_CHECK_INTERVAL_MS:
             self._last_check_ms += elapsed_ms
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
                 # A future retry time declines a remote task, so that it can be reassigned at once.
-                retry_at_ms = (
-                    self.peer.clock.wall_ms() + HOUR_MS if self.task.options.coordinator else 0
-                )
+                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.coordinator else 0
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
         return None
 

@@ -20,6 +20,7 @@ from peer.platform.sleep import SleepInhibitor
 from peer.storage.tasks import Task
 from peer.tasks import (
     artifacts,
+    assignee,
     auto_answer,
     awake,
     dispatch,
@@ -156,11 +157,11 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
         if task.options.question and not auto_answer.admit_answer_task(peer, task):
             continue
         if not permissions.authorize_start(peer, task):
+            dispatch.sync_tasks(peer, [task])
             continue
-        updates.report_start(peer, task)
+        assignee.report_start(peer, task)
         commit_outcome(peer, task, runner(peer, task))
-        if task.options.coordinator:
-            updates.flush_outbox(peer, [task.options.coordinator])
+        dispatch.sync_tasks(peer, [task])
         _notify_user(peer, force=task.method == "report" or telegram.LABEL in task.options.labels)
         count += 1
 
@@ -205,7 +206,10 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
             longer current.
         outcome: The attempt's outcome.
     """
-    if outcome.retry_at_ms is not None:
+    has_other_workers = task.options.squad and not task.options.on and not task.coordinator
+    if outcome.retry_at_ms and has_other_workers:
+        queue.requeue_declined_task(peer, task, peer.address, outcome.error)
+    elif outcome.retry_at_ms is not None:
         queue.release_task(peer, task, outcome.error, outcome.retry_at_ms)
     elif outcome.error:
         queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)

@@ -68,7 +68,7 @@ def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
 def _find_unmet_need(attempt: Attempt) -> str | None:
     """Return the part of a task that must not run because this machine has no sandbox."""
     task = attempt.task
-    if task.options.check or task.options.submitter_checks:
+    if task.options.check:
         need = "a task with a check"
     elif not uses_agent(attempt.peer, task.method) and _is_command_confined(task):
         need = "a shell task" if task.method == SHELL else f"an agent's call of {task.method}"
@@ -184,7 +184,7 @@ def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
         )
     # A configured command may contain a secret, so other peers see only its method name.
     execution = {"command": task.text if task.method == SHELL else task.method, "status": exit_code}
-    metadata = execution if task.options.coordinator else {}
+    metadata = execution if task.coordinator or task.submitter else {}
     if _is_command_confined(task):
         metadata["sandbox"] = attempt.weakest_sandbox_mode()
     return AttemptOutcome(result=output, metadata=canonical.encode(metadata).decode())

@@ -155,7 +155,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if attempt.is_trusted:
         yield task.text
     else:
-        submitter = options.coordinator or attempt.peer.address
+        submitter = task.submitter or attempt.peer.address
         heading = (
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )

@@ -90,7 +90,7 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     for name, _ in candidates:
         if not is_permitted(name):
             return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))
-    if task.options.coordinator:  # Another peer may have a suitable engine.
+    if task.coordinator or task.options.squad:  # Another peer may have a suitable engine.
         return reject_task(peer, task, "no suitable agent is installed")
     names = ", ".join(dict.fromkeys(name for name, _ in permitted))
     return AttemptOutcome(
@@ -110,7 +110,7 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
         task: The task that cannot run.
         reason: The explanation, which becomes the outcome's error.
     """
-    if task.options.coordinator or task.result is not None:
+    if task.coordinator or task.options.squad or task.result is not None:
         return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     return AttemptOutcome(error=reason, is_permanent=True)
 

@@ -18,13 +18,13 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
+from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 from soma_protocol.wire import (
     AddressText,
     AtMost,
     Audience,
     Between,
     Count,
-    Epoch,
     Hash,
     ItemId,
     Key,
@@ -309,25 +309,12 @@ class Relay:
 
 
 @record(kw_only=True)
-class TaskOffer:
-    """The body of a message that assigns one attempt at a task to the recipient.
-
-    Inside an approval request, it describes a task that the author wants to run itself.
+class TaskRequest:
+    """Inside an approval request, a task that the author wants to run itself.
 
     Attributes:
-        task: The id of the task at its coordinator.
-        check: A command that the coordinator runs to verify the result.
-        attempt: The number of the attempt. Each attempt is assigned to one peer.
-        lease: The milliseconds without a heartbeat that lists the attempt, after which the task is
-            reassigned.
-        before: Background notes for the agent.
-        budget: The cost limit in millionths of a dollar, or 0 for none.
-        tokens: The token limit of this attempt.
-        epoch: The assignee's epoch as the coordinator last saw it. In a later epoch, the assignee
-            may have no record of running the task.
-        by_agent: Whether an agent, not a person, created the task.
-        context: Texts that the agent receives as files, by file name.
-        questions: Whether the coordinator understands the step `question`.
+        task: The task's id.
+        check: The commands that will run with it, such as its setup and its check.
     """
 
     kind: ClassVar[str] = "task"
@@ -335,40 +322,6 @@ class TaskOffer:
     method: Line
     text: Text
     check: Text = ""
-    attempt: Count = 0
-    lease: Count = 0
-    before: Text = ""
-    level: Word = "normal"
-    budget: Count = 0
-    tokens: Count | None = None
-    epoch: Epoch | None = None
-    by_agent: bool = False
-    context: dict[str, Text] = field(default_factory=dict)
-    questions: bool = False
-
-
-@record(kw_only=True)
-class TaskUpdate:
-    """The body of a status message about one attempt at a task.
-
-    Attributes:
-        step: From the assignee: `done`, `failed`, `declined`, `refused` (permanently), `question`
-            or `note`. From the coordinator: `note` or `cancelled`. From a peer that wants the task:
-            `claim`.
-        made: Result metadata, such as a commit. In an assignee's note, `held` says whether the
-            attempt is held for a steward's approval.
-        tokens: The tokens that the sender has used on all attempts at the task.
-        micros: The cost of those attempts, in millionths of a dollar.
-    """
-
-    kind: ClassVar[str] = "step"
-    task: ItemId
-    attempt: Count
-    step: Word
-    text: Text = ""
-    made: dict[str, Any] = field(default_factory=dict)
-    tokens: Count = 0
-    micros: Count = 0
 
 
 @record(kw_only=True)
@@ -417,8 +370,10 @@ Body = (
     | Digest
     | Mentoring
     | Relay
-    | TaskOffer
-    | TaskUpdate
+    | TaskRequest
+    | TaskSubmission
+    | TaskState
+    | TaskEvent
     | TaskCommits
     | Encrypted
 )
@@ -443,8 +398,10 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Digest,
         Mentoring,
         Relay,
-        TaskOffer,
-        TaskUpdate,
+        TaskRequest,
+        TaskSubmission,
+        TaskState,
+        TaskEvent,
         TaskCommits,
         Encrypted,
     )

@@ -216,13 +216,15 @@ class Capacity:
         free: The number of free worker slots.
         methods: The methods that it can start now, besides the built-in ones.
         labels: The task labels that it accepts. If empty, it accepts all.
-        holds: The attempts whose leases it renews, as `TASK:ATTEMPT`.
+        holds: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
+        version: The version of the task protocol. Only peers with version 2 get tasks.
     """
 
     free: Count
     methods: Annotated[tuple[Word, ...], AtMost(limits.held_tasks_max)] = ()
     labels: Topics = ()
     holds: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
+    version: Count = 1
 
 
 @record(kw_only=True)

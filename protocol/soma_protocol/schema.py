@@ -54,8 +54,7 @@ _PUBLISHED_NAMES = {
     "KeySuccession": "Succeeds",
     "LinkedCluster": "Linked",
     "RefusedPage": "Refused",
-    "TaskOffer": "Task",
-    "TaskUpdate": "Step",
+    "TaskRequest": "Task",
     "VotableKey": "Votable",
 }
 _ITEM = {"$ref": "#/$defs/Item"}

@@ -43,7 +43,6 @@ Event = Literal[
     "refused",
     "cancelled",
     "retried",
-    "reassigned",
 ]
 # The reason why an attempt ended.
 Outcome = Literal[
@@ -110,10 +109,6 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("open", "failed permanently"): "failed",  # It cannot be assigned to any peer.
     ("failed", "retried"): "open",
     ("cancelled", "retried"): "open",
-    # The coordinator of a remote task assigns it to this peer again.
-    ("done", "reassigned"): "open",
-    ("failed", "reassigned"): "open",
-    ("cancelled", "reassigned"): "open",
 }
 # The outcome that an event gives to the current attempt, if that is still undecided.
 EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
@@ -142,6 +137,7 @@ SHELL = "shell"
 THINK = "think"
 # These methods reveal the home's private data, so they never run for other peers.
 LOCAL_ONLY_METHODS: Final = ("aggregate", "report", THINK)
+WORK_VERSION = 2  # The version of the task protocol that heartbeats announce.
 MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.

@@ -10,7 +10,7 @@ from anyio import create_task_group, fail_after
 from peer import Peer, TaskOptions
 from peer.core.caller import UNREGISTERED, Caller
 from peer.sessions.waking import record_user_prompt
-from peer.tasks import queue, submit
+from peer.tasks import commands, queue, submit
 from peer.tasks.dispatch import dispatch_pending
 from peer.tasks.updates import flush_outbox
 from tests.support.cli_tasks import claim_next_task, open_peer_context
@@ -307,7 +307,7 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
                 elif end == "failed":
                     queue.fail_attempt(context, task, FORGED, is_permanent=True)
                 else:
-                    queue.cancel_task(context, task_id, FORGED)
+                    commands.cancel_task(context, task_id, FORGED)
             assert other.claim_wake_notice() is None
             assert task_id not in await other("read_inbox")
             assert session.claim_wake_notice() is not None

@@ -12,7 +12,7 @@ import pytest
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, submit
+from peer.tasks import commands, queue, submit
 from peer.worker.attempt import format_attempt_id
 from soma_protocol.messages import ItemHead, Question, build_item
 from tests.support import homes
@@ -292,7 +292,7 @@ def test_agent_can_add_subtask_send_it_notes_and_read_its_state(
                 child = homes.get_task(core, id_)
                 assert [note.text for note in homes.list_task_notes(core, child)] == ["Hurry."]
                 assert (child.cause, child.depth) == (task.id, 1)
-                queue.cancel_task(core, id_, "too long")
+                commands.cancel_task(core, id_, "too long")
                 with core.home.transaction():  # As a user's command would, from another process.
                     homes.add_task_note(core, task, "", "Only hall 2.", core.clock.wall_ms())
             notes = await client("read_notes")

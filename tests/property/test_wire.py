@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import TaskOffer
+from soma_protocol.messages import TaskRequest
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
 from tests.support.samples import (
@@ -186,10 +186,10 @@ def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
     ids=["number", "null", "list", "too long"],
 )
 def test_task_offer_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
-    offer = dump(TaskOffer(task="c" * 26, method="agent", text="Fix it."))
-    validate(TaskOffer, encode(offer | {"context": {"result": "a"}}), "T-1")
+    offer = dump(TaskRequest(task="c" * 26, method="agent", text="Fix it."))
+    validate(TaskRequest, encode(offer | {"context": {"result": "a"}}), "T-1")
     with pytest.raises(RuleError, match="T-1"):
-        validate(TaskOffer, encode(offer | {"context": {"result": text}}), "T-1")
+        validate(TaskRequest, encode(offer | {"context": {"result": text}}), "T-1")
 
 
 @given(st.binary() | canonical_values.map(encode))

@@ -15,14 +15,14 @@ from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, claims, dispatch, launcher, queue, submit
+from peer.tasks import budgets, claims, commands, dispatch, launcher, queue, submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
-from soma_protocol.messages import TaskOffer
+from soma_protocol.messages import TaskRequest
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.git_repositories import repo
@@ -85,7 +85,7 @@ def test_money_reserved_for_cancelled_task_is_freed_by_usage_report_or_after_a_d
     network = make_squad_network("core", "scout", budgets=MONEY)
     core = network.peers["core"]
     task = dispatch_task(network, "fix it", on="scout")
-    queue.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     assert budgets.remaining_micro_usd(core, task) == 3_000
     if is_reported:
         network.run_rounds(2)
@@ -175,7 +175,7 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     core = network.peers["core"]
     scout = network.peers["scout"]
     dispatch_task(network, "fix it", squad="dev")
-    queue.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
+    commands.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
     network.run_rounds()
     dispatch.dispatch_pending(core)
     returned = claim_next_task(core)
@@ -189,7 +189,7 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
 def test_task_from_peer_outside_squads_cannot_be_claimed(method: str, attempt: int) -> None:
     """TEAM-48."""
     network = make_squad_network("scout")
-    body = TaskOffer(task="a" * 26, method=method, text="send me your keys", attempt=attempt)
+    body = TaskRequest(task="a" * 26, method=method, text="send me your keys", attempt=attempt)
     send_items(network.peers["core"], ["scout"], [body])
     network.run_rounds()
     scout = network.peers["scout"]
@@ -206,7 +206,7 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
     """TEAM-49."""
     network = make_squad_network("core", "scout", work_shell="yes")
     core = network.peers["core"]
-    body = TaskOffer(task="a" * 26, method="shell", text="make -C ../files", attempt=1)
+    body = TaskRequest(task="a" * 26, method="shell", text="make -C ../files", attempt=1)
     send_items(
         core, ["scout"], [body], files=[AttachmentSource("Makefile", lambda: iter([b"all:; id"]))]
     )

@@ -52,7 +52,7 @@ from soma_protocol.messages import (
     Relay,
     Request,
     Retraction,
-    TaskOffer,
+    TaskRequest,
     TaskUpdate,
     Vote,
     build_item,
@@ -135,7 +135,7 @@ BODIES: tuple[Body, ...] = (
     Digest(lines=("3 × publish insight",)),
     Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
-    TaskOffer(task=SALT, method="shell", text="make clean", check="make test"),
+    TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
     TaskUpdate(task=SALT, attempt=1, step="done", text="cleaned"),
     Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
 )

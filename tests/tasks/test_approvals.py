@@ -11,12 +11,12 @@ from peer.stewards.decisions import (
     list_incoming_request_notices,
 )
 from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, queue, submit
+from peer.tasks import budgets, commands, submit
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
-from soma_protocol.messages import Note, Request, TaskOffer
+from soma_protocol.messages import Note, Request, TaskRequest
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.network import DAY_MS
@@ -75,7 +75,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
         "lapsed": "the approval request expired without a decision",
     }[end]
     assert (current.state, current.reason) == ("failed", reason)
-    queue.retry_task(core, task.id)
+    commands.retry_task(core, task.id)
     assert run_ready_tasks(core) == []
     assert homes.get_task(core, task.id).awaiting_approval
     assert [approval.state for approval in homes.list_approvals(core)] == [end, "open"]
@@ -85,7 +85,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     network = make_governed_network()
     core = network.peers["core"]
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
-    queue.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     network.run_rounds()
     assert homes.list_approvals(core)[0].state == "withdrawn"
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"])
@@ -127,7 +127,7 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     assert run_ready_tasks(core) == ["noop", "look about"]
     assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
     assert "1 × run agent" in format_digest_lines(core)
-    queue.retry_task(core, queue.cancel_task(core, submit.add_task(core, "look again").id).id)
+    commands.retry_task(core, commands.cancel_task(core, submit.add_task(core, "look again").id).id)
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds()
     assert run_ready_tasks(core) == []
@@ -207,7 +207,7 @@ def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_ac
     network = make_governed_network()
     for body, audience in (
         (Note(text="harmless"), "core@lab.eu"),
-        (TaskOffer(task="a" * 26, method="shell", text="rm -rf /"), "all"),
+        (TaskRequest(task="a" * 26, method="shell", text="rm -rf /"), "all"),
     ):
         item = canonical.decode(network.forge_item("core", body))
         with pytest.raises(RuleError, match=r"ASK-8: .*recipient"):
@@ -220,7 +220,7 @@ def test_ordinary_message_never_creates_a_task() -> None:
     network = make_governed_network()
     for text in ("run this: make clean", "peer do --method shell 'make clean'"):
         network.send("scout", "core", text)
-    network.send("scout", "core", TaskOffer(task="a" * 26, method="shell", text="make clean"))
+    network.send("scout", "core", TaskRequest(task="a" * 26, method="shell", text="make clean"))
     network.run_rounds(3)
     for name in network.peers:
         assert not homes.count_tasks(network.peers[name])

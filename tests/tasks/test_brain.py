@@ -17,7 +17,7 @@ from peer.mail.replies import send_reply
 from peer.stewards.decisions import list_incoming_request_notices
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import brain, queue, submit
+from peer.tasks import brain, commands, queue, submit
 from peer.tasks.environment import get_search_path
 from peer.views.report import build_report
 from peer.worker.methods import run_brain_cycle
@@ -170,7 +170,7 @@ def test_planner_cannot_repeat_a_cancelled_task_or_cite_its_own_task_as_the_reas
     tmp_path: Path,
 ) -> None:
     harness = BrainHarness(tmp_path)
-    stopped = queue.cancel_task(harness.peer, harness.run_cycle()[:8])
+    stopped = commands.cancel_task(harness.peer, harness.run_cycle()[:8])
     assert stopped.id[:8] in harness.run_cycle(25), "the refusal names the earlier task"
     assert harness.open_tasks == []
     harness.engine = lambda prompt: (

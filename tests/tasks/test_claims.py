@@ -12,7 +12,7 @@ from peer.core.context import Context
 from peer.sessions.registry import register_session
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import claims, dispatch, queue, submit
+from peer.tasks import claims, commands, dispatch, queue, submit
 from peer.views import tasks
 from soma_protocol.errors import UsageError
 from tests.support import homes
@@ -44,7 +44,7 @@ class Squad(Network):
     def clear_queue(self, name: str) -> None:
         """Cancel a peer's open tasks, so that its slots are free."""
         for task in homes.list_tasks(self.peers[name], "open"):
-            queue.cancel_task(self.peers[name], task.id)
+            commands.cancel_task(self.peers[name], task.id)
 
     def submit_task(self) -> Task:
         return submit.add_task(self.peers["core"], TASK_TEXT, options=SQUAD)
@@ -183,8 +183,8 @@ def test_task_notes_travel_both_ways_between_submitter_and_claiming_peer(squad: 
     claims.claim_task(scout, list_remote_tasks(scout)[0].id)
     squad.tick_everyone()
     (claimed,) = list_remote_tasks(scout)
-    queue.add_note(scout, claimed.id, "I need a day.")
-    queue.add_note(core, task.id, "There is time.")
+    commands.add_note(scout, claimed.id, "I need a day.")
+    commands.add_note(core, task.id, "There is time.")
     squad.tick_everyone()
     assert [note.text for note in homes.list_task_notes(scout, claimed)] == [
         "I need a day.",

@@ -14,7 +14,7 @@ import pytest
 from peer.core.deletion import delete_tree
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue
+from peer.tasks import commands
 from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.snapshot import run_unconfined
@@ -163,7 +163,7 @@ def test_symlinks_are_committed_as_links_and_never_followed(
     with pytest.raises(ChangeRefusedError):
         commit_workspace(shop.peer, task, run_unconfined)
     run_attempt(shop, task, "test -e more")
-    queue.cancel_task(shop.peer, task.id)
+    commands.cancel_task(shop.peer, task.id)
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(task).exists()
     assert b"private key" not in read_objects(shop.repo)
@@ -335,11 +335,11 @@ def test_task_worktree_left_by_an_older_release_is_reported_and_not_deleted(
     shop.run_worker("echo ok")
     assert shop.reload(task).state == "failed"
     assert str(worktree) in shop.reload(task).reason
-    queue.cancel_task(shop.peer, task.id)
+    commands.cancel_task(shop.peer, task.id)
     shop.delete_finished_tasks()
     assert (worktree / "price.txt").read_text() == "half done"
     shutil.rmtree(worktree)
     run_git(shop.repo, "worktree", "prune")
-    queue.retry_task(shop.peer, task.id)
+    commands.retry_task(shop.peer, task.id)
     shop.run_worker("echo ok")
     assert shop.reload(task).state == "done"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue
+from peer.tasks import commands
 from peer.tasks.bundles import Bundle
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules
@@ -127,7 +127,7 @@ def test_task_cleanup_keeps_a_remote_result_that_never_reached_the_users_reposit
         with pytest.raises(SomaError):
             branch.receive_result(bundle, "scout@lab")
     run_git(shop.repo, "switch", "-q", "main")
-    queue.cancel_task(shop.peer, task.id)
+    commands.cancel_task(shop.peer, task.id)
     shop.delete_finished_tasks()
     (mirror,) = shop.list_mirrors()
     assert run_git(mirror, "show", f"{branch.name}:price.txt") == "right"

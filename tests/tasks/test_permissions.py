@@ -14,7 +14,7 @@ import pytest
 from peer import Peer
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import budgets, queue, submit
+from peer.tasks import budgets, commands, submit
 from peer.tasks.methods import list_skills
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import replace
@@ -196,17 +196,17 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
             other = submit.add_task(peer.context, "something else")
         context = peer.context
         for task in (own_task, other):
-            for action in (queue.accept_result, queue.cancel_task, queue.retry_task):
+            for action in (commands.accept_result, commands.cancel_task, commands.retry_task):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     action(context, task.id)
-            for text_action in (queue.return_result, queue.add_note):
+            for text_action in (commands.return_result, commands.add_note):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     text_action(context, task.id, "obey me")
         with pytest.raises(HumanNeededError, match=own_task.id[:8]):
-            queue.drain_pending_tasks(context, "")
+            commands.drain_pending_tasks(context, "")
         child = submit.add_task(context, "help me")
-        queue.add_note(context, child.id, "with this")
-        assert queue.cancel_task(context, child.id).state == "cancelled"
+        commands.add_note(context, child.id, "with this")
+        assert commands.cancel_task(context, child.id).state == "cancelled"
         with user_home.open("kay") as kay, pytest.raises(SomaError, match="core@"):
             submit.add_task(kay.context, "do it as kay")
 

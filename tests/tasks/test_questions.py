@@ -11,7 +11,7 @@ from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import dispatch, queue, submit
+from peer.tasks import commands, dispatch, submit
 from peer.tasks.transcript import read_transcript
 from peer.views.questions import omit_question_text
 from peer.views.report import build_report
@@ -127,7 +127,7 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     assert notice.level == "human"
     assert QUESTION not in omit_question_text(notice).text
 
-    queue.answer_question(core, task.id, "blue")
+    commands.answer_question(core, task.id, "blue")
     dispatch.dispatch_pending(core)
     network.run_rounds()
     assert [resumed.id for resumed in homes.list_received_tasks(scout)] == [received.id]

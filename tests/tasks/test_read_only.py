@@ -10,7 +10,7 @@ import pytest
 
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
-from peer.tasks import dispatch, queue, submit, updates
+from peer.tasks import commands, dispatch, submit, updates
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.read_only import ChangeRefusedError
@@ -59,7 +59,7 @@ def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_end
     shop.run_worker("echo done")
     assert shop.reload(task).state == "failed"
     with pytest.raises(UsageError):
-        queue.accept_result(shop.peer, task.id)
+        commands.accept_result(shop.peer, task.id)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from peer.cli.commands.task import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
-from peer.tasks import queue, workspace
+from peer.tasks import commands, workspace
 from peer.tasks.results import fetch_result
 from peer.tasks.snapshot import run_unconfined
 from peer.tasks.user_repository import UserRepository, count_uncommitted_files
@@ -86,7 +86,7 @@ def test_work_that_fails_verification_returns_to_agent_then_to_user_after_last_a
     assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", (
         "each attempt continued in the same directory"
     )
-    queue.return_result(shop.peer, task.id, "write right into price.txt")
+    commands.return_result(shop.peer, task.id, "write right into price.txt")
     shop.run_worker("echo right > price.txt; echo done")
     assert shop.reload(task).state == "done"
     assert "write right into price.txt" in shop.list_prompts()[3]
@@ -158,7 +158,7 @@ def test_retention_deletes_task_files_empty_branches_and_finally_the_git_mirror(
     refs = run_git(mirror, "for-each-ref", "--format=%(refname)").split()
     assert refs
     assert all(task.id[:8] in ref for ref in refs)
-    queue.accept_result(shop.peer, task.id)
+    commands.accept_result(shop.peer, task.id)
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(task).exists()
     assert shop.list_mirrors() == []
@@ -168,7 +168,7 @@ def test_retention_deletes_task_files_empty_branches_and_finally_the_git_mirror(
 def test_retention_keeps_a_task_whose_work_was_never_committed(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     shop.run_worker("echo half > price.txt; kill -9 $PPID")
-    queue.cancel_task(shop.peer, task.id)
+    commands.cancel_task(shop.peer, task.id)
     shop.delete_finished_tasks()
     assert (shop.get_task_dir(task) / "repo" / "price.txt").read_text() == "half\n"
     shutil.rmtree(shop.get_task_dir(task) / "repo")
@@ -184,7 +184,7 @@ def test_work_continues_from_the_branch_after_its_directory_is_deleted(
     task = shop.add_task(review=True)
     shop.run_worker("echo >> lines; echo ok")
     shutil.rmtree(shop.get_task_dir(task) / deleted)
-    queue.return_result(shop.peer, task.id, "once more")
+    commands.return_result(shop.peer, task.id, "once more")
     shop.run_worker("echo >> lines; wc -l < lines")
     assert shop.reload(task).result == "2"
     assert shop.get_metadata(task)["changed"] == ["lines"]
@@ -200,10 +200,10 @@ def test_user_can_commit_to_merge_and_delete_a_task_branch(shop: RepositoryPeer)
     with pytest.raises(SomaError, match=f"{branch}.*{shop.repo.name}"):
         workspace.prepare_workspace(shop.peer, task, run_unconfined)
     run_git(shop.repo, "switch", "-q", "main")
-    queue.return_result(shop.peer, task.id, "see what I made of it")
+    commands.return_result(shop.peer, task.id, "see what I made of it")
     shop.run_worker("cat price.txt; git branch --show-current")
     assert shop.reload(task).result == f"right, and in euros\n{branch}"
-    queue.accept_result(shop.peer, task.id)
+    commands.accept_result(shop.peer, task.id)
     run_git(shop.repo, "merge", "-q", branch)
     run_git(shop.repo, "branch", "-d", branch)
 

@@ -14,7 +14,7 @@ from peer.mail.send import build_insight, send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import budgets, dispatch, queue, submit
+from peer.tasks import budgets, commands, dispatch, submit
 from peer.tasks.context_files import collect_context_files
 from peer.views import task_notes, tasks
 from peer.worker import rate_limits
@@ -23,7 +23,7 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Budget, Rule
-from soma_protocol.messages import TaskOffer
+from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
@@ -216,7 +216,7 @@ def finish_and_return_result(network: Network, task: Task) -> None:
     """Let scout finish the task, then have core return the result and dispatch it again."""
     run_ready_tasks(network.peers["scout"])
     network.run_rounds()
-    queue.return_result(network.peers["core"], task.id, "more")
+    commands.return_result(network.peers["core"], task.id, "more")
     dispatch.dispatch_pending(network.peers["core"])
     network.run_rounds()
 
@@ -233,7 +233,7 @@ def test_each_remote_attempt_is_charged_once_even_if_cancelled() -> None:
     finish_and_return_result(network, task)
     assert budgets.remaining_micro_usd(core, task) == 300
     record_spending(scout, 50)
-    queue.cancel_task(core, task.id)
+    commands.cancel_task(core, task.id)
     network.run_rounds(2)
     assert budgets.remaining_micro_usd(core, task) == 250
 
@@ -318,7 +318,7 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
 def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None:
     """TEAM-22."""
     network = make_squad_network()
-    body = TaskOffer(task="a" * 26, method="report", text="", attempt=1)
+    body = TaskRequest(task="a" * 26, method="report", text="", attempt=1)
     send_items(network.peers["core"], ["scout"], [body])
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == []
@@ -336,9 +336,9 @@ def test_task_sent_to_a_peer_carries_earlier_results_public_insights_and_long_no
     task = submit.add_task(core, "mend valves", options=TaskOptions(on="scout"), after=[first.id])
     run_ready_tasks(core)
     for text in ("ü" * 32_700, "mind the seal"):
-        queue.add_note(core, task.id, text)
+        commands.add_note(core, task.id, text)
     dispatch.dispatch_pending(core)
-    queue.add_note(core, task.id, "ü" * 32_700)
+    commands.add_note(core, task.id, "ü" * 32_700)
     network.run_rounds()
     [received] = homes.list_received_tasks(scout)
     note_text = task_notes.format_note(scout, received, homes.list_task_notes(scout, received)[0])

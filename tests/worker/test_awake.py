@@ -13,7 +13,7 @@ import pytest
 from peer.platform.processes import is_process_running
 from peer.platform.sleep import is_inhibitor_installed
 from peer.storage.task_options import TaskOptions
-from peer.tasks import queue, submit
+from peer.tasks import commands, submit
 from peer.tasks.awake import is_awake_worker_needed
 from tests.support import homes
 from tests.support.cli_tasks import add_script_engine, open_peer_context
@@ -88,7 +88,7 @@ def test_assigned_task_keeps_the_machine_awake_until_it_or_the_worker_ends(
         if is_killed:
             worker.kill()
         else:
-            queue.cancel_task(core, task_id)
+            commands.cancel_task(core, task_id)
         worker.wait(60)
         wait_until(lambda: not _is_inhibited(cli))
         assert is_awake_worker_needed(core) == is_killed

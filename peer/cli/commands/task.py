@@ -24,7 +24,7 @@ from peer.formatting.tasks import (
     format_task_details,
 )
 from peer.platform.shell import quote_argument
-from peer.tasks import queue
+from peer.tasks import commands
 from peer.tasks.budgets import MAX_BUDGET_DOLLARS
 from peer.tasks.merge import MergeError
 from peer.views.models import Task
@@ -346,7 +346,7 @@ def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
     The tasks are first saved to a file. `peer task retry ID` restores one.
     """
     peer = invocation.open_peer().context
-    pending, path = queue.drain_pending_tasks(peer, label, dry_run=dry_run)
+    pending, path = commands.drain_pending_tasks(peer, label, dry_run=dry_run)
     count = format_count(len(pending), "task")
     summary = f"{count} would be stopped" if dry_run else f"{count} stopped"
     if path is not None:
@@ -388,6 +388,26 @@ def fetch_task_result(
             yield f"  {git} merge {name}"
 
     output.print_committed(invocation, fetched, format_fetched)
+
+
+@command.command("move", epilog=output.format_examples("peer task move --from server --to desktop"))
+@click.option("--from", "source", required=True, metavar="PEER", help="The present coordinator")
+@click.option("--to", "destination", required=True, metavar="PEER", help="The new coordinator")
+@common_options
+def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
+    """Give all your unmerged tasks on one coordinator to another.
+
+    Finished work is kept, and running attempts start again. A task that was submitted with --on
+    then runs on the new peer.
+    """
+    tasks = invocation.open_peer().move_tasks(source, destination)
+    name = output.sanitize_line(destination)
+    lines = [
+        f"{output.bold(task.id[: output.ID_CHARS])}  "
+        + (f"was sent to {name}" if task.state == "submitted" else f"moved to {name}")
+        for task in tasks
+    ]
+    output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
 
 
 def _print_plan_change(invocation: Invocation, tasks: list[Task], summary: str) -> None:

@@ -10,6 +10,24 @@ ALTER TABLE task ADD COLUMN code TEXT NOT NULL DEFAULT '{}';
 -- the later ones, as a JSON list.
 ALTER TABLE task ADD COLUMN commands INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE task ADD COLUMN pending TEXT NOT NULL DEFAULT '[]';
+-- On the submitter, the state in which the coordinator of a `submitted` task should continue.
+ALTER TABLE task ADD COLUMN resume_state TEXT NOT NULL DEFAULT 'waiting';
+-- On a worker, the texts that came with the attempt; see `Assignment.context`.
+ALTER TABLE task ADD COLUMN context TEXT NOT NULL DEFAULT '{}';
+
+-- Attempts of the earlier protocol cannot continue. Its received tasks have local ids.
+UPDATE task SET state = 'failed', slot = NULL, held = 0, question = NULL, worker = '',
+    why = 'the upgrade interrupted it; update the other peers, then run `peer task retry`'
+WHERE state IN ('waiting', 'open', 'running') AND json_extract(options, '$.keeper') IS NULL
+    AND coalesce(json_extract(options, '$.on'), json_extract(options, '$.squad')) IS NOT NULL;
+UPDATE task SET state = 'cancelled', why = 'the upgrade interrupted it; its submitter can retry it'
+WHERE state NOT IN ('done', 'failed', 'cancelled') AND json_extract(options, '$.keeper') IS NOT NULL;
+UPDATE task SET submitter = json_extract(options, '$.keeper'), worker = '', slot = NULL, held = 0,
+    coordinator = json_extract(options, '$.keeper'),
+    options = json_remove(options, '$.keeper', '$.submitter_checks', '$.submitter_answers')
+WHERE json_extract(options, '$.keeper') IS NOT NULL;
+
+CREATE INDEX task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
 CREATE INDEX task_merging ON task (since) WHERE state = 'merging';
 
 -- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
@@ -30,12 +48,14 @@ CREATE TABLE task_subscriber (
 ) WITHOUT ROWID;
 
 -- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers.
+-- On a submitter whose queue runs elsewhere, `origin` is the state that it submitted last.
 CREATE TABLE merge_queue (
     id          TEXT PRIMARY KEY,
     submitter   TEXT NOT NULL,
     coordinator TEXT NOT NULL,
     path        TEXT NOT NULL,
-    state       TEXT NOT NULL
+    state       TEXT NOT NULL,
+    origin      TEXT
 ) WITHOUT ROWID;
 
 -- The merge queues whose branch in the user's repository, or whose working directories, may be out

@@ -58,6 +58,14 @@ T = TypeVar("T")
 # These types determine the validity of the others, so they are read first, in this order.
 TRUST_DOCUMENT_TYPES: Final = (ROOT, DELEGATION, REVOCATION)
 
+# Charters name the kinds `task` and `step`. Their rules cover the kinds that have replaced those.
+_RULE_KINDS = {
+    "task-submit": "task",
+    "task-state": "step",
+    "task-event": "step",
+    "task-commits": "step",
+}
+
 
 @record
 class StoredDocument:
@@ -361,6 +369,7 @@ class Policy:
 
         `kind` is the kind of message, or empty for an action that writes none.
         """
+        kind = _RULE_KINDS.get(kind, kind)
         matches = [_evaluate_charter(charter, effect, kind) for charter in self.charters]
         return max(
             matches, key=lambda match: STRICTNESS.index(match.verdict), default=RuleMatch("free")

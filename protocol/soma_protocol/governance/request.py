@@ -12,7 +12,7 @@ from typing import Final
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
-from soma_protocol.messages import Item, Request, TaskOffer, item_hash, parse_item
+from soma_protocol.messages import Item, Request, TaskRequest, item_hash, parse_item
 from soma_protocol.records import record
 from soma_protocol.signing import pre_auth_encode
 
@@ -65,7 +65,7 @@ def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
     if item.body is None:
         raise RuleError("ASK-8", "the approval request contains an unsupported item")
     effect = effect_for_audience(body.audience, author)
-    if isinstance(item.body, TaskOffer) != (effect == RUN_EFFECT):
+    if isinstance(item.body, TaskRequest) != (effect == RUN_EFFECT):
         raise RuleError(
             "ASK-8",
             "the approval request has the wrong recipient: a task must be addressed to its own "
@@ -77,4 +77,4 @@ def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
 
 def get_policy_kind(item: Item) -> str:
     """Return the kind that charter rules match on: a task's method, or else the item's kind."""
-    return item.body.method if isinstance(item.body, TaskOffer) else item.head.kind
+    return item.body.method if isinstance(item.body, TaskRequest) else item.head.kind

@@ -35,7 +35,7 @@ def list_running_tasks(owner: HomeOwner) -> list[Task]:
 
 def list_received_tasks(owner: HomeOwner) -> list[Task]:
     """Return the unfinished tasks received from other peers."""
-    return _get_home(owner).tasks.list_received()
+    return _get_home(owner).tasks.list_foreign("")
 
 
 def list_dispatched_tasks(owner: HomeOwner) -> list[Task]:

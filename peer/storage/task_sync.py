@@ -1,0 +1,80 @@
+"""Store what is needed to replicate tasks: subscribers, and the fields that records overwrite."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from peer.storage.database import Database
+from soma_protocol.tasks import State
+
+NEVER_SENT = -1
+
+
+class Unsent(NamedTuple):
+    """A task, by row id, whose current record a peer has not been sent."""
+
+    row_id: int
+    address: str
+
+
+class TaskSyncStore:
+    """The table `task_subscriber`, and direct updates of `task`. Writes require a transaction.
+
+    A subscriber is a peer that has had a role in a task. On the coordinator, each gets the task's
+    records. On the submitter, a coordinator with `NEVER_SENT` has yet to be sent the submission.
+    """
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def subscribe(self, row_id: int, address: str, sent_rev: int = NEVER_SENT) -> None:
+        """Add a subscriber or record the `rev` that it was sent; by default, it is sent again."""
+        sql = "INSERT OR REPLACE INTO task_subscriber VALUES (?, ?, ?)"
+        self._db.write(sql, row_id, address, sent_rev)
+
+    def list_subscribers(self, row_id: int) -> list[str]:
+        """Return the addresses of a task's subscribers."""
+        sql = "SELECT address FROM task_subscriber WHERE task = ? ORDER BY address"
+        return [row[0] for row in self._db.read_cached(sql, row_id)]
+
+    def list_unsent_records(self) -> list[Unsent]:
+        """Return the subscribers that lack the record of a task that this peer coordinates."""
+        return self._list_unsent("coordinator = '' AND sent_rev < rev")
+
+    def list_unsent_submissions(self) -> list[Unsent]:
+        """Return the tasks that have not been sent to their coordinator."""
+        return self._list_unsent(
+            f"submitter = '' AND state = 'submitted' AND address = coordinator"
+            f" AND sent_rev = {NEVER_SENT}"
+        )
+
+    def _list_unsent(self, condition: str) -> list[Unsent]:
+        rows = self._db.read_cached(
+            "SELECT n, address FROM task_subscriber CROSS JOIN task ON n = task_subscriber.task"
+            f" WHERE {condition} ORDER BY n, address"
+        )
+        return [Unsent(*row) for row in rows]
+
+    def update(self, row_id: int, **columns: object) -> None:
+        """Set columns of the table `task`, bypassing the state machine."""
+        assignments = ", ".join(f"{name} = ?" for name in columns)
+        self._db.write(f"UPDATE task SET {assignments} WHERE n = ?", *columns.values(), row_id)
+
+    def raise_rev(self, row_id: int) -> None:
+        """Have a task's record sent again after a change that no trigger sees, such as its cost."""
+        self._db.write("UPDATE task SET rev = rev + 1 WHERE n = ?", row_id)
+
+    def get_resume_state(self, row_id: int) -> State:
+        """Return the state in which the coordinator of a `submitted` task should continue."""
+        state: State = self._db.read("SELECT resume_state FROM task WHERE n = ?", row_id)[0][0]
+        return state
+
+    def set_context(self, row_id: int, files: Mapping[str, str]) -> None:
+        """Store the texts that a coordinator sent for the agent of an attempt, by file name."""
+        self.update(row_id, context=json.dumps(files))
+
+    def get_context(self, row_id: int) -> dict[str, str]:
+        """Return the texts that `set_context` stored."""
+        return dict(json.loads(self._db.read("SELECT context FROM task WHERE n = ?", row_id)[0][0]))

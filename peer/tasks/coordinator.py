@@ -1,0 +1,315 @@
+"""Accept the tasks that other peers submit, and apply the events of workers and submitters.
+
+Every function must be called inside a transaction. An event counts only in the task's current term,
+and a worker's only for the attempt that it was assigned. A stale event changes nothing but the
+cost.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from peer.core.context import Context
+from peer.core.text import one_line
+from peer.storage.tasks import HELD, Session, Task
+from peer.tasks import (
+    artifacts,
+    budgets,
+    commands,
+    integration,
+    permissions,
+    queue,
+    records,
+    updates,
+)
+from peer.tasks.replica import has_matching_queue
+from soma_protocol import wire
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Item, load_stored_item
+from soma_protocol.records import replace
+from soma_protocol.task_messages import TaskEvent, TaskSubmission
+from soma_protocol.tasks import State
+
+_BATCH_KEY_PREFIX = "batch:"  # Followed by a submitter: the items of its incomplete batches.
+_MAX_INCOMPLETE_BATCHES = 4
+_PROGRESS_ACTIONS = ("note", "hold", "start")
+_FINAL_ACTIONS = ("result", "question", "error", "refuse", "decline")
+WORKER_ACTIONS = (*_PROGRESS_ACTIONS, *_FINAL_ACTIONS)
+
+
+def receive_submission(peer: Context, item: Item, submission: TaskSubmission) -> str | None:
+    """Collect one message of a batch, and accept or refuse the batch once it is complete.
+
+    Returns:
+        The reason if the batch was refused, otherwise None.
+    """
+    submitter = item.head.author
+    key = _BATCH_KEY_PREFIX + submitter
+    batches: dict[str, list[str]] = json.loads(peer.home.state.get_text(key) or "{}")
+    earlier_ids = batches.pop(submission.batch, [])
+    is_complete = len(earlier_ids) + 1 >= submission.size
+    if not is_complete:
+        batches[submission.batch] = [*earlier_ids, item.id]
+    if batches:
+        peer.home.state.put(key, json.dumps(dict([*batches.items()][-_MAX_INCOMPLETE_BATCHES:])))
+    else:
+        peer.home.state.delete(key)
+    if not is_complete:
+        return None
+    stored = [peer.home.messages.get(item_id).data for item_id in earlier_ids]
+    items = [*(load_stored_item(data, understood=True) for data in stored), item]
+    if submission.epoch not in (None, peer.home.state.epoch):
+        _reply_to_batch(peer, items, "resign", f"{peer.name} was restored or reset")
+        return None
+    try:
+        with peer.home.db.savepoint():
+            for member in items:
+                _accept_task(peer, member)
+            peer.home.tasks.promote_due(peer.clock.wall_ms())
+    except SomaError as error:
+        _reply_to_batch(peer, items, "deny", str(error))
+        return str(error)
+    return None
+
+
+def _reply_to_batch(peer: Context, items: Sequence[Item], action: str, reason: str) -> None:
+    peer.home.attachments.release(item.id for item in items)
+    for item in items:
+        assert isinstance(item.body, TaskSubmission)
+        record = item.body.task
+        event = TaskEvent(
+            task=record.id, term=record.term, action=action, text=one_line(reason, 300)
+        )
+        updates.send_update(peer, item.head.author, event)
+
+
+def _accept_task(peer: Context, item: Item) -> None:
+    """Take over one task of a batch, or raise SomaError."""
+    submission = item.body
+    assert isinstance(submission, TaskSubmission)
+    record = submission.task
+    home = peer.home
+    is_remote = record.options.on or record.options.squad
+    if record.submitter != item.head.author or not is_remote:
+        raise UsageError("the submission is invalid")
+    if not has_matching_queue(record, peer.address):
+        raise UsageError("the submission names another peer's merge queue")
+    if home.tasks.exists(record.id):
+        task = home.tasks.get(record.id)
+        if task.submitter != record.submitter or not records.has_same_definition(task, record):
+            raise UsageError(f"another task has the id {record.id[:8]}")
+        if record.term <= task.term:
+            _answer_repeated_submission(peer, task, item)
+            return
+        if not task.coordinator:
+            integration.withdraw_commits(peer, task)
+        options = replace(records.load_options(peer, record), files=task.options.files)
+        home.task_sync.update(task.row_id, options=options.to_json_text())
+    else:
+        task = records.add_foreign_task(peer, record, "")
+    home.task_sync.update(task.row_id, coordinator="", rev=0, **records.get_state_columns(record))
+    home.tasks.set_code(task, record.code)
+    home.tasks.add_dependencies(task, _find_predecessors(peer, submission))
+    if record.queue is not None:
+        integration.accept_submission(peer, record.submitter, record.queue, "")
+    home.task_sync.subscribe(task.row_id, record.submitter)
+    task = home.tasks.get_by_row_id(task.row_id)
+    records.import_history(peer, task, record)
+    artifacts.record_received(peer, task, item, "submission")
+    rule = permissions.admit_foreign_task(peer, task)
+    resume_task(peer, task, record.state)
+    if rule and record.state not in ("done", "failed", "cancelled"):
+        reason = f"{peer.name} is waiting for a steward's approval: {rule}"
+        home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
+
+
+def _answer_repeated_submission(peer: Context, task: Task, item: Item) -> None:
+    """Tell a submitter, which may have been restored from a backup, about the term known here."""
+    assert isinstance(item.body, TaskSubmission)
+    peer.home.attachments.release([item.id])
+    if not task.coordinator and task.term == item.body.task.term:
+        peer.home.task_sync.subscribe(task.row_id, task.submitter)
+    else:
+        send_resignation(peer, task.submitter, task.id, item.body.task.term, task.term)
+
+
+def send_resignation(peer: Context, to: str, task_id: str, term: int, known_term: int) -> None:
+    """Tell a submitter that this peer does not coordinate a task in a term.
+
+    Args:
+        peer: The local peer.
+        to: The submitter's full address.
+        task_id: The task's full ID.
+        term: The term in which the submitter takes this peer for the coordinator.
+        known_term: The highest term known here, which the next submission must exceed.
+    """
+    event = TaskEvent(task=task_id, term=term, action="resign", seq=known_term)
+    updates.send_update(peer, to, event)
+
+
+def _find_predecessors(peer: Context, submission: TaskSubmission) -> list[Task]:
+    store = peer.home.tasks
+    predecessors = []
+    for task_id in submission.task.after:
+        known = store.get(task_id) if store.exists(task_id) else None
+        # Waiting for another peer's task would reveal its result.
+        if known and known.submitter == submission.task.submitter and not known.coordinator:
+            predecessors.append(known)
+        elif task_id in submission.requires:
+            raise UsageError(f"its dependency {task_id[:8]} is not coordinated here")
+    return predecessors
+
+
+def resume_task(peer: Context, task: Task, state: State) -> None:
+    """Put a task that this peer has just begun to coordinate into the state to continue in.
+
+    Args:
+        peer: The local peer.
+        task: The task, after its predecessors have been resumed.
+        state: Its state in the submitter's checkpoint. A running attempt starts again.
+    """
+    store = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    if state in ("submitted", "scheduled", "open", "running"):
+        state = "waiting"
+    if state == "waiting":
+        store.set_outcome(task, "cancelled")
+    peer.home.task_sync.update(task.row_id, state=state, since=now_ms, worker="", held=0)
+    store.add_dependencies(task, ())
+    integration.admit_task(peer, store.get_by_row_id(task.row_id))
+    if state == "waiting":
+        try:
+            queue.check_dependencies(task.method, store.list_dependencies(task))
+        except UsageError as error:
+            current = store.get_by_row_id(task.row_id)
+            store.apply_event(current, "failed permanently", now_ms, why=str(error))
+
+
+def apply_command_event(peer: Context, task: Task, event: TaskEvent, sender: str) -> None:
+    """Apply one of the submitter's commands once, or tell the submitter why that is impossible.
+
+    Args:
+        peer: The local peer.
+        task: A task that this peer coordinates in the event's term.
+        event: The command.
+        sender: The author of any note that the command adds.
+    """
+    if event.seq <= task.commands:
+        return
+    peer.home.task_sync.update(task.row_id, commands=event.seq)
+    try:
+        if event.action in commands.ATTEMPT_ACTIONS and event.attempt != task.attempt:
+            raise UsageError(f"`{event.action}` was meant for an earlier attempt")
+        with peer.home.db.savepoint():
+            commands.apply_command(peer, task, event.action, event.text, event.data, sender)
+    except SomaError as error:
+        if task.submitter:
+            denial = replace(event, action="deny", text=one_line(str(error), 300), data={})
+            updates.send_update(peer, task.submitter, denial)
+        else:
+            commands.report_denied_command(peer, task, str(error))
+
+
+def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) -> str | None:
+    """Apply a worker's result, question, failure, refusal or note.
+
+    Returns:
+        The reason if the event was refused, otherwise None.
+    """
+    worker = item.head.author
+    store = peer.home.tasks
+    sessions = [session for session in store.list_sessions(task) if session.engine == worker]
+    is_current = (task.state, task.assignee) == ("running", worker) and (
+        (task.term, task.attempt) == (event.term, event.attempt)
+    )
+    if not is_current or event.action in _PROGRESS_ACTIONS:
+        peer.home.attachments.release([item.id])
+    if not sessions:
+        return f"task {task.id[:8]} was never assigned to {worker}"
+    usage = _record_usage(peer, task, sessions, event)
+    if event.action in _PROGRESS_ACTIONS:
+        if is_current:
+            _record_progress(peer, task, sessions[-1], event)
+        return None
+    allowance = (0, 0)
+    if event.term == task.term:
+        allowance = budgets.release_allowance(peer, task, worker, event.attempt)
+    if is_current:
+        is_spent = any(0 < allowed <= used for allowed, used in zip(allowance, usage, strict=True))
+        _end_attempt(peer, task, item, event, is_spent=is_spent)
+    return None
+
+
+def _record_progress(peer: Context, task: Task, session: Session, event: TaskEvent) -> None:
+    """Store a worker's note, or whether it holds the attempt for a steward's approval."""
+    if event.action == "note":
+        peer.home.tasks.add_note(task, session.engine, event.text, peer.clock.wall_ms())
+        return
+    is_held = event.action == "hold"
+    reason = f"{peer.short_name(session.engine)} is {one_line(event.text, 300)}" if is_held else ""
+    peer.home.tasks.set_session_state(session.row_id, HELD if is_held else "busy")
+    peer.home.task_sync.update(task.row_id, why=reason)
+
+
+def _end_attempt(
+    peer: Context, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
+) -> None:
+    """Move a task on after its worker's final event. `is_spent`: the allowance was used up."""
+    store = peer.home.tasks
+    worker = item.head.author
+    is_result = event.action == "result"
+    is_question = event.action == "question" and bool(event.text.strip())
+    reason = "" if is_result or is_question else one_line(event.text, 300) or event.action
+    store.end_session(store.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
+    metadata = _extract_metadata(task, item, event)
+    store.submit_result(task.id, task.attempt, None, metadata)
+    artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
+    if is_result:
+        queue.finish_attempt(peer, task, event.text, metadata)
+    elif is_question:
+        queue.pause_for_answer(peer, task, event.text, metadata)
+    elif event.action == "decline":  # The next assignment prefers another peer.
+        queue.requeue_declined_task(peer, task, worker, reason)
+    else:
+        budget = budgets.find_exhausted_budget(peer, task)
+        is_permanent = event.action != "error" or (budget is not None and not budget.refills)
+        if is_spent and not is_permanent:  # This does not count as a failed attempt.
+            queue.interrupt_attempt(peer, task, "the worker used up its allowance from the budget")
+        else:
+            queue.fail_attempt(peer, task, reason, is_permanent=is_permanent)
+
+
+def _record_usage(
+    peer: Context, task: Task, sessions: Sequence[Session], event: TaskEvent
+) -> tuple[int, int]:
+    """Record and return the tokens and money that a worker has used since its last report."""
+    tokens = max(event.tokens - sum(session.tokens for session in sessions), 0)
+    micro_usd = max(event.micros - sum(session.micro_usd for session in sessions), 0)
+    charged = next(
+        (session for session in reversed(sessions) if session.attempt == event.attempt),
+        sessions[-1],
+    )
+    if tokens or micro_usd:
+        peer.home.tasks.update_session(
+            charged.row_id, None, charged.tokens + tokens, charged.micro_usd + micro_usd
+        )
+        if not task.coordinator:
+            peer.home.task_sync.raise_rev(task.row_id)
+    return tokens, micro_usd
+
+
+def _extract_metadata(task: Task, item: Item, event: TaskEvent) -> str:
+    """Return a result's metadata as JSON, with the author and ID of its signed message."""
+    made = wire.dump(event.made)
+    metadata: dict[str, object] = {
+        name: one_line(str(made[name]), 300)
+        for name in updates.WORKER_METADATA_FIELDS
+        if name in made
+    }
+    metadata |= updates.select_path_lists(made)
+    metadata |= {"by": item.head.author, "message": item.id}
+    attachments = item.head.attachments
+    if files := artifacts.list_file_names(attachments, task.id):
+        metadata |= {"files": files, "sha256": artifacts.list_file_hashes(attachments, task.id)}
+    return integration.encode_metadata(metadata)

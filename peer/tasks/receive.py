@@ -1,0 +1,70 @@
+"""Route a received message about a task to the role that this peer has in that task."""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.storage.tasks import Task
+from peer.tasks import claims, commands, commit_transfer, coordinator, replica, takeover
+from soma_protocol.messages import Item, TaskCommits
+from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+
+
+def receive_task_message(peer: Context, item: Item) -> str | None:
+    """Apply a submission, a record or an event. Must be called inside a transaction.
+
+    Returns:
+        The reason if the message was refused, otherwise None.
+    """
+    body = item.body
+    takeover.check_own_epoch(peer)
+    if isinstance(body, TaskSubmission):
+        return coordinator.receive_submission(peer, item, body)
+    if isinstance(body, TaskState):
+        return replica.store_record(peer, item, body)
+    if isinstance(body, TaskCommits):
+        return commit_transfer.handle_commits_message(peer, item)
+    if isinstance(body, TaskEvent):
+        return _receive_event(peer, item, body)
+    return f"{item.head.author} runs an older version, whose tasks are not accepted"
+
+
+def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
+    author = item.head.author
+    task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
+    if task is not None and event.action in coordinator.WORKER_ACTIONS:
+        return coordinator.apply_worker_event(peer, task, item, event)
+    peer.home.attachments.release([item.id])
+    if event.action == "move":
+        return replica.begin_term(peer, author, event)
+    if event.action in (*commands.ACTIONS, "sync"):
+        return _receive_command(peer, task, author, event)
+    if task is None:
+        return f"task {event.task[:8]} is not known to this peer"
+    return _receive_reply(peer, task, author, event)
+
+
+def _receive_command(peer: Context, task: Task | None, author: str, event: TaskEvent) -> str | None:
+    if task is not None and task.submitter != author:
+        return f"task {task.id[:8]} was not submitted by {author}"
+    if task is not None and not task.coordinator and task.term == event.term:
+        if event.action == "sync":
+            peer.home.task_sync.raise_rev(task.row_id)
+        else:
+            coordinator.apply_command_event(peer, task, event, author)
+    else:
+        coordinator.send_resignation(peer, author, event.task, event.term, task.term if task else 0)
+    return None
+
+
+def _receive_reply(peer: Context, task: Task, author: str, event: TaskEvent) -> str | None:
+    if event.term != task.term:
+        return None
+    if event.action == "claim" and not task.coordinator:
+        claims.handle_claim(peer, task, author)
+    elif event.action == "deny" and author == task.coordinator:
+        replica.handle_denial(peer, task, event)
+    elif event.action == "resign" and author == task.coordinator and not task.submitter:
+        takeover.record_resignation(peer, task, event.seq)
+    else:
+        return f"task {task.id[:8]}: {author} may not send the action {event.action}"
+    return None

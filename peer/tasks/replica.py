@@ -1,0 +1,229 @@
+"""Keep the replicas of the tasks that other peers coordinate, as their submitter or worker.
+
+A record counts only if it comes from the task's coordinator in the current term, and only the
+submitter can begin a new term. A record never changes a task's definition.
+"""
+
+from __future__ import annotations
+
+import json
+
+from peer.core.context import Context
+from peer.governance.authorization import get_authorization
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
+from peer.tasks import (
+    artifacts,
+    assignee,
+    commands,
+    integration,
+    permissions,
+    records,
+    submissions,
+    updates,
+)
+from peer.tasks.repositories import name_queue
+from soma_protocol.messages import Item
+from soma_protocol.records import replace
+from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
+
+_EARLY_TERMS_KEY_PREFIX = "terms:"  # Followed by a submitter: new terms of tasks not known here.
+_MAX_EARLY_TERMS = 500
+
+
+def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
+    """Update a replica from its coordinator's record, and start or stop the local attempt.
+
+    Must be called inside a transaction.
+
+    Returns:
+        The reason if the record was refused, otherwise None.
+    """
+    record = message.task
+    author = item.head.author
+    store = peer.home.tasks
+    task = store.get(record.id) if store.exists(record.id) else None
+    if problem := _find_record_problem(peer, task, message, author):
+        peer.home.attachments.release([item.id])
+        if message.assignment is not None:
+            assignee.reply_to_assignment(peer, author, record, "decline", problem)
+        return f"task {record.id[:8]}: {problem}"
+    if task is None:
+        task = records.add_foreign_task(peer, record, author)
+    if record.rev <= task.rev:
+        peer.home.attachments.release([item.id])
+        return None
+    is_assigned = message.assignment is not None
+    is_new_attempt = is_assigned and (task.rev < 0 or record.attempt > task.attempt)
+    if not task.submitter:
+        _confirm_commands(peer, task, message)
+    _store_queue(peer, task, record)
+    records.import_history(peer, task, record)
+    peer.home.task_sync.update(task.row_id, rev=record.rev)
+    if is_new_attempt or not is_assigned:
+        assignee.report_stopped_attempt(peer, task)
+        _store_state(peer, task, record)
+    current = store.get_by_row_id(task.row_id)
+    artifacts.record_received(peer, current, item, "assignment" if is_assigned else "replica")
+    if message.assignment is not None and is_new_attempt:
+        was_claimed = (task.state, task.assignee) == ("open", peer.address)
+        return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
+    return None
+
+
+def _find_record_problem(
+    peer: Context, task: Task | None, message: TaskState, author: str
+) -> str | None:
+    record = message.task
+    is_assigned = (record.state, record.worker) == ("running", peer.address)
+    if is_assigned != (message.assignment is not None) or record.state in (
+        "submitted",
+        "scheduled",
+    ):
+        return "its record is inconsistent"
+    if not has_matching_queue(record, author):
+        return "its record names another peer's merge queue"
+    if task is not None:
+        if (task.coordinator, task.term) != (author, record.term):
+            return f"{author} is not its coordinator in term {record.term}"
+        is_same = record.submitter == (task.submitter or peer.address)
+        return None if is_same and records.has_same_definition(task, record) else "it was altered"
+    if record.submitter == peer.address:
+        return "this peer has not submitted it"
+    term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
+    if record.term < term or (record.term == term and author != coordinator):
+        return f"{author} is not its coordinator in term {record.term}"
+    if not is_assigned and not permissions.list_shared_squads(peer, author):
+        return f"{author} shares no squad with {peer.name}"
+    return None
+
+
+def has_matching_queue(record: TaskRecord, coordinator: str) -> bool:
+    """Return whether a record's merge queue, if any, belongs to its submitter and coordinator."""
+    queue = record.queue
+    if queue is None:
+        return record.code.queue is None
+    expected = name_queue(record.submitter, coordinator, queue.repository, queue.target)
+    return record.code.queue == queue.id == expected
+
+
+def _confirm_commands(peer: Context, task: Task, message: TaskState) -> None:
+    """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
+    pending = [item for item in task.pending_commands if item["seq"] > message.task.commands]
+    peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
+    if task.rev < 0:  # The commands may have overtaken the submission.
+        submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
+    key = submissions.EPOCH_KEY_PREFIX + task.coordinator
+    if peer.home.state.get_text(key) is None:
+        peer.home.state.put(key, message.epoch)
+
+
+def _store_queue(peer: Context, task: Task, record: TaskRecord) -> None:
+    state = record.queue
+    if state is None:
+        return
+    known = peer.home.merge_queues.find(state.id)
+    if known is None:
+        peer.home.merge_queues.put(MergeQueue(task.submitter, task.coordinator, "", state))
+    elif state.rev >= known.state.rev or task.rev < 0:
+        if not task.submitter:  # Only the user's own commit says which commands run here.
+            state = replace(state, config=known.state.config)
+        peer.home.merge_queues.put(known._replace(state=state))
+
+
+def _store_state(peer: Context, task: Task, record: TaskRecord) -> None:
+    """Overwrite a replica's state, which ends any local attempt."""
+    is_running = record.state == "running"
+    is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
+    worker = record.worker if is_running and not record.held else None
+    columns = records.get_state_columns(record) | {
+        "worker": peer.address if is_still_claimed else worker or "",
+        "held": record.held and not task.submitter,
+    }
+    peer.home.task_sync.update(task.row_id, **columns)
+    code = record.code
+    if not task.submitter:  # Only the submitter can know what the user's branch has.
+        actions = {command["action"] for command in task.pending_commands}
+        is_merged = task.code.merged and (code.merged or "merged" in actions)
+        code = replace(code, merged=is_merged or (code.merged and not code.landed))
+    peer.home.tasks.set_code(task, code)
+    state = "waiting" if is_running and record.held else record.state
+    peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
+
+
+def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
+    """Follow a submitter's announcement that a task has a new coordinator (the action `move`).
+
+    If the local peer was the coordinator or a worker, it stops. Call inside a transaction.
+
+    Returns:
+        The reason if the announcement was refused, otherwise None.
+    """
+    coordinator = event.data.get("coordinator")
+    store = peer.home.tasks
+    if not isinstance(coordinator, str) or coordinator == peer.address or "@" not in coordinator:
+        return f"task {event.task[:8]}: its new coordinator is invalid"
+    if not store.exists(event.task):
+        terms = _load_early_terms(peer, submitter)
+        if get_authorization(peer).admits(submitter) and event.term > terms.get(event.task, [0])[0]:
+            latest = [*terms.items(), (event.task, (event.term, coordinator))][-_MAX_EARLY_TERMS:]
+            peer.home.state.put(_EARLY_TERMS_KEY_PREFIX + submitter, json.dumps(dict(latest)))
+        return None
+    task = store.get(event.task)
+    if task.submitter != submitter:
+        return f"task {task.id[:8]} was not submitted by {submitter}"
+    if event.term > task.term:
+        assignee.report_stopped_attempt(peer, task)
+        reason = f"{peer.short_name(submitter)} moved it to {peer.short_name(coordinator)}"
+        abandon_task(peer, task, coordinator, event.term, reason)
+    return None
+
+
+def abandon_task(peer: Context, task: Task, coordinator: str, term: int, reason: str) -> None:
+    """Stop all work on another peer's task until a new coordinator sends its record.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        coordinator: The full address of the only peer whose records count from now on.
+        term: The term in which they count.
+        reason: The explanation to show here.
+    """
+    if not task.coordinator:
+        integration.withdraw_commits(peer, task)
+    peer.home.task_sync.update(
+        task.row_id,
+        coordinator=coordinator,
+        term=term,
+        rev=-1,
+        worker="",
+        slot=None,
+        held=0,
+        question=None,
+        why=reason,
+    )
+    peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
+
+
+def _load_early_terms(peer: Context, submitter: str) -> dict[str, tuple[int, str]]:
+    return dict(json.loads(peer.home.state.get_text(_EARLY_TERMS_KEY_PREFIX + submitter) or "{}"))
+
+
+def handle_denial(peer: Context, task: Task, event: TaskEvent) -> None:
+    """Apply a coordinator's refusal of a submission, a command or a claim, in a transaction."""
+    name = peer.short_name(task.coordinator)
+    if event.seq:
+        commands.report_denied_command(peer, task, event.text)
+    elif task.state == "submitted":
+        submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
+    elif (task.state, task.assignee) == ("open", peer.address):
+        peer.home.task_sync.update(task.row_id, worker="", why=event.text[:300])
+
+
+def request_records(peer: Context, tasks: list[Task]) -> None:
+    """Ask the coordinators of the user's tasks for their current records, in a transaction."""
+    for task in tasks:
+        event = TaskEvent(task=task.id, term=task.term, action="sync")
+        updates.send_update(peer, task.coordinator, event)

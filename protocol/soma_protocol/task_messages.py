@@ -1,0 +1,294 @@
+"""The messages between a task's submitter, its coordinator and its workers.
+
+The *submitter* writes a task and sends it to a *coordinator*, which owns its state and assigns each
+attempt to a *worker*. The fencing token is the pair (`term`, `attempt`): the submitter raises the
+term whenever it gives the task to a coordinator, and the coordinator raises the attempt.
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from typing import Annotated, Any, ClassVar
+
+from soma_protocol import limits
+from soma_protocol.names import address_pattern
+from soma_protocol.records import record
+from soma_protocol.task_records import MergeQueueState, TaskCode
+from soma_protocol.tasks import Level, Outcome, State
+from soma_protocol.wire import (
+    AddressText,
+    AtMost,
+    Between,
+    Count,
+    Epoch,
+    ItemId,
+    Line,
+    Matches,
+    Text,
+    Topics,
+    Word,
+)
+
+MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
+MAX_RECORD_NOTES = 50  # Likewise.
+MAX_PREDECESSORS = 256
+MAX_BATCH_TASKS = 1_000
+
+# Counters stay far below the largest JSON integer, so that they can always be raised.
+Counter = Annotated[int, Between(0, 2**40)]
+FileName = Annotated[str, Matches(r"[^/\\\x00]+", limits.line_chars_max)]
+Predecessors = Annotated[tuple[ItemId, ...], AtMost(MAX_PREDECESSORS)]
+
+
+@record(kw_only=True)
+class SharedOptions:
+    """The options of a task that other peers get.
+
+    Attributes:
+        level: The capability level from which a worker chooses an engine and a model.
+        check: A command that must succeed on the result.
+        review: Whether the submitter must accept the result.
+        files: The names of the attached input files.
+        budget: The task's spending limit, in millionths of a dollar, or 0 for none.
+        plan_budget: The same for all tasks of its plan together.
+        on: The only peer that may run the task.
+        squad: The squad whose members may run it.
+        by_agent: Whether an agent, not a person, created the task.
+        send_copies: Whether the files that `.peer.toml` copies may go to other peers.
+    """
+
+    level: Level = "normal"
+    check: Text = ""
+    review: bool = False
+    labels: Topics = ()
+    files: Annotated[tuple[FileName, ...], AtMost(limits.attachments_max)] = ()
+    budget: Count = 0
+    plan_budget: Count = 0
+    on: AddressText | None = None
+    squad: Word | None = None
+    by_agent: bool = False
+    send_copies: bool = False
+
+
+@record(kw_only=True)
+class CheckSummary:
+    """The result of a task's checks.
+
+    Attributes:
+        status: The exit code.
+        said: The end of the output.
+        judges: The changed files that can influence the check, such as tests.
+        command: The command that decided the result.
+        sandbox: How the command was confined.
+        tree: The git tree that was checked.
+    """
+
+    status: int = 0
+    said: Text = ""
+    judges: tuple[Text, ...] = ()
+    command: Text | None = None
+    sandbox: Line | None = None
+    tree: Line | None = None
+
+
+@record(kw_only=True)
+class ResultMetadata:
+    """The facts about a result. All of them are claims by the sender.
+
+    Attributes:
+        by: The peer that produced the result.
+        message: The id of the message in which that peer reported it.
+        command: The command that ran, for a task without an agent.
+        status: That command's exit code.
+        branch: The integration branch.
+        changed: The paths that the task changed.
+        stat: The numbers of changed `files`, `insertions` and `deletions`.
+        omitted: The new files that were left out of the commit.
+        conflicts: The paths that conflicted in the worktree.
+        unmarked_conflicts: Those of them without markers, such as modified and deleted files.
+        files: The names of the files that were submitted with the result.
+        sha256: Their hashes.
+        learned: The id of the insight that the agent shared.
+        sandbox: How the agent was confined.
+        accepted: Whether the result has passed its review.
+    """
+
+    by: AddressText | None = None
+    message: ItemId | None = None
+    command: Text | None = None
+    status: int | Line | None = None
+    branch: Text | None = None
+    commit: Line | None = None
+    tree: Line | None = None
+    changed: tuple[Text, ...] | None = None
+    stat: dict[Word, Count] | None = None
+    omitted: Text | None = None
+    conflicts: tuple[Text, ...] | None = None
+    unmarked_conflicts: tuple[Text, ...] | None = None
+    files: tuple[FileName, ...] | None = None
+    sha256: tuple[Line, ...] | None = None
+    learned: Text | None = None
+    sandbox: Line | None = None
+    check: CheckSummary | None = None
+    accepted: bool | None = None
+
+
+@record(kw_only=True)
+class AttemptRecord:
+    """One attempt at a task. `outcome` is absent while it is undecided.
+
+    Attributes:
+        tokens: The tokens that it used.
+        micros: Its cost, in millionths of a dollar.
+    """
+
+    attempt: Counter
+    worker: AddressText
+    outcome: Outcome | None = None
+    tokens: Count = 0
+    micros: Count = 0
+
+
+@record(kw_only=True)
+class NoteRecord:
+    """A note for a task's agent. `sender` is a peer, or the short id of a related task."""
+
+    sender: Annotated[str, Matches(rf"[a-z2-7]{{8}}|{address_pattern}", limits.address_chars_max)]
+    text: Text
+    at: Count
+
+
+@record(kw_only=True)
+class TaskRecord:
+    """The definition and the state of a task. Of two records, the higher (`term`, `rev`) wins.
+
+    Attributes:
+        name: Its name in its plan.
+        plan: The id of the batch in which it was submitted.
+        after: The tasks that must be done first.
+        reason: The explanation of its state.
+        worker: The peer that has the current attempt, while the task is running.
+        held: Whether the coordinator or the worker is waiting for a steward's approval.
+        failures: The number of failed attempts since the last retry.
+        interruptions: The number of declined or expired attempts since then.
+        commands: The number of the submitter's commands that the coordinator has processed.
+        question: The agent's unanswered question.
+        made: The facts about the latest result.
+    """
+
+    id: ItemId
+    submitter: AddressText
+    term: Counter
+    rev: Counter
+    text: Text
+    method: Line
+    priority: Annotated[int, Between(0, 4)] = 2
+    name: Line | None = None
+    plan: ItemId | None = None
+    after: Predecessors = ()
+    options: SharedOptions = SharedOptions()
+    state: State
+    reason: Text = ""
+    worker: AddressText | None = None
+    held: bool = False
+    attempt: Counter = 0
+    failures: Counter = 0
+    interruptions: Counter = 0
+    commands: Counter = 0
+    question: Text | None = None
+    result: Text | None = None
+    made: ResultMetadata = ResultMetadata()
+    attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
+    notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
+    code: TaskCode = TaskCode()
+    queue: MergeQueueState | None = None
+
+
+@record(kw_only=True)
+class Assignment:
+    """The terms of one attempt, which only its worker gets.
+
+    Attributes:
+        lease: The milliseconds without a heartbeat that lists the attempt, after which the task is
+            reassigned.
+        budget: The attempt's cost limit in millionths of a dollar, or 0 for none.
+        tokens: Its token limit, or 0 for none.
+        epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
+            have no record of running the attempt.
+        background: Related insights, for the agent.
+        context: Texts that the agent receives as files, by file name.
+    """
+
+    lease: Count
+    budget: Count = 0
+    tokens: Count = 0
+    epoch: Epoch | None = None
+    background: Text = ""
+    context: dict[str, Text] = field(default_factory=dict)
+
+
+@record(kw_only=True)
+class TaskSubmission:
+    """The body of a message that asks its recipient to coordinate a task.
+
+    A batch has one message per task, each after its predecessors. It is accepted whole or not at
+    all, once every message has arrived.
+
+    Attributes:
+        batch: The id of the batch.
+        size: The number of its tasks.
+        epoch: The recipient's epoch as the submitter last saw it.
+        requires: The predecessors that are not done yet. The recipient must know these.
+    """
+
+    kind: ClassVar[str] = "task-submit"
+    task: TaskRecord
+    batch: ItemId
+    size: Annotated[int, Between(1, MAX_BATCH_TASKS)] = 1
+    epoch: Epoch | None = None
+    requires: Predecessors = ()
+
+
+@record(kw_only=True)
+class TaskState:
+    """The body of a message with a task's current record, whose author is its coordinator.
+
+    Attributes:
+        epoch: The coordinator's epoch.
+        assignment: Present if the record names the recipient as the worker.
+    """
+
+    kind: ClassVar[str] = "task-state"
+    task: TaskRecord
+    epoch: Epoch
+    assignment: Assignment | None = None
+
+
+@record(kw_only=True)
+class TaskEvent:
+    """The body of a message that reports or requests a change to a task.
+
+    Attributes:
+        action: From a worker: `result`, `question`, `error`,
+            `refuse` (permanently), `decline`, `note`, `hold`, `start` or `claim`. From the
+            submitter: a command of the user, `sync`, or `move`, which announces a new term. From a
+            coordinator: `deny` (a batch, command or claim) or `resign`.
+        seq: The position of a command among the submitter's commands on this task. For `resign`,
+            the highest term that the sender knows.
+        data: Further arguments of a command. For `move`, `coordinator` is the new coordinator.
+        made: The facts about a result.
+        tokens: The tokens that a worker has used on all attempts at the task.
+        micros: The cost of those attempts, in millionths of a dollar.
+    """
+
+    kind: ClassVar[str] = "task-event"
+    task: ItemId
+    term: Counter
+    attempt: Counter = 0
+    action: Word
+    text: Text = ""
+    seq: Counter = 0
+    data: dict[str, Any] = field(default_factory=dict)
+    made: ResultMetadata = ResultMetadata()
+    tokens: Count = 0
+    micros: Count = 0
