@@ -122,10 +122,10 @@ def pack_artifacts(
     task = unpack_received(peer, task) if is_input else unpack_pending(peer, task)
     queue = peer.home.merge_queues.find(task.code.queue)
     sources = _list_file_sources(peer, task, is_input=is_input)
-    if not is_input:
-        sources += _pack_transcripts(peer, task, recipient, purpose)
-    elif queue is not None:
+    if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, recipient)]
+    elif not is_input and len(sources) + (queue is not None) < limits.attachments_max:
+        sources += _pack_transcripts(peer, task, recipient, purpose)
     attachments = [entry.attachment for entry in store_attachments(peer, sources, encrypted=False)]
     if queue is None:
         return tuple(attachments)

@@ -25,7 +25,6 @@ from soma_protocol.governance.documents import Budget
 from soma_protocol.messages import TaskRequest
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.git_repositories import repo
 from tests.support.mcp_client import connect_mcp, run_async
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
@@ -39,7 +38,6 @@ from tests.support.task_network import (
     start_task,
 )
 
-__all__ = ["repo"]
 MONEY = (Budget(what="money", amount=4_000, ms=DAY_MS),)
 
 

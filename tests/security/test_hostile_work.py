@@ -19,12 +19,9 @@ from peer.worker.methods import make_task_runner
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
-from tests.support.git_repositories import repo
 from tests.support.json_server import serve_json
 from tests.support.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import make_network
-
-__all__ = ["repo"]
 
 
 def test_planning_agent_is_not_offered_the_add_task_tool(
