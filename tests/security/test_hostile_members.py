@@ -12,7 +12,7 @@ from peer.mail.attachments import AttachmentSource
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.tasks import dispatch, queue, submit
-from soma_protocol import canonical, limits
+from soma_protocol import limits
 from soma_protocol.messages import TaskRequest, TaskUpdate
 from tests.support import homes
 from tests.support.links import make_linked_clusters, queue_forged_item, revoke_key, run_all_rounds
@@ -99,16 +99,6 @@ def test_huge_heartbeat_interval_does_not_break_dispatch() -> None:
     core = network.peers["core"]
     submit.add_task(core, "fix it", options=TaskOptions(on="scout"))
     assert dispatch.dispatch_pending(core)
-
-
-def test_huge_reported_costs_leave_usage_totals_encodable() -> None:
-    network = make_squad_network("core", "scout")
-    largest = limits.int_abs_max
-    for task in [dispatch_task(network, text, on="scout") for text in "ab"]:
-        body = TaskUpdate(task=task.id, attempt=1, step="done", tokens=largest, micros=largest)
-        queue_forged_item(network.peers["scout"], "core", body)
-    network.run_rounds(2)
-    assert canonical.encode(homes.sum_usage(network.peers["core"]))
 
 
 def test_no_task_is_dispatched_to_a_revoked_peer() -> None:

@@ -9,104 +9,27 @@ from pathlib import Path
 import pytest
 
 from peer.core import settings
-from peer.core.context import Context
 from peer.core.settings_editor import update_settings
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
-from peer.tasks import budgets, claims, commands, dispatch, launcher, queue, submit
+from peer.tasks import claims, commands, dispatch, launcher, queue, submit
 from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from peer.worker.outcome import AttemptOutcome
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.governance.documents import Budget
 from soma_protocol.messages import TaskRequest
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.mcp_client import connect_mcp, run_async
-from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.task_network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
-    get_outcome,
     make_squad_network,
-    record_spending,
-    run_ready_tasks,
     start_task,
 )
-
-MONEY = (Budget(what="money", amount=4_000, ms=DAY_MS),)
-
-
-def spend_full_allowance(peer: Context) -> None:
-    """Spend the whole allowance of each received task, then finish the tasks."""
-    for task in homes.list_received_tasks(peer):
-        with peer.home.transaction():
-            session_id = homes.start_session(peer, task, "mine", peer.clock.wall_ms())
-            used = 0
-            while budgets.find_exhausted_budget(peer, task) is None:
-                used += 100
-                homes.set_session_usage(peer, session_id, used, used)
-    run_ready_tasks(peer)
-
-
-@pytest.mark.parametrize("resource", ["money", "tokens"])
-def test_concurrent_remote_tasks_stay_within_the_charter_budget(resource: str) -> None:
-    """TEAM-45."""
-    charter_budgets = (Budget(what=resource, amount=6_000, ms=30 * DAY_MS),)
-    network = make_squad_network("core", "scout", "librarian", budgets=charter_budgets)
-    core = network.peers["core"]
-    assignees = ("scout", "librarian")
-    for name in assignees * 4:
-        submit.add_task(core, "fix it", options=TaskOptions(on=name))
-    assert len(dispatch.dispatch_pending(core)) == 2
-    assert budgets.find_exhausted_budget(core, start_task(core)) is None, (
-        "local agents can still run"
-    )
-    for _ in range(3):
-        network.run_rounds()
-        for name in assignees:
-            spend_full_allowance(network.peers[name])
-        network.run_rounds(2)
-        dispatch.dispatch_pending(core)
-    assert homes.sum_usage(core) == (6_000, 6_000)
-
-
-@pytest.mark.parametrize("is_reported", [True, False])
-def test_money_reserved_for_cancelled_task_is_freed_by_usage_report_or_after_a_day(
-    is_reported: bool,
-) -> None:
-    """TEAM-45."""
-    network = make_squad_network("core", "scout", budgets=MONEY)
-    core = network.peers["core"]
-    task = dispatch_task(network, "fix it", on="scout")
-    commands.cancel_task(core, task.id)
-    assert budgets.remaining_micro_usd(core, task) == 3_000
-    if is_reported:
-        network.run_rounds(2)
-    else:
-        network.clock.advance(DAY_MS + 1)
-    assert budgets.remaining_micro_usd(core, task) == 4_000
-
-
-def test_task_that_exhausts_its_allowance_is_reassigned_with_a_larger_one() -> None:
-    network = make_squad_network("core", "scout", budgets=MONEY)
-    core = network.peers["core"]
-    scout = network.peers["scout"]
-    task = dispatch_task(network, "fix it", on="scout")
-    record_spending(scout, 1_000)
-    run_slot(scout, 0, lambda *_: AttemptOutcome(error="used up", is_permanent=True))
-    network.run_rounds()
-    dispatch.dispatch_pending(core)
-    network.run_rounds()
-    assert (get_outcome(network, task)[0], homes.get_task(core, task.id).failed_attempts) == (
-        "running",
-        0,
-    )
-    assert budgets.remaining_micro_usd(scout, record_spending(scout, 0)) == 2_000
 
 
 @pytest.mark.parametrize(

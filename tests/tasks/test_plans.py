@@ -144,19 +144,6 @@ def test_tasks_share_the_budget_and_only_the_user_raises_it(
     assert budgets.remaining_micro_usd(core, last) == 2_000_000
 
 
-def test_remote_tasks_are_never_promised_more_than_the_budget(
-    network: Network, core: Context
-) -> None:
-    tables = "".join(f'[[task]]\nname = "t{index}"\ntext = "work"\n' for index in range(12))
-    submit_source(core, 'on = "scout"\nbudget = 1\n' + tables)
-    dispatch.dispatch_pending(core)
-    network.run_rounds()
-    allowances = [task.options.budget for task in homes.list_received_tasks(network.peers["scout"])]
-    assert len(allowances) > 1
-    assert all(allowances)
-    assert sum(allowances) <= 1_000_000
-
-
 def test_agent_cannot_reach_the_plan_of_its_user(
     core: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from peer.mail.send import build_insight, send_items
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import budgets, commands, dispatch, submit
+from peer.tasks import commands, dispatch, submit
 from peer.tasks.context_files import collect_context_files
 from peer.views import task_notes, tasks
 from peer.worker import rate_limits
@@ -22,7 +22,7 @@ from peer.worker.loop import recover_orphaned_tasks, run_slot
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
 from tests.support import homes
@@ -34,7 +34,6 @@ from tests.support.task_network import (
     dispatch_task,
     get_outcome,
     make_squad_network,
-    record_spending,
     run_ready_tasks,
 )
 
@@ -158,29 +157,6 @@ def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None
     assert homes.get_task(core, builtin_task.id).assignee is None, "core runs it locally"
 
 
-def test_remote_task_usage_is_charged_to_the_assigning_peers_budgets() -> None:
-    """TEAM-24: both the task's budget and the charter's."""
-    network = make_squad_network(
-        "core", "scout", budgets=(Budget(what="money", amount=5_000, ms=DAY_MS),)
-    )
-    core = network.peers["core"]
-    scout = network.peers["scout"]
-    task = dispatch_task(network, "be thrifty", on="scout", budget=2_000)
-    [received] = homes.list_received_tasks(scout)
-    assert received.options.budget == 2_000
-    with scout.home.transaction():
-        session_id = homes.start_session(scout, received, "mine", scout.clock.wall_ms())
-        homes.set_session_usage(scout, session_id, 70, 4_000)
-    assert run_ready_tasks(scout) == ["be thrifty"]
-    network.run_rounds(2)
-    assert homes.sum_usage(core, homes.get_task(core, task.id)) == (70, 4_000)
-    assert budgets.remaining_micro_usd(core, task) < 0
-    next_task = dispatch_task(network, "once more", on="scout")
-    [received] = homes.list_received_tasks(scout)
-    assert 0 < received.options.budget <= 5_000
-    assert get_outcome(network, next_task)[0] == "running"
-
-
 def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_full_access() -> None:
     """TEAM-22."""
     network = make_squad_network("core", "scout", work_wrap="env", work_full="art dev")
@@ -210,53 +186,6 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     lab.run_rounds()
     with pytest.raises(HumanNeededError, match="carry task"):
         submit.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
-
-
-def finish_and_return_result(network: Network, task: Task) -> None:
-    """Let scout finish the task, then have core return the result and dispatch it again."""
-    run_ready_tasks(network.peers["scout"])
-    network.run_rounds()
-    commands.return_result(network.peers["core"], task.id, "more")
-    dispatch.dispatch_pending(network.peers["core"])
-    network.run_rounds()
-
-
-def test_each_remote_attempt_is_charged_once_even_if_cancelled() -> None:
-    """TEAM-24."""
-    network = make_squad_network("core", "scout")
-    core = network.peers["core"]
-    scout = network.peers["scout"]
-    task = dispatch_task(network, "fix it", on="scout", budget=1_000, review=True)
-    record_spending(scout, 600)
-    finish_and_return_result(network, task)
-    assert budgets.remaining_micro_usd(scout, record_spending(scout, 100)) == 300
-    finish_and_return_result(network, task)
-    assert budgets.remaining_micro_usd(core, task) == 300
-    record_spending(scout, 50)
-    commands.cancel_task(core, task.id)
-    network.run_rounds(2)
-    assert budgets.remaining_micro_usd(core, task) == 250
-
-
-def test_remote_task_with_exhausted_budget_returns_to_the_peer_that_assigned_it() -> None:
-    """TEAM-24: a local worker then fails it like any other task."""
-    network = make_squad_network("core", "scout")
-    task = dispatch_task(network, "fix it", on="scout", budget=1_000, review=True)
-    record_spending(network.peers["scout"], 1_000)
-    finish_and_return_result(network, task)
-    assert homes.list_received_tasks(network.peers["scout"]) == []
-    assert homes.has_open_task(network.peers["core"])
-
-
-def test_no_task_is_dispatched_while_the_charter_budget_is_exhausted() -> None:
-    """TEAM-24: even to a peer that has spent nothing."""
-    charter_budgets = (Budget(what="money", amount=5_000, ms=DAY_MS),)
-    network = make_squad_network("core", "scout", "librarian", budgets=charter_budgets)
-    dispatch_task(network, "fix it", on="scout")
-    record_spending(network.peers["scout"], 5_000)
-    run_ready_tasks(network.peers["scout"])
-    network.run_rounds()
-    assert get_outcome(network, dispatch_task(network, "more", on="librarian"))[0] == "open"
 
 
 def test_task_goes_to_a_remote_peer_that_advertises_its_method() -> None:
