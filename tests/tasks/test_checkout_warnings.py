@@ -69,7 +69,7 @@ def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
     assert "vendor/library" in submodules
     assert "prices.csv" in lfs_files
 
-    run_git(repository / "vendor/library", "submodule", "deinit", "-qf", "inner")
+    run_git(repository / "vendor/library", "submodule", "deinit", "-f", "inner")
     assert _list_warnings(repository) == []  # Git keeps the commits.
     shutil.rmtree(repository / ".git/modules/vendor/library/modules")
     shutil.rmtree(repository / ".git/lfs/objects")
