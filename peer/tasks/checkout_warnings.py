@@ -58,6 +58,7 @@ _DEPENDENCY_DIRECTORY = re.compile(
     r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
 )
 _INSTALL_COMMAND = re.compile(r"\b(?:install|npm ci|uv (?:run|sync)|go mod vendor)\b")
+_COMMAND_WORD = re.compile(r"[^\s;&|()'\"]+")
 _SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "Lib/site-packages")
 # The files in which an editable install records the location of its source code.
 _LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
@@ -102,6 +103,38 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
     for problem, path in problems:
         paths_by_problem.setdefault(problem, []).append(path)
     return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
+
+
+def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
+    """Return the user's ignored dependency directories that a check uses but does not install.
+
+    A check uses a directory if its command, or a committed script in that command, names it.
+
+    Args:
+        repository: A directory in the user's repository, or "" if it is on another machine.
+        check: A task's check command.
+        config: The repository's `.peer.toml`.
+    """
+    if config.setup or not os.path.isdir(repository):
+        return []
+    try:
+        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
+        git = Git.with_user_config(top)
+        directories = _list_ignored_dependencies(git, config)
+    except SomaError:
+        return []
+    words = _COMMAND_WORD.findall(check) if directories else []
+    files = [git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
+    # Tests and other source code mention such directories without needing them.
+    scripts = [
+        text
+        for word, text in zip(words, files, strict=True)
+        if word.endswith(".sh") or text.startswith("#!")
+    ]
+    text = "\n".join([check, *scripts])
+    if _INSTALL_COMMAND.search(text):
+        return []
+    return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
 
 
 def _find_local_gaps(git: Git, commit: str, top: str) -> list[_Problem]:
@@ -187,7 +220,7 @@ def _find_editable_installs(top: str, check: str) -> list[str]:
 
 def _list_link_files(check: str) -> Iterator[Path]:
     """Yield the possible link files of the Python environments that a check command may use."""
-    words = ["python", "python3", *re.findall(r"[^\s;&|()'\"]+", check)]
+    words = ["python", "python3", *_COMMAND_WORD.findall(check)]
     programs = [program for word in words if (program := find_program(os.path.expanduser(word)))]
     prefixes = [Path(program).parent.parent for program in programs]
     for prefix in dict.fromkeys([*prefixes, Path(os.path.expanduser("~/.local"))]):

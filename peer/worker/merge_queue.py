@@ -25,6 +25,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import artifacts, checks, integration, saved_work
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
+from peer.tasks.checkout_warnings import list_missing_dependencies
 from peer.tasks.diff import affects_check
 from peer.tasks.git import infer_object_format
 from peer.tasks.launcher import list_free_merge_queues, name_merge_lock
@@ -246,8 +247,15 @@ class _Step:
             self._log("--- baseline of the task's check")
             # The tip has the task's predecessors, which may have added the program.
             result = self._run_checks(queue, queue.state.tip, self.task)
-        cannot_run = result.is_task_check and result.status in _CANNOT_RUN_STATUSES
-        failure = result.describe() if cannot_run else ""
+        failure = ""
+        if result.is_task_check and result.status:
+            if missing := list_missing_dependencies(queue.path, command, queue.state.config):
+                failure = (
+                    f"the check failed without the ignored directory {format_paths(missing)},"
+                    " which `setup` in .peer.toml must install"
+                )
+            elif result.status in _CANNOT_RUN_STATUSES:
+                failure = result.describe()
         with peer.home.transaction():
             integration.record_task_baseline(
                 peer, queue, self.task, failure, _describe_check(result)
