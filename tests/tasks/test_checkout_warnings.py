@@ -11,7 +11,9 @@ import pytest
 
 from peer.tasks.checkout_warnings import list_checkout_warnings
 from tests.support.external_content import add_external_content, needs_lfs
-from tests.support.git_repositories import RepositoryPeer, run_git
+from tests.support.git_repositories import RepositoryPeer, run_git, shop
+
+__all__ = ["shop"]
 
 
 @pytest.fixture
@@ -131,6 +133,22 @@ def test_ignored_dependencies_are_named_if_a_check_may_need_them(repository: Pat
     assert _list_warnings(repository) == [warning]
     _commit_config(repository, 'setup = "make dependencies"\ncheck = "npm test"\n')
     assert _list_warnings(repository) == []
+
+
+@pytest.mark.parametrize(
+    ("script", "state"), [("sh node_modules/tester", "needs_input"), ("sh test.sh", "done")]
+)
+def test_no_agent_starts_if_the_failing_check_uses_an_ignored_directory(
+    shop: RepositoryPeer, script: str, state: str
+) -> None:
+    """REPO-8: a check that fails for another reason is what the agent has to fix."""
+    shop.commit_files({".gitignore": "node_modules/\n", "check.sh": script})
+    (shop.repo / "node_modules").mkdir()
+    (shop.repo / "node_modules/tester").write_text("true\n")
+    task = shop.add_task(check="sh check.sh || exit 1")
+    shop.run_until_idle("echo right > price.txt; echo ok")
+    assert shop.reload(task).state == state
+    assert shop.prompts.exists() == (state == "done")
 
 
 @pytest.mark.parametrize(

@@ -117,7 +117,7 @@ def test_checkout_that_moves_to_a_new_base_keeps_its_content(shop: RepositoryPee
     """REPO-2."""
     add_external_content(shop.repo)
     returned = shop.add_task()
-    shop.add_task()
+    shop.add_task("add another file")
     shop.run_worker(f"{READ_ALL_CONTENT} && touch $$.txt; echo ok")
     shop.cli("task", "return", returned.id, "once more", "--as", "core")
     shop.run_worker(f"{READ_ALL_CONTENT} && git diff --quiet && touch again; echo ok")

@@ -14,7 +14,7 @@ from peer.tasks import commands, dispatch, submit, updates
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.task_branch import open_branch
+from peer.tasks.repositories import open_mirror
 from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
@@ -163,8 +163,7 @@ def test_filter_in_linked_worktrees_attributes_file_makes_files_read_only_for_ta
     task = submit.add_task(shop.peer, "add it", options=TaskOptions(repo=str(worktree)))
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
-    with open_branch(shop.peer, task) as branch:
-        assert branch.read_rules().global_attributes == _RULE
+    assert open_mirror(shop.peer, shop.get_queue(task)).read_rules().global_attributes == _RULE
 
 
 def test_users_global_git_filter_does_not_decrypt_files_for_the_agent(
