@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from pathlib import Path
 
 from peer.core.context import Context
 from peer.storage.merge_queues import MergeQueue
@@ -41,9 +42,8 @@ def expand_checkout(peer: Context, queue: MergeQueue, commit: str, directory: st
     if not os.path.isdir(queue.path):
         return
     top = Git.with_user_config(queue.path).query("rev-parse", "--show-toplevel") or queue.path
-    # Git splits this variable at colons, unless the path is quoted as in C.
-    objects = open_mirror(peer, queue).objects.replace("\\", "\\\\").replace('"', '\\"')
-    git = Git.with_user_config(top, GIT_ALTERNATE_OBJECT_DIRECTORIES=f'"{objects}"')
+    objects = _quote_path(open_mirror(peer, queue).objects)
+    git = Git.with_user_config(top, GIT_ALTERNATE_OBJECT_DIRECTORIES=objects)
     if git.resolve_commit(commit):  # The user may have deleted the repository.
         _write_content(locate_content(git, commit, top), os.path.realpath(directory))
 
@@ -70,10 +70,19 @@ def _write_content(content: LocalContent, directory: str) -> None:
 def _check_out_submodule(source: str, commit: str, directory: str) -> None:
     object_format = infer_object_format(commit)
     Git.isolated(directory).run("init", "-q", "--template=", f"--object-format={object_format}")
-    location = {"GIT_DIR": os.path.join(directory, ".git"), "GIT_WORK_TREE": directory}
-    # Reading the user's repository can need the user's `safe.directory`.
-    Git.with_user_config(directory, **location).fetch(source, commit, "--depth=1")
-    git = Git.isolated(directory, **location)
+    git_directory = os.path.join(directory, ".git")
+    git = Git.isolated(directory, GIT_DIR=git_directory, GIT_WORK_TREE=directory)
+    Path(git_directory, "shallow").write_bytes(f"{commit}\n".encode())
+    # A fetch would read the source's configuration, and fail if its working tree has been removed.
+    git.run(
+        "pack-objects",
+        "-q",
+        "--revs",
+        "--window=0",
+        os.path.join(git_directory, "objects", "pack", "pack"),
+        stdin=f"{commit}\n",
+        GIT_ALTERNATE_OBJECT_DIRECTORIES=_quote_path(os.path.join(source, "objects")),
+    )
     git.run("update-ref", "--no-deref", "HEAD", commit)
     git.run("read-tree", "--reset", "-u", "HEAD")
 
@@ -93,6 +102,11 @@ def _replace_pointer(file: LfsFile, source: str, path: str) -> bool:
             " repository; run `git lfs fsck` and `git lfs pull` there"
         )
     return True
+
+
+def _quote_path(path: str) -> str:
+    """Quote a path as in C, so that git does not split a list of directories at its colons."""
+    return '"' + path.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def _is_free_of_links(path: str) -> bool:

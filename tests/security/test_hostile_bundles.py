@@ -245,7 +245,7 @@ def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
 def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_repository(
     shop: RepositoryPeer, is_removed_again: bool
 ) -> None:
-    """TEAM-62, XFER-4: this includes intermediate commits."""
+    """REPO-1, XFER-4: this includes intermediate commits."""
     shop.commit_files({".gitattributes": _FILTER_RULE})
     removal = ["mv price.txt cost.txt; rm new.secret"] if is_removed_again else []
     clone = commit_in_clone(shop.repo, f"rm .gitattributes; {_ADD_SECRET}", *removal)

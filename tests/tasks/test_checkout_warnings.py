@@ -174,17 +174,18 @@ def test_editable_install_of_the_checkout_is_named(
     assert _list_warnings(repository, "make test") == []
 
 
-def test_do_warns_and_show_keeps_the_lines_of_check_output(tmp_path: Path) -> None:
-    user = RepositoryPeer(tmp_path)
-    (user.repo / "vendorlib").mkdir()
-    _commit_all(user.repo / "vendorlib")
-    task = user.add_task(check="echo FAILED one; echo FAILED two; false")
-    user.run_worker("echo right > price.txt; echo ok")
-    user.cli("task", "tell", task.id, "Look at\nFAILED note", "--as", "core")
-    lines = user.cli("task", "show", task.id, "--as", "core").stdout.splitlines()
+def test_do_warns_and_show_keeps_the_lines_of_check_output(shop: RepositoryPeer) -> None:
+    """REPO-6."""
+    (shop.repo / "vendorlib").mkdir()
+    _commit_all(shop.repo / "vendorlib")
+    task = shop.add_task(check="echo FAILED one; echo FAILED two; false")
+    shop.cli("task", "tell", task.id, "Look at\nFAILED note", "--as", "core")
+    shop.run_until_idle("echo right > price.txt; echo ok")
+    lines = shop.cli("task", "show", task.id, "--as", "core").stdout.splitlines()
     quoted = [line.split()[2:] for line in lines if line.split()[1:2] == ["FAILED"]]
     assert quoted == [["note"], ["one"], ["two"]]
     # The dependency is in review, so no worker starts.
-    options = ("--engine", "hand", "--repo", str(user.repo), "--after", task.id, "--as", "core")
-    assert "vendorlib" in user.cli("do", *options, "fix it").stderr
-    user.peer.home.close()
+    dependency = shop.add_task(review=True)
+    shop.run_until_idle("echo ok")
+    options = ("--engine", "hand", "--repo", str(shop.repo), "--after", dependency.id)
+    assert "vendorlib" in shop.cli("do", *options, "fix it", "--as", "core").stderr

@@ -58,6 +58,8 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
 
     # These files now need their filters to be compared, and the merge must run the check again.
     shop.commit_files({"newer": ""})
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
     for name in ("old.secret", "prices.csv"):
         (shop.repo / name).touch()
     shop.cli("task", "merge", "--as", "core")

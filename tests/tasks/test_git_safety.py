@@ -59,7 +59,7 @@ def test_task_commit_process_starts_outside_the_workspace_without_workers_enviro
     ],
 )
 def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer, script: str) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add_task(), script)

@@ -45,7 +45,7 @@ def assert_no_plaintext(*repositories: Path) -> None:
 def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_ends(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, first_ending: str
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
     script = f"{_ADD_SECRET}; git add .; git commit -qm secret; {first_ending}"
@@ -66,7 +66,7 @@ def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_end
 def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
     shop: RepositoryPeer,
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
     shop.run_worker(
@@ -93,7 +93,7 @@ def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
 def test_agent_cannot_unprotect_a_git_filtered_file_by_editing_gitattributes(
     shop: RepositoryPeer, script: str
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add_task(), script)
@@ -103,7 +103,7 @@ def test_agent_cannot_unprotect_a_git_filtered_file_by_editing_gitattributes(
 def test_git_filtered_file_stays_read_only_after_earlier_attempt_deleted_gitattributes(
     shop: RepositoryPeer,
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
     run_attempt(shop, task, "rm .gitattributes")
@@ -115,7 +115,7 @@ def test_git_filtered_file_stays_read_only_after_earlier_attempt_deleted_gitattr
 def test_filter_in_local_or_global_git_attributes_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, global_config: Path, location: str
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     path = {
         "info": shop.repo / ".git" / "info" / "attributes",
         "global": global_config / "attributes",
@@ -133,7 +133,7 @@ def test_filter_in_local_or_global_git_attributes_makes_files_read_only_for_task
 def test_filter_in_uncommitted_gitattributes_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, state: str, directory: str
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     attributes = shop.repo / ".gitattributes"
     attributes.write_text("/new.secret filter=crypt\n")
     if state != "untracked":
@@ -154,7 +154,7 @@ def test_filter_in_uncommitted_gitattributes_makes_files_read_only_for_tasks(
 def test_filter_in_linked_worktrees_attributes_file_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, tmp_path: Path, scope: str
 ) -> None:
-    """TEAM-62: the rule is also among those that a remote worker receives."""
+    """REPO-1: the rule is also among those that a remote worker receives."""
     worktree = tmp_path / "linked"
     run_git(shop.repo, "config", "extensions.worktreeConfig", "true")
     run_git(shop.repo, "worktree", "add", "-q", str(worktree))
@@ -179,7 +179,7 @@ def test_users_global_git_filter_does_not_decrypt_files_for_the_agent(
 
 @pytest.mark.skipif(not shutil.which("git-crypt"), reason="git-crypt is not installed")
 def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: RepositoryPeer) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     run_git(shop.repo, "crypt", "init")
     attributes = "* text=auto\n*.secret filter=git-crypt diff=git-crypt\n"
     shop.commit_files({".gitattributes": attributes, "old.secret": "plaintext"})
@@ -206,7 +206,7 @@ def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: Repositor
 def test_submodules_are_read_only_and_nested_repositories_refused(
     shop: RepositoryPeer, script: str
 ) -> None:
-    """TEAM-62."""
+    """REPO-1."""
     head = run_git(shop.repo, "rev-parse", "HEAD")
     run_git(shop.repo, "update-index", "--add", "--cacheinfo", f"160000,{head},library")
     shop.commit_files({".gitmodules": '[submodule "library"]\npath = library\n'})
@@ -220,7 +220,7 @@ def test_submodules_are_read_only_and_nested_repositories_refused(
 def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_repository(
     shop: RepositoryPeer, tmp_path: Path, is_removed_again: bool
 ) -> None:
-    """TEAM-62: this includes intermediate commits."""
+    """REPO-1: this includes intermediate commits."""
     shop.commit_files({".gitattributes": _RULE})
     run_git(tmp_path, "clone", "-q", str(shop.repo), "worker")
     script = f"rm .gitattributes; {_ADD_SECRET}; git add -A"
@@ -246,7 +246,7 @@ def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_rep
 def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_worker_honest: bool, ending: str
 ) -> None:
-    """TEAM-10, TEAM-62: an honest worker learns the submitter's attributes and sends nothing."""
+    """TEAM-10, REPO-1: an honest worker learns the submitter's attributes and sends nothing."""
     shop.cli("squad", "add", "dev", "core", "scout")
     settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.full": "dev"}
     update_settings(str(shop.cli.get_peer_dir("scout")), settings)
