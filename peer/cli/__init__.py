@@ -63,7 +63,7 @@ COMMANDS = {
     "Tasks": {
         "do": "Submit a task for an agent to run in the background",
         "tasks": "List unfinished and failed tasks",
-        "task": "Show, watch, control and review one task",
+        "task": "Show, control, review and merge tasks",
         "engines": "Show which agent engines can run tasks on this machine",
         "spend": "Show token usage and cost",
         "work": "Run pending tasks now",
@@ -133,21 +133,21 @@ COMMON_COMMANDS = (
 # The subcommands of each group, listed here so that a mistyped command imports none of them.
 SUBCOMMANDS = {
     "network": "create move show",
-    "link": "add list remove",
+    "link": "add coordinator list remove",
     "schedule": "install print remove show",
     "config": "path set show",
     "outbox": "cancel",
     "quarantine": "drop list retry show",
     "task": (
-        "accept answer cancel diff done drain fail fetch retry return show stop tail take tell"
-        " watch"
+        "accept allow answer cancel diff done drain fail fetch merge move rebase retry return show"
+        " stop tail take tell watch"
     ),
     "knowledge": "digest dispute endorse experts graph list mentor retract",
     "vote": "cast list propose",
     "goal": "add list retire",
     "charter": "diff place show sign waiting",
     "steward": "backup create delegate root rotate",
-    "squad": "add list remove",
+    "squad": "add coordinator list remove",
     "simulate": "levels run",
 }
 _CREATE_HINT = "`peer init DIR` creates a network"

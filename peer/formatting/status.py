@@ -161,14 +161,17 @@ def _format_task_counts(status: Status) -> str:
     current = status.tasks
     cost = f", for {format_dollars(round(recent['cost'] * 1_000_000))}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
-    waiting = current.get("open", 0) + current.get("waiting", 0)
+    # A question or a review of another peer's task is not this user's to deal with.
+    waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
+    waiting -= recent["to_answer"] + recent["to_review"]
     unfinished = {
         "running": current.get("running", 0),
         "being checked": current.get("merging", 0),
         "waiting": waiting,
         "submitted": current.get("submitted", 0),
-        "to answer": current.get("needs_input", 0),
-        "to review": current.get("review", 0),
+        "to answer": recent["to_answer"],
+        "to review": recent["to_review"],
+        "to merge": recent["to_merge"],
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
     if remote := ", ".join(f"{count} with {name}" for name, count in recent["with"].items()):

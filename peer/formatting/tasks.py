@@ -72,8 +72,10 @@ def _describe_confirmed_state(task: Task) -> str:
     elif task.runner == task.worker:
         progress = f"was assigned to {sanitize_line(task.runner)}"
     reason = f": {sanitize_line(task.reason)}" if task.reason else ""
+    if not task.is_own and task.state == "review":
+        return f"has a result for {sanitize_line(task.submitter)} to review"
     if not task.is_own and task.state == "cancelled":
-        return f"is no longer assigned to this peer{reason}"
+        return f"was stopped or is no longer assigned to this peer{reason}"
     return _STATE_TEXTS[task.state].format(
         progress=progress,
         start_time=start_time,

@@ -29,7 +29,8 @@ from peer.storage.tasks import Task
 from peer.tasks import permissions
 from peer.tasks.artifacts import unpack_queue
 from peer.tasks.checks import CheckResult, run_checks
-from peer.tasks.commands import submit_command
+from peer.tasks.commands import stage_command, submit_command
+from peer.tasks.dispatch import sync_tasks
 from peer.tasks.git_rules import read_rules
 from peer.tasks.integration import is_paused_by_baseline
 from peer.tasks.merge_trees import merge_trees
@@ -38,6 +39,7 @@ from peer.tasks.pull_requests import open_pull_request
 from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.tasks.repo_config import read_repository_config
 from peer.tasks.repositories import prepare_submission
+from peer.tasks.submissions import is_unaccepted
 from peer.tasks.unmerged import (
     TRAILER,
     TaskCommit,
@@ -50,6 +52,7 @@ from peer.tasks.user_repository import name_integration_branch
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.records import record, replace
+from soma_protocol.task_records import MergeQueueState
 
 _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
 _BRANCH_LOCK = "user-branch.lock"
@@ -126,10 +129,11 @@ def merge_tasks(
                 urls.append(open_pull_request(branch, head, commits[-1].task.id))
             else:
                 _fast_forward(branch, head)
-        if not pull_request:
-            _record_merged(peer, tasks)
-            for queue_id in dict.fromkeys(task.code.queue for task in tasks):
-                update_user_branch(peer, peer.home.merge_queues.get(queue_id))
+        for queue_id in () if pull_request else dict.fromkeys(task.code.queue for task in tasks):
+            queue = peer.home.merge_queues.get(queue_id)
+            with suppress(SomaError):  # The merge is in effect, and the next refresh records it.
+                _record_merged(peer, queue, [task for task in tasks if task.code.queue == queue_id])
+            update_user_branch(peer, queue)
     branches = [f"{branch.name} in {branch.repository.path}" for branch, _ in replays]
     return MergeOutcome(
         merged=tuple(dict.fromkeys(step.task.id for _, steps in replays for step in steps)),
@@ -358,12 +362,30 @@ def _fast_forward(branch: UserBranch, commit: str) -> None:
         repository.fast_forward(commit)
 
 
-def _record_merged(peer: Context, tasks: Sequence[Task]) -> None:
-    for task in tasks:
-        current = peer.home.tasks.get_by_row_id(task.row_id)
-        # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
-        if not current.is_merged and _is_ready(current) and current.code.landed == task.code.landed:
-            submit_command(peer, current, "merged")
+def _record_merged(peer: Context, queue: MergeQueue, tasks: Sequence[Task]) -> None:
+    """Tell a queue's coordinator that the user's branch has some of its tasks."""
+    data = {"queue": wire.dump(_describe_head(peer, queue))} if queue.coordinator else {}
+    with peer.home.transaction():
+        for task in tasks:
+            current = peer.home.tasks.get_by_row_id(task.row_id)
+            # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
+            is_unchanged = _is_ready(current) and current.code.landed == task.code.landed
+            if is_unchanged and not current.is_merged:
+                stage_command(peer, current, "merged", data=data)
+    sync_tasks(peer, tasks)
+
+
+def _describe_head(peer: Context, queue: MergeQueue) -> MergeQueueState:
+    """Return a queue that starts at the user's latest commit, from which a takeover continues."""
+    branch = UserBranch(peer, queue)
+    branch.copy_head_to_mirror()
+    branch.mirror.keep_commits(queue.id, branch.head)
+    config = queue.state.config
+    with suppress(UsageError):  # The next submission reports a mistake in `.peer.toml`.
+        config = read_repository_config(branch.repository.git, branch.head)
+    return replace(
+        queue.state, root=branch.head, tip=branch.head, rev=0, baseline="pending", config=config
+    )
 
 
 def refresh_queues(peer: Context) -> None:
@@ -380,14 +402,9 @@ def refresh_queues(peer: Context) -> None:
         with suppress(SomaError):
             branch = UserBranch(peer, queue)
             counts = branch.count_merged_commits()
-            _record_merged(
-                peer,
-                [
-                    task
-                    for task in tasks
-                    if task.state == "done" and 0 < len(task.code.landed) <= counts[task.id]
-                ],
-            )
+            landed = [task for task in tasks if _is_ready(task) and task.code.landed]
+            if merged := [task for task in landed if len(task.code.landed) <= counts[task.id]]:
+                _record_merged(peer, queue, merged)
             _publish_branch(peer, branch)
 
 
@@ -431,6 +448,8 @@ def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
 
 def _check_trailers(branch: UserBranch, queue: MergeQueue, tasks: Sequence[Task]) -> None:
     """Raise SomaError if merging a queue's tip by hand would mark the wrong tasks as merged."""
+    if not branch.repository.git.resolve_commit(queue.state.root):
+        raise SomaError("the integration branch does not start at a commit of the user")
     unmerged_ids = {task.id for task in tasks}
     owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
@@ -466,6 +485,7 @@ def rebase_queues(peer: Context, task_id: str = "") -> list[Task]:
             task
             for task in list_unmerged_tasks(peer, queue)
             if task.state != "cancelled" and (task.state != "done" or task.code.landed)
+            if not is_unaccepted(task)
         ]
         if not tasks or (task_id and queue.id != only_queue):
             continue

@@ -151,7 +151,7 @@ def _describe_runner(peer: Context, task: Task) -> str:
     options = task.options
     if task.assignee == peer.address:
         return LOCAL_USER
-    if task.state == "open" and task.submitter and task.coordinator and task.assignee:
+    if task.state == "open" and task.submitter and task.coordinator and task.assignee == "":
         return UNASSIGNED  # The coordinator has only advertised the task.
     attempts = peer.home.tasks.list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
@@ -257,14 +257,19 @@ def _summarize_sessions(sessions: list[Session]) -> Row:
 
 
 def summarize_last_day(peer: Context) -> Row:
-    """Return the task outcomes and usage of the last 24 hours, and current assignments."""
+    """Return the task outcomes and usage of the last day, assignments and the user's work."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     finished = peer.home.tasks.count_finished_since(since_ms)
     tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
     counts_by_assignee = Counter(
         peer.short_name(task.assignee or "") for task in peer.home.tasks.list_dispatched()
     )
+    stopped = peer.home.tasks.list_by_state(("needs_input", "review"))
+    states = Counter(task.state for task in stopped if is_awaiting_user(task))
     return {
+        "to_answer": states["needs_input"],
+        "to_review": states["review"],
+        "to_merge": len(list_tasks_to_merge(peer)),
         "done": finished.get("done", 0),
         "failed": finished.get("failed", 0),
         "tokens": tokens,

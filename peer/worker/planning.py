@@ -55,9 +55,9 @@ def run_planning_cycle(peer: Peer, on_start: Callable[[str, Task], object]) -> T
             "a steward has to approve the planning task first; `peer approvals` lists it"
         )
     if task.state == "waiting":  # The delay could last hours, and the user wanted an answer now.
-        peer.stop_task(task.id, task.why)
+        peer.stop_task(task.id, task.reason or "")
     if task.state != "done":
-        reason = task.why or task.state
+        reason = task.reason or task.state
         raise SomaError(
             f"{engine} came to no decision: {reason}; see `peer task tail {task.id[:8]}`"
         )

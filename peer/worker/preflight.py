@@ -14,6 +14,7 @@ from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.config_warnings import list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
+from peer.tasks.dispatch import is_outdated, list_squad_members
 from peer.tasks.eligibility import describe_blocker
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan
@@ -129,40 +130,26 @@ def collect_warnings(
 def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     """Say which peers coordinate some submitted tasks, and whether this machine may sleep."""
     remote = [task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task)]
-    duties = dict.fromkeys(duty for task in tasks for duty in _list_local_duties(peer, task))
     coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
     notes = []
     if coordinators:
-        is_independent = not duties and all(task.coordinator or task.is_finished for task in tasks)
-        notes.append(
-            f"coordinated by {' and '.join(coordinators)}"
-            + (", so this machine may sleep" if is_independent else "")
-        )
-    if duties:
-        notes.append(f"keep this machine awake: only it can {' and '.join(duties)}")
-    for squad in sorted({task.options.squad for task in remote if not task.coordinator} - {""}):
+        may_sleep = all(task.coordinator or task.is_finished for task in tasks)
+        suffix = ", so this machine may sleep" if may_sleep else ""
+        notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
+    if any(not task.coordinator for task in remote):
+        notes.append("keep this machine awake: it is the coordinator, which assigns the work")
+    for squad in sorted({task.options.squad for task in remote} - {""}):
         if not find_squad_coordinator(peer, squad):
             notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")
+        if outdated := [
+            name for name in list_squad_members(peer, squad) if is_outdated(peer, name)
+        ]:
+            notes.append(
+                f"too old to get tasks, until peer is updated there: {', '.join(outdated)}"
+            )
     return notes
 
 
 def _runs_elsewhere(peer: Context, task: Task) -> bool:
     options = task.options
     return bool(options.squad or (options.on and peer.full_address(options.on) != peer.address))
-
-
-def _list_local_duties(peer: Context, task: Task) -> list[str]:
-    """Return the steps of a task on another peer that stall while its submitter sleeps."""
-    if task.is_finished:
-        return []
-    is_remote = _runs_elsewhere(peer, task)
-    dependencies = peer.home.tasks.list_dependencies(task)
-    duties = {
-        "start recurring tasks": is_remote and task.options.every,
-        "assign the tasks": is_remote and not task.coordinator and not task.options.every,
-        "start a task after one of another coordinator": any(
-            other.coordinator != task.coordinator and not other.is_finished
-            for other in dependencies
-        ),
-    }
-    return [duty for duty, applies in duties.items() if applies]

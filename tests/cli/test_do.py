@@ -72,18 +72,20 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
     assert submit_and_get_repo(peer, "--on", "scout") == str(peer.base.resolve())
 
 
-def test_tasks_that_need_the_submitter_or_missing_commits_cause_a_warning(peer: PeerCli) -> None:
+def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -> None:
     halt_workers(peer)
 
-    def count_notes(*arguments: str) -> int:
-        return peer("do", "--json", *arguments).stderr.count("\n")
+    def submit(*arguments: str) -> tuple[str, bool]:
+        result = peer("do", "--json", *arguments, "noop")
+        assert ("may sleep" in result.stderr) == (result.json["coordinator"] != "core")
+        return result.json["coordinator"], "awake" in result.stderr
 
-    usual = count_notes("noop")
-    first = peer("do", "--json", "--on", "scout", "--repo", ".", "work").json["id"]
-    assert count_notes("--on", "scout", "noop") == usual
-    assert count_notes("--squad", "dev", "noop") == usual + 1
-    assert count_notes("--on", "scout", "--after", first, "noop") == usual + 1
-    assert count_notes("--after", first, "work") == count_notes("work") + 1
+    local = peer("do", "--json", "noop").json["id"]
+    assert submit() == ("core", False)
+    assert submit("--on", "scout") == ("scout", False)
+    assert submit("--squad", "dev") == ("core", True)
+    assert submit("--on", "scout", "--after", local) == ("core", True)
+    assert submit("--on", "scout", "--every", "0 7 * * *") == ("core", True)
 
 
 def test_plan_runs_once_for_each_commit(peer: PeerCli) -> None:

@@ -371,7 +371,7 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
     assert result.stdout == "old\n"
     assert "your last commit, without uncommitted changes in 1 file" in result.stderr
     task = peer("tasks", "--all", "--json").json[0]["id"]
-    assert str(shop) in peer("task", "fetch", task, code=3).stderr
+    assert task[:8] in peer("task", "fetch", task, code=3).stderr
 
 
 def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:

@@ -247,11 +247,11 @@ def test_merge_that_was_interrupted_after_the_fast_forward_is_not_repeated(
     """MORN-2."""
     task = land(shop, {"a": "1\n"})
 
-    def fail(*arguments: object) -> None:
-        raise SomaError("killed")
+    def interrupt(*arguments: object, **options: object) -> None:
+        raise KeyboardInterrupt
 
-    monkeypatch.setattr(merge, "submit_command", fail)
-    with pytest.raises(SomaError):
+    monkeypatch.setattr(merge, "stage_command", interrupt)
+    with pytest.raises(KeyboardInterrupt):
         merge.merge_tasks(shop.peer, ())
     monkeypatch.undo()
     shop.commit_files({"a": "changed later\n"})

@@ -44,7 +44,7 @@ _plan_option = click.option(
 )
 @common_options
 def command(invocation: Invocation) -> None:
-    """Show, watch, control and review one task.
+    """Show, control, review and merge tasks.
 
     ID may be a prefix of the task's ID. `peer tasks` lists the tasks.
     """
