@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import pytest
 
 from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
 from peer.tasks import commands, dispatch, submit, updates
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
@@ -17,12 +17,19 @@ from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror
 from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
+from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import UsageError
 from tests.support.cli_tasks import open_peer_context
+from tests.support.external_content import (
+    READ_ALL_CONTENT,
+    add_encrypted_file,
+    add_external_content,
+    needs_git_crypt,
+    needs_lfs,
+)
 from tests.support.git_repositories import (
     RepositoryPeer,
-    bundle_head,
     global_config,
     read_objects,
     run_attempt,
@@ -177,7 +184,7 @@ def test_users_global_git_filter_does_not_decrypt_files_for_the_agent(
     assert result.changed_files == ("new",)
 
 
-@pytest.mark.skipif(not shutil.which("git-crypt"), reason="git-crypt is not installed")
+@needs_git_crypt
 def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: RepositoryPeer) -> None:
     """REPO-1."""
     run_git(shop.repo, "crypt", "init")
@@ -216,55 +223,74 @@ def test_submodules_are_read_only_and_nested_repositories_refused(
         run_attempt(shop, task, script)
 
 
-@pytest.mark.parametrize("is_removed_again", [False, True])
-def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_repository(
-    shop: RepositoryPeer, tmp_path: Path, is_removed_again: bool
-) -> None:
-    """REPO-1: this includes intermediate commits."""
-    shop.commit_files({".gitattributes": _RULE})
-    run_git(tmp_path, "clone", "-q", str(shop.repo), "worker")
-    script = f"rm .gitattributes; {_ADD_SECRET}; git add -A"
-    subprocess.run(["sh", "-ec", script], cwd=tmp_path / "worker", check=True)
-    run_git(tmp_path / "worker", "commit", "-qm", "add a secret")
-    task = shop.add_task()
-    with open_branch(shop.peer, task) as branch:
-        if is_removed_again:
-            run_git(tmp_path / "worker", "mv", "price.txt", "cost.txt")
-            run_git(tmp_path / "worker", "rm", "-q", "new.secret")
-            run_git(tmp_path / "worker", "commit", "-qm", "remove it")
-            branch.receive_result(bundle_head(tmp_path / "worker", "^origin/main"), "scout@lab")
-            assert shop.read_branch_file(task, "cost.txt") == "wrong"
-        else:
-            with pytest.raises(ChangeRefusedError):
-                branch.receive_result(bundle_head(tmp_path / "worker", "^origin/main"), "scout@lab")
-    assert_no_plaintext(shop.repo, *shop.list_mirrors())
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_worker_honest", [True, False])
-@pytest.mark.parametrize("ending", ["echo done", "exit 1"])
-def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_worker_honest: bool, ending: str
-) -> None:
-    """TEAM-10, REPO-1: an honest worker learns the submitter's attributes and sends nothing."""
+def _run_remote_task(shop: RepositoryPeer, script: str, check: str = "") -> Task:
+    """Let `scout` coordinate and run a task in this process, and return it once it has finished."""
     shop.cli("squad", "add", "dev", "core", "scout")
     settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.full": "dev"}
     update_settings(str(shop.cli.get_peer_dir("scout")), settings)
-    shop.script.write_text(f"{_ADD_SECRET}; {ending}")
-    (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
-    monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
-    if not is_worker_honest:
-        monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
-    task = submit.add_task(
-        shop.peer, "add it", options=TaskOptions(on="scout", repo=str(shop.repo))
-    )
+    shop.script.write_text(script)
+    options = TaskOptions(on="scout", repo=str(shop.repo), check=check)
+    task = submit.add_task(shop.peer, "add it", options=options)
     with open_peer_context(shop.cli, "scout") as worker:
-        for _ in range(12):
-            for peer in (worker, shop.peer):
+        for _ in range(20):
+            for peer in (shop.peer, worker):
                 run_tick(peer)
                 run_slot(peer, 0, make_task_runner(0))
+                run_merge_queues(peer)
                 updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
-    assert (shop.reload(task).state, shop.reload(task).failed_attempts) == ("failed", 3)
-    assert_no_plaintext(shop.repo, *shop.list_mirrors())
-    (worker_mirror,) = (shop.cli.get_peer_dir("scout") / MIRRORS).glob("*.git")
-    assert (b"plaintext" not in read_objects(worker_mirror)) == is_worker_honest
+            if shop.reload(task).is_finished:
+                break
+    return shop.reload(task)
+
+
+def _list_remote_mirrors(shop: RepositoryPeer) -> list[Path]:
+    return list((shop.cli.get_peer_dir("scout") / MIRRORS).glob("*.git"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", ["echo done", "exit 1"])
+def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    """TEAM-10, REPO-1: the worker learns the submitter's attributes and stores nothing."""
+    (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
+    monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
+    assert _run_remote_task(shop, f"{_ADD_SECRET}; {ending}").state == "failed"
+    [remote_mirror] = _list_remote_mirrors(shop)
+    assert_no_plaintext(shop.repo, *shop.list_mirrors(), remote_mirror)
+
+
+@pytest.mark.slow
+def test_plaintext_from_a_coordinator_that_ignores_a_git_filter_is_never_merged(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """REPO-1."""
+    (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
+    monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
+    _run_remote_task(shop, f"{_ADD_SECRET}; echo done")
+    assert b"plaintext" in read_objects(*_list_remote_mirrors(shop))
+    assert shop.cli.run(["task", "merge", "--as", "core"]).exit_code == 1
+    assert_no_plaintext(shop.repo)
+
+
+@pytest.mark.slow
+@needs_lfs
+@needs_git_crypt
+def test_remote_task_gets_no_external_or_decrypted_content_and_cannot_add_any(
+    shop: RepositoryPeer,
+) -> None:
+    """REPO-1, REPO-5, REPO-7."""
+    add_external_content(shop.repo)
+    add_encrypted_file(shop.repo)
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
+    is_missing = "grep -qa GITCRYPT old.secret && grep -q sha256 prices.csv"
+    script = (
+        f"{is_missing} || exit 1; rm vendor/library/new && echo right > price.txt"
+        " || touch vendor/library/new; echo done"
+    )
+    assert _run_remote_task(shop, script, f"{is_missing} && sh test.sh").state == "done"
+    shop.cli("task", "merge", "--as", "core")
+    subprocess.run(["sh", "-c", f"{READ_ALL_CONTENT} && sh test.sh"], cwd=shop.repo, check=True)
+    assert (shop.repo / "old.secret").read_text() == "plaintext\n"
+    assert_no_plaintext(shop.repo, *shop.list_mirrors(), *_list_remote_mirrors(shop))
