@@ -13,9 +13,11 @@ from peer.tasks.checks import CheckBlockedError
 from peer.tasks.user_environment import record_user_path
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from tests.sandbox.support import user_home
-from tests.support.checks import CheckedRepository, query_port, serve_tcp
+from tests.sandbox.support import Json, has_ended, user_home
+from tests.support.checks import CheckedRepository, query_port, serve_tcp, write_config
+from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 
 
 @pytest.fixture
@@ -106,3 +108,54 @@ def test_approval_covers_one_origin_and_no_larger_request(
     assert find_access_blocker(peer, queue._replace(coordinator="scout@lab"))
     decide_access(peer, request.id, is_approved=False)
     assert is_blocked()
+
+
+def submit_with_port(account: PeerCli, port: int, *options: str) -> str:
+    """Submit a task whose setup, agent and check all need a port, and return its ID."""
+    repository = user_home(account) / "shop"
+    repository.mkdir()
+    query = query_port(port)
+    (repository / "agent.sh").write_text(f"cat ~/installed >result && {query} >>result && echo ok")
+    write_config(
+        repository,
+        setup=f"{query} >~/installed",
+        check=f"{query} && test -s ~/installed",
+        ports=[port],
+    )
+    for name in ("core", "scout"):
+        account("config", "set", "engines.stub", "sh agent.sh", "--as", name)
+        account("config", "set", "work.normal", "stub", "--as", name)
+    return str(account("do", "--json", "--repo", repository, *options, "Work.").json["id"])
+
+
+def approve_when_waiting(account: PeerCli, task_id: str, name: str) -> None:
+    """Wait until the submitter sees that a task waits for a peer's approval, and give it."""
+
+    def find_request() -> str:
+        account("tick", "--all", env={"PEER_NAME": ""})
+        task = account("task", "show", task_id, "--json").json
+        requests = account("task", "allow", "--json", "--as", name).json
+        is_named = requests and requests[0]["id"] in (task["reason"] or "")
+        return requests[0]["id"] if is_named and task["state"] == "waiting" else ""
+
+    wait_until(find_request)
+    account("task", "allow", find_request(), "--as", name)
+
+
+def wait_for_result(account: PeerCli, task_id: str) -> None:
+    def show_task() -> Json:
+        account("tick", "--all", env={"PEER_NAME": ""})
+        return dict(account("task", "show", task_id, "--json").json)
+
+    wait_until(lambda: has_ended(show_task()))
+    task = show_task()
+    assert [attempt["outcome"] for attempt in task["attempts"]] == ["landed"]
+    assert run_git(user_home(account) / "shop", "show", f"{task['commit']}:result") == "PING\nPING"
+
+
+def test_task_waits_for_approval_and_then_reaches_its_port(account: PeerCli) -> None:
+    """SETUP-3, SETUP-9."""
+    with serve_tcp() as port:
+        task_id = submit_with_port(account, port)
+        approve_when_waiting(account, task_id, "core")
+        wait_for_result(account, task_id)

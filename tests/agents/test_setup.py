@@ -1,0 +1,37 @@
+"""Claude Code and Codex use what setup has installed, and reach an approved port."""
+
+from __future__ import annotations
+
+from peer.storage.task_options import TaskOptions
+from peer.tasks.access import decide_access, list_access_requests
+from peer.tasks.launcher import start_worker
+from tests.agents.account import AgentAccount
+from tests.agents.model import ModelRequest, ModelResponse
+from tests.agents.support import HANG_TIMEOUT_S, for_each_agent, open_core_peer, shell_call
+from tests.support.checks import query_port, serve_tcp, write_config
+from tests.support.git_repositories import run_git
+from tests.support.polling import wait_until
+
+
+@for_each_agent
+def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
+    account: AgentAccount, agent: str
+) -> None:
+    """SETUP-3, SETUP-9."""
+    shop = account.base / "shop"
+    shop.mkdir()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        command = f"(cat ~/installed; {query_port(port)}; {query_port(other_port)}) >result; wait"
+        return "Done." if request.tool_results else shell_call(agent, command)
+
+    with serve_tcp() as port, serve_tcp() as other_port, open_core_peer(account, script) as peer:
+        write_config(shop, setup="echo package >~/installed", ports=[port])
+        task = peer.do("Work.", options=TaskOptions(engine=agent, repo=str(shop)))
+        wait_until(lambda: peer.home.notices.list_open())
+        [request] = list_access_requests(peer.context)
+        decide_access(peer.context, request.id, is_approved=True)
+        start_worker(peer.context)
+        task = peer.wait_for(task, HANG_TIMEOUT_S)
+        wait_until(lambda: run_git(shop, "branch", "--list", "peer/*"))
+    assert run_git(shop, "show", f"{task.commit}:result") == "package\nPING"
