@@ -16,6 +16,7 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.sandbox.ports import CAN_FORWARD_PORTS
 from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.repo_config import CONFIG_FILE, find_host_problem, find_port_problem
 from peer.tasks.repository_data import name_repository
@@ -116,13 +117,40 @@ def decide_access(peer: Context, request_id: str, *, is_approved: bool) -> Acces
         else:
             peer.home.state.delete(key)
         peer.home.notices.resolve(key, peer.clock.wall_ms())
+        if is_approved:
+            _resume_tasks(peer, request)
     return replace(request, is_approved=is_approved)
+
+
+def resolve_obsolete_notices(peer: Context) -> None:
+    """Stop asking for approvals that no unfinished task needs any more."""
+    home = peer.home
+    for notice in home.notices.list_open():
+        if notice.key.startswith(_APPROVAL_PREFIX) and not any(
+            not _build_request(peer, queue).is_approved and not task.is_finished
+            for queue, task in _list_tasks(peer, notice.key.removeprefix(_APPROVAL_PREFIX))
+        ):
+            with home.transaction(durable=False):
+                home.notices.resolve(notice.key, peer.clock.wall_ms())
 
 
 def get_approved_access(peer: Context, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
     """Return a queue's hosts and ports if the owner has approved them, and otherwise none."""
     request = _build_request(peer, queue)
     return (request.hosts, request.ports) if request.is_approved else ((), ())
+
+
+def _list_tasks(peer: Context, key: str) -> list[tuple[MergeQueue, Task]]:
+    """Return the tasks of the repository with this key, each with its queue."""
+    queues = [queue for queue in peer.home.merge_queues.list_all() if name_repository(queue) == key]
+    return [(queue, task) for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
+
+
+def _resume_tasks(peer: Context, request: AccessRequest) -> None:
+    """End the delay of the tasks that wait for a request, which their reason names."""
+    for _, task in _list_tasks(peer, request.key):
+        if request.id in task.reason and not task.coordinator and not task.is_finished:
+            peer.home.tasks.postpone(task, "", 0, task.interruptions)
 
 
 def _has_agent_task(peer: Context, queue: MergeQueue) -> bool:

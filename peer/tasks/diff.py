@@ -39,6 +39,7 @@ _RECENT_COMMITS = 100  # The history that is searched for the deletion of an add
 _AFFECTS_CHECK = re.compile(
     r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
     r"|(^|/)(test|conftest|(GNU)?makefile|justfile|dockerfile|jenkinsfile|\.gitlab-ci|CMakeLists"
+    r"|\.peer\.toml"
     r"|package(-lock)?\.json|pyproject|setup\.|tox\.|noxfile|pytest\.|Cargo\.|build\.|go\.mod|pom\."
     r"|meson\.build|jest\.|vitest\.|tsconfig)[^/]*$"
     r"|[._-](test|spec)s?\.\w+$|\.mk$",

@@ -7,8 +7,9 @@ and the copied files become the workspace's *excluded paths*, which snapshots sk
 
 from __future__ import annotations
 
+import hashlib
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
@@ -23,10 +24,10 @@ from peer.tasks.access import find_access_blocker
 from peer.tasks.checkout import Checkout, locate_checkout
 from peer.tasks.checks import CheckResult, fill_package_cache, prepare_additions
 from peer.tasks.copies import install_copies, load_copies
-from peer.tasks.git import join_paths, split_paths
+from peer.tasks.git import Git, infer_object_format, join_paths, split_paths
 from peer.tasks.package_cache import PackageCache
 from peer.tasks.paths import WORKSPACE, get_task_dir
-from peer.tasks.read_only import format_paths
+from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes
 from peer.tasks.repositories import open_mirror
 from peer.tasks.runner import CheckBlockedError, CommandRunner, Step
 from soma_protocol.errors import UsageError
@@ -37,6 +38,7 @@ _MAX_LISTING_BYTES = 256 << 20
 _LISTINGS = "listings"
 _EXCLUDED = "excluded"
 _MODIFIED = "modified"
+_COPIED_HASHES = "copied-hashes"
 # An interrupted setup leaves its first listings behind, so that its files still count as new.
 _LISTING_SCRIPT = """[ -f {prefix}-files ] || {{
   git -c core.fsmonitor=false ls-files -z --modified >{prefix}-modified &&
@@ -71,7 +73,9 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     if runner.sandbox_mode == "on" and (reason := find_access_blocker(peer, queue)):
         raise CheckBlockedError(reason)
     if copies := load_copies(peer, queue, task):
-        _add_paths(workspace, _EXCLUDED, [copy.name for copy in copies])
+        _add_entries(workspace, _EXCLUDED, [copy.name for copy in copies])
+        hashes = [_hash_blob(copy.content, queue.state.root) for copy in copies if copy.content]
+        _add_entries(workspace, _COPIED_HASHES, hashes)
         install_copies(copies, workspace.directory)
     if not command:
         return CheckResult()
@@ -115,12 +119,43 @@ def list_excluded_paths(task_folder: str) -> list[str]:
 
     A directory's path ends with a slash.
     """
-    return _read_paths(locate_workspace(task_folder), _EXCLUDED)
+    return _read_entries(locate_workspace(task_folder), _EXCLUDED)
 
 
 def list_modified_paths(task_folder: str) -> list[str]:
     """Return the tracked files that setup has changed in a task's workspace."""
-    return _read_paths(locate_workspace(task_folder), _MODIFIED)
+    return _read_entries(locate_workspace(task_folder), _MODIFIED)
+
+
+def refuse_copied_content(task_folder: str, git: Git, base: str, tree: str) -> None:
+    """Refuse a snapshot that has the content of a copied file, such as `.env`, under any name.
+
+    Args:
+        task_folder: The task's folder.
+        git: A repository that has `base` and `tree`.
+        base: The commit on which the agent worked. Content that it has already is no secret.
+        tree: The snapshot's tree.
+
+    Raises:
+        ChangeRefusedError: The agent must delete or change a file.
+    """
+    hashes = set(_read_entries(locate_workspace(task_folder), _COPIED_HASHES))
+    if not hashes:
+        return
+    hashes -= {entry.split()[2] for entry in split_paths(git.run("ls-tree", "-r", "-z", base))}
+    if paths := [
+        change.path for change in list_changes(git, base, tree) if change.new_hash in hashes
+    ]:
+        raise ChangeRefusedError(
+            "a result cannot contain the content of a file that .peer.toml copies, because it may"
+            f" be secret; delete or change {format_paths(paths)}"
+        )
+
+
+def _hash_blob(content: bytes, commit: str) -> str:
+    """Return the hash that git gives to a file in the repository of a commit."""
+    blob = b"blob %d\0%b" % (len(content), content)
+    return hashlib.new(infer_object_format(commit), blob).hexdigest()
 
 
 def _record_changes(runner: CommandRunner, workspace: Checkout, listings: str) -> None:
@@ -133,10 +168,10 @@ def _record_changes(runner: CommandRunner, workspace: Checkout, listings: str) -
         runner.log("--- git could not list the files that setup created")
     else:
         if created := _collapse_new_paths(files_before, files_after):
-            _add_paths(workspace, _EXCLUDED, created)
+            _add_entries(workspace, _EXCLUDED, created)
             runner.log(f"--- created by setup and not ignored by git: {format_paths(created)}")
         if modified := sorted(modified_after - modified_before):
-            _add_paths(workspace, _MODIFIED, modified)
+            _add_entries(workspace, _MODIFIED, modified)
             runner.log(f"--- tracked files that setup has changed: {format_paths(modified)}")
     delete_tree(listings)
 
@@ -161,13 +196,13 @@ def _list_parents(path: str) -> list[str]:
     return [f"{parent}/" for parent in reversed(PurePosixPath(path).parents[:-1])]
 
 
-def _read_paths(workspace: Checkout, name: str) -> list[str]:
+def _read_entries(workspace: Checkout, name: str) -> list[str]:
     with suppress(FileNotFoundError):
         return split_paths(os.fsdecode(Path(workspace.setup_directory, name).read_bytes()))
     return []
 
 
-def _add_paths(workspace: Checkout, name: str, paths: Iterable[str]) -> None:
-    combined: Sequence[str] = sorted({*_read_paths(workspace, name), *paths})
+def _add_entries(workspace: Checkout, name: str, entries: Iterable[str]) -> None:
+    combined = sorted({*_read_entries(workspace, name), *entries})
     make_private_folder(workspace.setup_directory)
     write_private(os.path.join(workspace.setup_directory, name), os.fsencode(join_paths(combined)))

@@ -37,7 +37,7 @@ from peer.tasks.paths import get_task_dir
 from peer.tasks.read_only import ChangeRefusedError, check_read_only_paths, format_paths
 from peer.tasks.repositories import find_user_repository, require_mirror
 from peer.tasks.saved_work import merge_saved_work
-from peer.tasks.setup import list_excluded_paths, locate_workspace
+from peer.tasks.setup import list_excluded_paths, locate_workspace, refuse_copied_content
 from peer.tasks.snapshot import Confine, move_working_directory, take_snapshot
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import field_names, record, replace
@@ -269,6 +269,7 @@ class _Workspace:
             )
             commit = state.commit
             if snapshot.tree != staging.git.resolve_tree(commit):
+                refuse_copied_content(self._folder, staging.git, state.base, snapshot.tree)
                 repository = find_user_repository(self._queue)
                 references = {self._queue.state.root, commit}
                 references = {name for name in references if mirror.git.resolve_commit(name)}

@@ -18,9 +18,10 @@ from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.integration import encode_metadata
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import RESULT_DIR
-from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.repositories import open_mirror
 from peer.tasks.saved_work import describe_changes, limit_file_list, summarize_changes
+from peer.tasks.setup import list_modified_paths
 from peer.tasks.updates import PACKED, truncate_for_message
 from peer.worker.attempt import Attempt
 from peer.worker.outcome import AttemptOutcome
@@ -130,6 +131,7 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
         metadata |= describe_changes(summarize_changes(mirror, [saved]))
         details = {
             "omitted": state.reserved_paths,
+            "changed_by_setup": format_paths(list_modified_paths(attempt.folder)),
             "conflicts": limit_file_list(state.conflicts),
             "unmarked_conflicts": limit_file_list(state.unmarked_conflicts),
         }

@@ -18,8 +18,8 @@ def test_agent_uses_the_files_of_setup_and_the_result_leaves_them_out(shop: Repo
     """SETUP-3, SETUP-10."""
     shop.commit_files({"src/a": "", "lock": "old\n"})
     setup = "mkdir -p deps; echo right >deps/price; touch 'src/[x] *' setup.log; echo new >lock"
-    write_config(shop.repo, setup=setup, check="test -f deps/price && sh test.sh")
-    task = shop.add_task()
+    write_config(shop.repo, setup=setup, check="test -f deps/price")
+    task = shop.add_task(check="sh test.sh")
     # The first attempt fails its check, so setup runs again in the same workspace.
     shop.run_until_idle(
         "[ -f 'src/x y' ] && cp deps/price price.txt; touch deps/more 'src/x y'; echo ok"
