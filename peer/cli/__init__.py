@@ -133,7 +133,7 @@ COMMON_COMMANDS = (
 # The subcommands of each group, listed here so that a mistyped command imports none of them.
 SUBCOMMANDS = {
     "network": "create move show",
-    "link": "add coordinator list remove",
+    "link": "add list remove",
     "schedule": "install print remove show",
     "config": "path set show",
     "outbox": "cancel",
