@@ -62,7 +62,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             for line in iter(lambda: next(log), None):
                 if not invocation.json:
                     click.echo(output.sanitize_text(line))
-            if task.state in SETTLED_STATES:
+            if task.state in SETTLED_STATES and task.pending_action in (None, "merged"):
                 break
             if (state := describe_task_state(task)) != last_state:
                 last_state = state

@@ -105,6 +105,9 @@ class WorkReport(JsonModel):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
             else:
                 yield "Next: review with `peer task diff`, then run `peer task merge`"
+        elif remedies := [notice.remedy for notice in urgent if notice.key.startswith("task:")]:
+            yield ""
+            yield f"Next: {one_line(remedies[0], _MAX_REMEDY_CHARS)}"
         elif tasks := self.done or self.open:
             latest = tasks[-1]
             as_option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"

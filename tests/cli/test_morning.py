@@ -38,6 +38,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     def tick_until(condition: Callable[[Any], bool], name: str = "core") -> Any:
         def is_reached() -> bool:
             peer.tick_all()
+            peer("work", "--as", "scout")
             return any(map(condition, call("tasks", "--all", name=name)))
 
         wait_until(is_reached)
