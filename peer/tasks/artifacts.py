@@ -8,6 +8,7 @@ repeated.
 Each message carries all that its recipient needs, so only the latest one about a task matters:
 
     submission   submitter to coordinator   root, saved work, attributes, copied files, input files
+    rebase       submitter to coordinator   root, attributes, copied files
     assignment   coordinator to worker      base, saved work, attributes, copied files, input files
     result       worker to coordinator      saved work, result files, the attempt's transcript
     replica      coordinator to submitter   tip, the task's commits, result files, transcripts
@@ -45,8 +46,9 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
+from soma_protocol.task_records import MergeQueueState
 
-Purpose = Literal["submission", "assignment", "result", "replica"]
+Purpose = Literal["submission", "rebase", "assignment", "result", "replica"]
 
 # The names of attachments. A message can be about several tasks, so these name their task.
 _FILE_PREFIX = "files/{}/"
@@ -57,11 +59,6 @@ _MAX_REASON_CHARS = 600
 _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 
 _Commits = list[tuple[str, CommitRole]]
-
-
-def has_commits(attachments: Sequence[Attachment]) -> bool:
-    """Return whether the attachments include a git bundle."""
-    return bool(commit_transfer.list_bundle_parts(attachments))
 
 
 def list_file_names(attachments: Sequence[Attachment], task_id: str) -> tuple[str, ...]:
@@ -121,6 +118,8 @@ def pack_artifacts(
     is_input = purpose in ("submission", "assignment")
     task = unpack_received(peer, task) if is_input else unpack_pending(peer, task)
     queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is not None and purpose == "submission":
+        queue = queue._replace(state=peer.home.merge_queues.find_origin(queue.id) or queue.state)
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, recipient)]
@@ -142,11 +141,40 @@ def pack_artifacts(
     return (*attachments, *parts)
 
 
+def pack_rebase(peer: Context, task: Task, state: MergeQueueState) -> tuple[Attachment, ...]:
+    """Store the attachments of a command that gives a task's coordinator the new root of `state`.
+
+    Raises:
+        UsageError: The attachments do not fit into a message, or cannot be encrypted.
+    """
+    if peer.folder is None:
+        return ()
+    queue = peer.home.merge_queues.get(state.id)._replace(state=state)
+    sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue, task.coordinator)]
+    attachments = [entry.attachment for entry in store_attachments(peer, sources, encrypted=False)]
+    channel = commit_transfer.name_channel(peer, queue, task.coordinator)
+    max_parts = limits.attachments_max - len(attachments)
+    with commit_transfer.lock_transfers(peer):
+        mirror = open_mirror(peer, queue)
+        parts = commit_transfer.pack_commits(peer, mirror, channel, [state.root], max_parts)
+    return (*attachments, *parts)
+
+
+def forget_sent_commits(peer: Context, task: Task) -> None:
+    """Make the next submission to a task's coordinator complete. Call it inside a transaction.
+
+    A peer that refuses a message, or has been reset, has acknowledged commits that it lacks.
+    """
+    if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
+        channel = commit_transfer.name_channel(peer, queue, queue.coordinator)
+        peer.home.transfers.forget_confirmations(channel)
+
+
 def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
     """Return the commits of a task that the recipient of its record uses."""
     code = task.code
     commits: list[tuple[str | None, CommitRole]] = [(code.base, "base"), (code.saved, "change")]
-    if purpose == "replica":
+    if purpose != "assignment":
         commits += [(code.parent, "base"), *((commit, "change") for commit in code.landed)]
     return [(commit, role) for commit, role in commits if commit]
 
@@ -154,11 +182,11 @@ def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
 def _list_file_sources(peer: Context, task: Task, *, is_input: bool) -> list[AttachmentSource]:
     folder = os.path.join(get_task_dir(peer, task.id), FILES if is_input else RESULT_DIR)
     if is_input:
-        paths = [os.path.join(folder, os.path.basename(name)) for name in task.options.files]
+        names = sorted(os.listdir(folder)) if task.options.files else []
     else:
-        names = canonical.decode(task.metadata_json.encode()).get("files", ())
-        paths = [os.path.join(folder, os.path.basename(name)) for name in names]
-        paths = list(filter(os.path.isfile, paths))  # A refused result has none.
+        names = canonical.decode(task.metadata_json.encode()).get("files", [])
+    paths = [os.path.join(folder, os.path.basename(name)) for name in names]
+    paths = list(filter(os.path.isfile, paths))  # A refused result has none.
     prefix = _FILE_PREFIX.format(task.id)
     return [replace(source, name=prefix + source.name) for source in map(make_file_source, paths)]
 
@@ -251,7 +279,9 @@ def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> 
     queue = peer.home.merge_queues.find(task.code.queue)
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
     if queue is not None and channel is not None and purpose != "result":
-        _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
+        # A rebase, or a record during a local attempt, leaves the task's commits as they were.
+        if purpose != "rebase" and not (task.coordinator and task.assignee is None):
+            _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
         if purpose != "assignment":
             _record_claims(peer, queue.id, _list_queue_commits(queue), channel)
     if item.head.attachments or (purpose == "result" and queue is not None):
@@ -296,7 +326,8 @@ def unpack_received(peer: Context, task: Task) -> Task:
     transfers = peer.home.transfers
     task = unpack_pending(peer, task)
     if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
-        queue = unpack_queue(peer, queue)
+        if task.state != "submitted":  # A submission starts from the user's commit.
+            queue = unpack_queue(peer, queue)
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.get_by_row_id(task.row_id)
             claims = transfers.list_claims(task.id)
@@ -306,7 +337,8 @@ def unpack_received(peer: Context, task: Task) -> Task:
             _verify_commits(peer, queue, task.id, claims, commits)
         except SomaError as error:
             coordinator = task.coordinator or peer.address
-            if not claims or claims[0].channel.coordinator == coordinator:
+            is_former = bool(claims) and claims[0].channel.coordinator != coordinator
+            if not is_former and not (claims and task.state == "submitted"):
                 raise
             task = _discard_unverified_work(peer, task, claims, error)
     refusal = transfers.find_error(task.id)
@@ -435,7 +467,7 @@ def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
 
 def _unpack_files(peer: Context, task: Task, transfer: PendingTransfer) -> None:
     """Store a message's input or result files and its transcripts in the task's folder."""
-    is_input = transfer.purpose in ("submission", "assignment")
+    is_input = transfer.purpose not in ("result", "replica")
     task_folder = get_task_dir(peer, task.id)
     if files := _select_files(transfer.attachments, task.id):
         folder = os.path.join(task_folder, FILES if is_input else RESULT_DIR)

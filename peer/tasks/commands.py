@@ -14,11 +14,21 @@ from peer.core.untrusted import quote_untrusted
 from peer.core.validation import validate_text
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import assignee, dispatch, integration, permissions, queue, submissions, updates
+from peer.tasks import (
+    artifacts,
+    assignee,
+    dispatch,
+    integration,
+    permissions,
+    queue,
+    submissions,
+    updates,
+)
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.paths import get_task_dir
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
+from soma_protocol.messages import Attachment
 from soma_protocol.task_records import MergeQueueState
 from soma_protocol.tasks import Event
 
@@ -54,16 +64,29 @@ def submit_command(
         UsageError: The command does not apply to the task, or the task belongs to another peer.
         HumanNeededError: The calling agent may not change or instruct this task.
     """
+    files: tuple[Attachment, ...] = ()
+    if action == "rebase" and task.coordinator and not task.submitter:
+        state = wire.trusted(MergeQueueState, (data or {})["queue"])
+        files = artifacts.pack_rebase(peer, task, state)
     with peer.home.transaction():
-        stage_command(peer, task, action, text, data)
+        stage_command(peer, task, action, text, data, files=files)
     dispatch.sync_tasks(peer, [task])
     return peer.home.tasks.get_by_row_id(task.row_id)
 
 
 def stage_command(
-    peer: Context, task: Task, action: str, text: str = "", data: dict[str, Any] | None = None
+    peer: Context,
+    task: Task,
+    action: str,
+    text: str = "",
+    data: dict[str, Any] | None = None,
+    *,
+    files: tuple[Attachment, ...] = (),
 ) -> None:
-    """Do what `submit_command` does inside a transaction, without delivering any message."""
+    """Do what `submit_command` does inside a transaction, without delivering any message.
+
+    `files` are the stored attachments that another coordinator needs for the command.
+    """
     permissions.check_can_modify(peer, task, is_note=action == "tell")
     sender = ""
     if action in _NOTE_ACTIONS:
@@ -84,7 +107,7 @@ def stage_command(
             state = wire.trusted(MergeQueueState, (data or {})["queue"])
             path = peer.home.merge_queues.get(state.id).path
             submissions.store_own_queue(peer, task.coordinator, state, path)
-        submissions.queue_command(peer, task, action, text, data or {})
+        submissions.queue_command(peer, task, action, text, data or {}, files)
         peer.home.notices.resolve(_get_denial_key(task), peer.clock.wall_ms())
 
 

@@ -42,8 +42,7 @@ def publish_records(peer: Context, *, may_pack: bool = True) -> list[str]:
     """
     recipients = list[str]()
     for task, address in list_due_records(peer):
-        needs_packing = _needs_packing(peer, task, address)
-        if (may_pack or not needs_packing) and _send_record(peer, task, address, needs_packing):
+        if _send_record(peer, task, address, may_pack=may_pack):
             recipients.append(address)
     return list(dict.fromkeys(recipients))
 
@@ -82,11 +81,14 @@ def _needs_packing(peer: Context, task: Task, address: str) -> bool:
     return address == task.submitter and artifacts.needs_packing(peer, task, "replica")
 
 
-def _send_record(peer: Context, task: Task, address: str, needs_packing: bool) -> bool:
+def _send_record(peer: Context, task: Task, address: str, *, may_pack: bool) -> bool:
     """Queue one record, and return False if it has to wait or the task changed meanwhile."""
     files: tuple[Attachment, ...] = ()
+    merge_queue = peer.home.merge_queues.find(task.code.queue)
     try:
-        if needs_packing:
+        if _needs_packing(peer, task, address):
+            if not may_pack:
+                return False
             task, files = _pack_attachments(peer, task, address)
         message = records.fit_message(peer, _build_message(peer, task, address), address)
     except artifacts.CommitsMissingError:
@@ -101,6 +103,12 @@ def _send_record(peer: Context, task: Task, address: str, needs_packing: bool) -
         current = peer.home.tasks.get_by_row_id(task.row_id)
         is_unsent = (task.row_id, address) in peer.home.task_sync.list_unsent_records()
         if not is_unsent or (current.term, current.rev) != (task.term, task.rev):
+            return False
+        # A submitter is told only of a tip that the attachments contain.
+        if (
+            address == task.submitter
+            and peer.home.merge_queues.find(task.code.queue) != merge_queue
+        ):
             return False
         updates.send_update(peer, address, message, files=files)
         peer.home.task_sync.subscribe(task.row_id, address, task.rev)
@@ -119,7 +127,7 @@ def _pack_attachments(
         return task, artifacts.pack_artifacts(peer, task, address, "assignment")
     # The submitter must learn the state even if a result cannot be unpacked.
     with suppress(OSError, SomaError):
-        task = artifacts.unpack_received(peer, task)
+        task = artifacts.unpack_pending(peer, task)
         return task, artifacts.pack_artifacts(peer, task, address, "replica")
     return task, ()
 

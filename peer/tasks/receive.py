@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.storage.tasks import Task
-from peer.tasks import claims, commands, commit_transfer, coordinator, replica, takeover
+from peer.tasks import artifacts, claims, commands, commit_transfer, coordinator, replica, takeover
 from soma_protocol.messages import Item, TaskCommits
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
@@ -33,6 +33,10 @@ def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
     task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
         return coordinator.apply_worker_event(peer, task, item, event)
+    if task is not None and event.action == "rebase" and _is_commanded(task, author, event):
+        coordinator.apply_command_event(peer, task, event, author)
+        artifacts.record_received(peer, task, item, "rebase")
+        return None
     peer.home.attachments.release([item.id])
     if event.action == "move":
         return replica.begin_term(peer, author, event)
@@ -43,10 +47,15 @@ def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
     return _receive_reply(peer, task, author, event)
 
 
+def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
+    """Return whether the submitter has sent an event to its coordinator in the current term."""
+    return (task.submitter, task.coordinator, task.term) == (author, "", event.term)
+
+
 def _receive_command(peer: Context, task: Task | None, author: str, event: TaskEvent) -> str | None:
     if task is not None and task.submitter != author:
         return f"task {task.id[:8]} was not submitted by {author}"
-    if task is not None and not task.coordinator and task.term == event.term:
+    if task is not None and _is_commanded(task, author, event):
         if event.action == "sync":
             peer.home.task_sync.raise_rev(task.row_id)
         else:

@@ -157,6 +157,7 @@ def fail_submission(peer: Context, task: Task, reason: str) -> None:
     """
     current = peer.home.tasks.get_by_row_id(task.row_id)
     if (current.state, current.term) == ("submitted", task.term):
+        artifacts.forget_sent_commits(peer, current)
         was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
         peer.home.task_sync.update(task.row_id, why=one_line(reason, 300), pending="[]")
         state: State = "done" if was_done and not current.code.queue else "failed"
@@ -184,7 +185,14 @@ def resubmit_task(peer: Context, task: Task) -> None:
             peer.home.task_sync.update(other.row_id, why="")
 
 
-def queue_command(peer: Context, task: Task, action: str, text: str, data: dict[str, Any]) -> None:
+def queue_command(
+    peer: Context,
+    task: Task,
+    action: str,
+    text: str,
+    data: dict[str, Any],
+    files: tuple[Attachment, ...],
+) -> None:
     """Store a user's command on a replica and queue it for the coordinator, in a transaction."""
     pending = task.pending_commands
     command = {
@@ -196,7 +204,7 @@ def queue_command(peer: Context, task: Task, action: str, text: str, data: dict[
     }
     peer.home.task_sync.update(task.row_id, pending=json.dumps([*pending, command]))
     if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
-        updates.send_update(peer, task.coordinator, build_command_event(task, command))
+        updates.send_update(peer, task.coordinator, build_command_event(task, command), files=files)
 
 
 def send_pending_commands(peer: Context, task: Task) -> None:

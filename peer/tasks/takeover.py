@@ -13,7 +13,16 @@ from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.mail.recipients import resolve_recipient
 from peer.storage.tasks import Task
-from peer.tasks import coordinator, dispatch, integration, leases, replica, submissions, updates
+from peer.tasks import (
+    artifacts,
+    coordinator,
+    dispatch,
+    integration,
+    leases,
+    replica,
+    submissions,
+    updates,
+)
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.repositories import name_queue
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -123,6 +132,7 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
             store.set_code(task, integration.detach_from_queue(task.code, queue_id))
         if new != peer.address:
             submissions.mark_submitted(peer, task, new, state)
+            artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
             continue
         peer.home.task_sync.update(row_id, coordinator="", pending="[]")
         for address in peer.home.task_sync.list_subscribers(row_id):
