@@ -460,7 +460,8 @@ def _unpack_transfer(peer: Context, transfer: PendingTransfer) -> None:
             task = tasks.get(task.id)
             if saved is not None and not task.coordinator and task.term == transfer.term:
                 tasks.set_code(task, replace(task.code, saved=saved))
-            peer.home.transfers.set_error(task.id, refusal)
+            if transfer.purpose != "rebase":  # That says nothing about the task's own attachments.
+                peer.home.transfers.set_error(task.id, refusal)
         if peer.home.transfers.delete_pending(transfer):
             peer.home.attachments.release([transfer.item])
 

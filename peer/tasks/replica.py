@@ -87,8 +87,8 @@ def _find_record_problem(
         if (task.coordinator, task.term) != (author, record.term):
             return f"{author} is not its coordinator in term {record.term}"
         is_same = record.submitter == (task.submitter or peer.address)
-        if not task.submitter and record.code.queue != task.code.queue:
-            return "its record names another repository or branch"
+        if not task.submitter:  # A coordinator must not reach the user's other repositories.
+            is_same = is_same and record.code.queue == task.code.queue
         return None if is_same and records.has_same_definition(task, record) else "it was altered"
     if record.submitter == peer.address:
         return "this peer has not submitted it"

@@ -1,0 +1,212 @@
+"""Commits, files and transcripts travel between a submitter, a coordinator and a worker."""
+
+from __future__ import annotations
+
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer.core.context import Context
+from peer.tasks import commands, merge, takeover
+from peer.tasks.artifacts import CommitsMissingError, unpack_received
+from peer.tasks.git_rules import GitRules
+from peer.tasks.paths import MIRRORS
+from peer.tasks.results import fetch_result
+from peer.tick.phases import run_tick
+from soma_protocol import limits
+from tests.support import homes
+from tests.support.git_repositories import read_objects, run_git, shop
+from tests.support.transfers import RemoteSquad, squad
+
+__all__ = ["shop", "squad"]
+
+pytestmark = pytest.mark.slow
+
+_HISTORY_BYTES = 1 << 20
+
+
+def add_history(squad: RemoteSquad) -> None:
+    """Commit a file that cannot be compressed."""
+    (squad.shop.repo / "large").write_bytes(random.Random(1).randbytes(_HISTORY_BYTES))
+    run_git(squad.shop.repo, "add", "large")
+    run_git(squad.shop.repo, "commit", "-qm", "add a large file")
+
+
+def delete_mirrors(peer: Context) -> None:
+    shutil.rmtree(Path(peer.folder or "", MIRRORS))
+
+
+def merge_and_read(squad: RemoteSquad, name: str) -> str:
+    """Merge all finished tasks, and return the content of a file on the user's branch."""
+    merge.merge_tasks(squad.submitter, ())
+    return run_git(squad.shop.repo, "show", f"main:{name}")
+
+
+def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """XFER-1, XFER-2: the first tasks are submitted before the coordinator has ticked."""
+    monkeypatch.setattr(limits, "blob_bytes_max", 400_000)  # A bundle has several parts.
+    add_history(squad)
+    tasks = []
+    for number in range(3):
+        squad.shop.commit_files({"mine": str(number)})
+        tasks.append(squad.submit(f"cat mine > {number}"))
+    squad.run_night(*tasks)
+    assert 2 * _HISTORY_BYTES < squad.count_uploaded_bytes() < 2.1 * _HISTORY_BYTES
+    assert merge_and_read(squad, "0") == "2"
+    squad.step(squad.coordinator, squad.worker, squad.submitter)
+    squad.count_uploaded_bytes()
+
+    squad.shop.commit_files({"mine": "later"})
+    squad.run_night(squad.submit("cat mine > copy; echo more >> large"))
+    assert squad.count_uploaded_bytes() < 20_000
+    assert merge_and_read(squad, "copy") == "later"
+    peers = (squad.coordinator, squad.worker, squad.submitter)
+    squad.step(*peers, *peers, *peers)
+    assert [homes.count_received_attachments(peer) for peer in peers] == [0, 0, 0]
+    assert not list(squad.shop.cli.share.glob("**/blobs/*"))
+
+
+def test_large_result_reaches_a_sleeping_submitter_once(squad: RemoteSquad) -> None:
+    """XFER-2."""
+    tasks = [squad.submit(f"head -c {_HISTORY_BYTES} /dev/urandom > large")]
+    tasks += [squad.submit(f"echo {number} > {number}") for number in range(2)]
+    squad.run_night(*tasks)
+    assert squad.count_uploaded_bytes() < 2.1 * _HISTORY_BYTES
+    assert merge_and_read(squad, "1") == "1"
+
+
+def test_attachment_that_arrives_after_later_messages_only_delays_the_tasks(
+    squad: RemoteSquad, tmp_path: Path
+) -> None:
+    """XFER-2."""
+    add_history(squad)
+    first = squad.submit("echo a > a")
+    squad.shop.commit_files({"mine": "b"})
+    second = squad.submit("cat mine > b")
+    history = max(squad.shop.cli.share.glob("**/blobs/*"), key=lambda path: path.stat().st_size)
+    shutil.move(history, tmp_path / "late")
+    squad.step(squad.coordinator, squad.worker, squad.coordinator)
+    shutil.move(tmp_path / "late", history)
+    squad.run_night(first, second)
+    assert merge_and_read(squad, "b") == "b"
+    assert squad.shop.list_outcomes(first) == squad.shop.list_outcomes(second) == ["landed"]
+
+
+@pytest.mark.parametrize("role", ["coordinator", "worker"])
+def test_peer_that_has_lost_its_mirror_gets_the_whole_history_again(
+    squad: RemoteSquad, role: str
+) -> None:
+    """XFER-7."""
+    squad.run_night(squad.submit("echo a > a"))
+    merge_and_read(squad, "a")
+    squad.step(squad.coordinator, squad.worker, squad.submitter)
+    delete_mirrors(getattr(squad, role))
+    squad.run_night(squad.submit("cat a > b"), awake=True)
+    assert merge_and_read(squad, "b") == "a"
+
+
+def test_submitter_that_has_lost_its_mirror_gets_the_landed_commits_again(
+    squad: RemoteSquad,
+) -> None:
+    """XFER-7."""
+    task = squad.submit("echo a > a")
+    squad.run_night(task)
+    unpack_received(squad.submitter, task)
+    delete_mirrors(squad.submitter)
+    with pytest.raises(CommitsMissingError):
+        unpack_received(squad.submitter, task)
+    squad.step(squad.coordinator, squad.submitter)
+    assert merge_and_read(squad, "a") == "a"
+
+
+def test_rebase_sends_the_users_new_commit_before_the_submitter_sleeps(squad: RemoteSquad) -> None:
+    task = squad.submit("echo a > a")
+    squad.run_night(task)
+    squad.shop.commit_files({"mine": "new"})
+    merge.rebase_queues(squad.submitter)
+    squad.run_night(task)
+    tip = unpack_received(squad.submitter, task).code.landed[-1]
+    assert run_git(squad.shop.get_mirror(task), "show", f"{tip}:mine") == "new"
+
+
+def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records(
+    squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """XFER-8, TEAM-10: only the record of the finished task is sent."""
+    monkeypatch.setattr("peer.tasks.publish._may_send_to", lambda peer, _: _is_idle(peer))
+    (tmp_path / "notes").write_text("in euros")
+    script = (
+        "test -e tried || { touch tried; echo first copper; exit 1; };"
+        " cp ../inputs/files/notes .; seq 9000; echo second copper"
+    )
+    task = squad.submit(script, files=[str(tmp_path / "notes")])
+    squad.run_night(task)
+    lines = squad.shop.cli("task", "tail", task.id, "-n99999", "--json", "--as", "core").json
+    assert [line for line in lines["lines"] if line.endswith(" copper")] == [
+        "first copper",
+        "second copper",
+    ]
+    assert not any(b"first copper" in content for content in squad.uploads.values())
+    run_git(tmp_path, "clone", "-q", str(squad.shop.repo), "other")
+    fetched = fetch_result(squad.submitter, task.id, str(tmp_path / "other"), None)
+    assert run_git(tmp_path / "other", "show", f"{fetched.branch}:notes") == "in euros"
+    assert [Path(path).read_text().split()[-3] for path in fetched.files] == ["9000"]
+
+
+def _is_idle(peer: Context) -> bool:
+    return not homes.has_unfinished_tasks(peer)
+
+
+@pytest.mark.parametrize("destination", ["core", "librarian"])
+def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinator(
+    squad: RemoteSquad, destination: str
+) -> None:
+    landed = squad.submit("echo a > a")
+    squad.run_night(landed)
+    asking = squad.submit(
+        """test -e b && echo c >> b || { echo b > b; echo '{"question":"?"}'; }"""
+    )
+    squad.run_night(asking, state="needs_input")
+    takeover.move_tasks(squad.submitter, "scout", destination)
+    squad.coordinator = squad.worker if destination == "librarian" else squad.submitter
+    squad.run_night(landed, awake=True)
+    commands.submit_command(squad.submitter, squad.shop.reload(asking), "answer", "go on")
+    squad.run_night(asking, awake=True)
+    assert merge_and_read(squad, "b") == "b\nc"
+    assert merge_and_read(squad, "a") == "a"
+
+
+@pytest.mark.parametrize("send_copies", [False, True])
+def test_copied_files_reach_other_peers_only_on_request_and_encrypted(
+    squad: RemoteSquad, send_copies: bool
+) -> None:
+    """XFER-8."""
+    squad.shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
+    (squad.shop.repo / "key.log").write_text("copper")
+    task = squad.submit("cat key.log | wc -c > size", send_copies=send_copies)
+    squad.run_night(task)
+    assert merge_and_read(squad, "size") == ("6" if send_copies else "0")
+    for content in squad.uploads.values():
+        assert b"copper" not in content
+    received = Path(squad.worker.folder or "").rglob("key.log")
+    assert any(received) == send_copies
+
+
+def test_task_fails_if_its_worker_ignores_a_git_filter(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TEAM-10, REPO-1: the coordinator has the submitter's attributes, and checks the result."""
+    (squad.shop.repo / ".git" / "info" / "attributes").write_text("*.secret filter=crypt\n")
+    task = squad.submit("echo plain text > new.secret")
+    run_tick(squad.coordinator)
+    unpack_received(squad.coordinator, homes.get_task(squad.coordinator, task.id))
+    monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
+    squad.run_night(task, state="failed")
+    assert unpack_received(squad.submitter, task).code.saved is None
+    for peer in (squad.worker, squad.coordinator, squad.submitter):
+        [mirror] = Path(peer.folder or "", MIRRORS).glob("*.git")
+        assert (b"plain text\n" in read_objects(mirror)) == (peer is squad.worker)
