@@ -30,7 +30,7 @@ from peer.storage.database import ChangeStamp
 from peer.storage.paths import Identity
 from peer.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
 from soma_protocol.effect import Effect
-from soma_protocol.messages import BODY_TYPES_BY_KIND
+from soma_protocol.messages import BODY_TYPES_BY_KIND, Item
 from soma_protocol.signing import Signer
 from soma_protocol.tasks import LEVELS
 
@@ -111,6 +111,7 @@ class Instance:
         power_cut_armed: Whether the power may fail during the next operation.
         power_cut_scheduled: Whether the power will fail at a later time.
         agents: The scripted agents that its worker is running.
+        merge_step: Records the result of the baseline or landing that its worker is running.
     """
 
     name: str
@@ -147,11 +148,13 @@ class Instance:
     armed: list[tuple[int, StepAction]] = field(default_factory=list)
     last_own_row_id: int = 0
     last_received_row_id: int = 0
+    on_handling: Callable[[Instance, Item], None] | None = None
     on_processed: Callable[[Instance, str], None] | None = None
     durable_state: Backup | None = None
     power_cut_armed: bool = False
     power_cut_scheduled: bool = False
     agents: list[ScriptedAgent] = field(default_factory=list)
+    merge_step: Callable[[], object] | None = None
     _process: Context | None = None
     _pending: list[str] = field(default_factory=list)
     _handlers: dict[str, Handler] = field(default_factory=dict)
@@ -226,6 +229,7 @@ class Instance:
         self.database.on_savepoint_rollback = self._roll_back_pending
         self._process = None
         self.agents.clear()
+        self.merge_step = None
 
     def get_context(self) -> Context:
         """Return the runtime state for the next operation; only a daemon reuses its old one."""
@@ -332,6 +336,7 @@ class Instance:
         """End all simulated processes and agents of the peer, discarding uncommitted work."""
         self._process = None
         self.agents.clear()
+        self.merge_step = None
         self._pending.clear()
 
     def lose_power(self) -> None:
@@ -374,6 +379,8 @@ class Instance:
         """Wrap a handler so that each item it handles is counted when the transaction commits."""
 
         def record_and_handle(received: Received, view: HandlerView) -> list[Effect]:
+            if self.on_handling is not None:
+                self.on_handling(self, received.item)
             effects = [] if handler is None else handler(received, view)
             # A broadcast from another cluster arrives in a relay, which is the processed item.
             is_message = received.audience != "all"

@@ -50,6 +50,8 @@ class Ledger:
         promised: The number of deliveries promised so far.
         waived: The number of those that are no longer required.
         latencies: The rounds from sending to processing, for each delivery.
+        predecessors: The dependencies that the user gave each repository task, by task ID.
+        cancelled_tasks: The IDs of those that the user has tried to cancel.
     """
 
     messages: dict[str, Message] = field(default_factory=dict)
@@ -59,6 +61,8 @@ class Ledger:
     promised: int = 0
     waived: int = 0
     latencies: list[int] = field(default_factory=list)
+    predecessors: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    cancelled_tasks: set[str] = field(default_factory=set)
 
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int

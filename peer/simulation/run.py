@@ -23,14 +23,18 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from peer.simulation import checkers, faults, workers, workload
+from peer.simulation import checkers, faults, merge_queue, user, workers, workload
 from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
 from peer.simulation.results import RoundStats, RunResult, merge_results, merge_rounds
 from peer.simulation.world import InvariantViolation, World
 from soma_protocol.cache import enable_cache
-from soma_protocol.governance.documents import LINK_ROLE_PREFIX, SQUAD_ROLE_PREFIX
+from soma_protocol.governance.documents import (
+    COORDINATOR_ROLE_PREFIX,
+    LINK_ROLE_PREFIX,
+    SQUAD_ROLE_PREFIX,
+)
 from soma_protocol.messages import TaskRequest
 from soma_protocol.signing import root_fingerprint
 
@@ -126,25 +130,35 @@ def _create_networks(worlds: dict[str, World]) -> None:
         for instance in world.instances.values():
             world.join_network(instance)
         _apply_drive_lags(world)
-        has_tasks = "task" in world.plan.scenario.traffic
-        squad = (
-            dict.fromkeys(world.instances, f"{SQUAD_ROLE_PREFIX}{workers.SQUAD}")
-            if has_tasks
-            else {}
-        )
+        if world.user_name:
+            world.after_item = merge_queue.unpack_results
         world.steward.sign_first_roster(
             {name: member.signer for name, member in world.instances.items()},
-            {
-                name: f"{LINK_ROLE_PREFIX}{remote_cluster}"
-                for name, (remote_cluster, _) in bridges.items()
-            }
-            | squad,
+            _assign_roles(world),
             {
                 remote_cluster: root_fingerprint(worlds[remote_cluster].steward.network)
                 for remote_cluster, _ in bridges.values()
             },
         )
         world.checkers = checkers.create_checkers(world)
+
+
+def _assign_roles(world: World) -> dict[str, tuple[str, ...]]:
+    """Return the roles of the initial peers. A user's squad is coordinated by the second peer."""
+    scenario = world.plan.scenario
+    roles: dict[str, tuple[str, ...]] = {
+        name: (f"{LINK_ROLE_PREFIX}{remote_cluster}",)
+        for name, (remote_cluster, _) in scenario.list_bridges(world.cluster).items()
+    }
+    if _has_tasks(world):
+        roles |= dict.fromkeys(world.instances, (f"{SQUAD_ROLE_PREFIX}{workers.SQUAD}",))
+    if world.user_name and (coordinator := scenario.list_peer_names(2)[1]) in roles:
+        roles[coordinator] = (f"{COORDINATOR_ROLE_PREFIX}{workers.SQUAD}", *roles[coordinator])
+    return roles
+
+
+def _has_tasks(world: World) -> bool:
+    return bool(world.user_name or world.plan.scenario.traffic.get("task"))
 
 
 def _apply_drive_lags(world: World) -> None:
@@ -163,15 +177,17 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
     for instance in [*world.instances.values(), *world.clones.values()]:
         due_ms = start_ms + _draw_tick_offset_ms(world, instance)
         due.append((due_ms, len(due), partial(_run_slot, world, instance, rates)))
-        for poll in range(
-            workers.POLLS_PER_ROUND if world.plan.scenario.traffic.get("task") else 0
-        ):
+        for poll in range(workers.POLLS_PER_ROUND if _has_tasks(world) else 0):
             jitter = world.make_rng("look", instance.view.owner, number, poll).randrange(
                 world.every_ms
             )
             due_ms = start_ms + (poll * world.every_ms + jitter) // workers.POLLS_PER_ROUND
             run_poll = partial(_run_worker, world, instance, poll, rates.get("kill", 0))
             due.append((due_ms, len(due), run_poll))
+        for offset_ms, action in user.plan_actions(world, instance):
+            due.append(
+                (start_ms + offset_ms, len(due), partial(_run_command, world, instance, action))
+            )
         if not world.quiet and instance.is_member and instance.powered_on:
             for offset_ms, to, body in workload.plan_messages(world, instance):
                 due.append(
@@ -209,6 +225,11 @@ def _send_planned_message(world: World, instance: Instance, to: list[str], body:
             workers.submit_task(world, instance, to, body.text)
         else:
             world.send_message(instance, to, body)
+
+
+def _run_command(world: World, instance: Instance, action: Callable[[], None]) -> None:
+    if _is_running(world, instance) and not instance.running_processes:
+        action()
 
 
 def _run_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:

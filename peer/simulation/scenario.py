@@ -23,7 +23,8 @@ from soma_protocol.names import check_name
 from soma_protocol.records import record
 
 DRIVE_TYPES = ("direct", "synced", "cached")
-TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task")
+TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task", "plan", "command")
+USER_TRAFFIC_KINDS = ("plan", "command")  # These come only from the first peer.
 KEYS = (
     "about",
     "peers",
@@ -209,6 +210,8 @@ class _ScenarioParser:
             links=self.parse_links(value.get("links", [])),
         )
         self.check_fault_targets(scenario)
+        if "plan" in scenario.traffic and (scenario.links or scenario.peers[0] < 2):
+            raise self.make_error("`traffic.plan` needs at least two peers, and no `links`")
         return scenario
 
     def make_error(self, text: str) -> UsageError:

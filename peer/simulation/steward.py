@@ -122,13 +122,16 @@ class SimulatedSteward:
             self.view.step = self.archive.step = None
 
     def sign_first_roster(
-        self, members: Mapping[str, Signer], roles: Mapping[str, str], roots: Mapping[str, str]
+        self,
+        members: Mapping[str, Signer],
+        roles: Mapping[str, tuple[str, ...]],
+        roots: Mapping[str, str],
     ) -> None:
         """Sign the first roster that has members.
 
         Args:
             members: The key of each member, by name.
-            roles: The role of each member that has one, by name.
+            roles: The roles of each member that has any, by name.
             roots: The root fingerprint of each linked cluster.
         """
         linked = tuple(
@@ -148,7 +151,7 @@ class SimulatedSteward:
                         keys=(
                             MemberKey(key=signer.key, encryption=derive_decryption_key(signer).key),
                         ),
-                        roles=(roles[name],) if name in roles else (),
+                        roles=roles.get(name, ()),
                     )
                     for name, signer in sorted(members.items())
                 ),

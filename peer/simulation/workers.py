@@ -11,12 +11,13 @@ from dataclasses import dataclass
 from io import StringIO
 
 from peer.core.context import Context
+from peer.simulation import merge_queue
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import ENGINE, Instance
 from peer.simulation.world import World
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, permissions, submit, updates
+from peer.tasks import commands, dispatch, integration, permissions, submit, updates
 from peer.worker import loop, rate_limits
 from peer.worker.attempt import Attempt, find_work_blocker
 from peer.worker.outcome import AttemptOutcome
@@ -39,7 +40,7 @@ class ScriptedAgent:
     """A fake agent that is running one attempt at a task.
 
     Attributes:
-        lease_id: "ID:ATTEMPT", using the task id of the task's owner.
+        lease_id: "ID:TERM:ATTEMPT".
         finish_ms: The simulated time at which the agent will finish.
         session: The id of its session in the home.
         tokens: The tokens consumed so far.
@@ -74,7 +75,11 @@ def submit_task(world: World, instance: Instance, to: list[str], text: str) -> N
 
 
 def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -> None:
-    dispatched = peer.home.tasks.list_dispatched()
+    dispatched = [
+        task
+        for task in peer.home.tasks.list_dispatched()
+        if not task.submitter and not task.pending_action
+    ]
     if (
         dispatched
         and not find_work_blocker(peer)
@@ -98,19 +103,13 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
         crash_permille: The probability, per thousand, that the worker is killed during the poll.
     """
     rng = world.make_rng("work", instance.view.owner, world.round, number)
-    instance.snapshot_heartbeats(world.heartbeat_log)
-    for checker in world.checkers:
-        checker.before_operation(instance, "work")
     with instance.suspend_armed_actions():
         if not world.quiet and rng.roll_permille(crash_permille):
             instance.arm_action(
                 1 + rng.randrange(_MAX_POLL_STEPS),
                 make_kill_action(world, instance.view, torn=False),
             )
-        world.run_operation(instance, "work", lambda: _poll_worker(world, instance))
-    for checker in world.checkers:
-        checker.after_operation(instance, "work", 0)
-    instance.release_snapshot()
+        world.run_observed(instance, "work", lambda: _poll_worker(world, instance))
 
 
 def _poll_worker(world: World, instance: Instance) -> None:
@@ -122,7 +121,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
             with peer.home.transaction(durable=False):
                 peer.home.tasks.update_session(agent.session, None, agent.tokens, 0)
         if outcome is None and world.now_ms >= agent.finish_ms:
-            outcome = _draw_outcome(world, peer, agent.lease_id)
+            outcome = _draw_outcome(world, peer, agent.attempt.task)
         if outcome is not None:
             instance.agents.remove(agent)
             _finish_task(peer, agent.attempt.task, outcome)
@@ -136,10 +135,14 @@ def _poll_worker(world: World, instance: Instance) -> None:
     for row_id in sorted(orphaned):
         loop.recover_task(peer, peer.home.tasks.get_by_row_id(row_id))
     updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+    if world.user_name and not find_work_blocker(peer):
+        merge_queue.run_merge_queues(world, instance, peer)
     while not find_work_blocker(peer) and len(instance.agents) < peer.settings.work.slots:
         submit.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
+            if task is not None and not task.coordinator:
+                task = integration.fix_base(peer, task)
         if task is None:
             return
         if permissions.authorize_start(peer, task):
@@ -154,17 +157,19 @@ def _start_agent(world: World, instance: Instance, peer: Context, task: Task) ->
         return
     rng = world.make_rng("agent", instance.name, task.id, task.attempt)
     now_ms = world.now_ms
-    finish_ms = (
-        now_ms + rng.randrange(MAX_TASK_ROUNDS * 1_000) * rng.randrange(world.every_ms) // 1_000
-    )
+    max_rounds = 1 if world.quiet else MAX_TASK_ROUNDS
+    finish_ms = now_ms + rng.randrange(max_rounds * 1_000) * rng.randrange(world.every_ms) // 1_000
     with peer.home.transaction():
         session = peer.home.tasks.start_session(task, ENGINE, "", None, peer.clock.wall_ms())
     attempt = Attempt(peer, task, None, StringIO())
     instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, session))
 
 
-def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
-    if world.make_rng("fails", lease_id, peer.name).roll_permille(FAILURE_PERMILLE):
+def _draw_outcome(world: World, peer: Context, task: Task) -> AttemptOutcome:
+    lease_id = task.lease_id
+    if not world.quiet and world.make_rng("fails", lease_id, peer.name).roll_permille(
+        FAILURE_PERMILLE
+    ):
         return AttemptOutcome(error="it failed")
     if not world.quiet and world.make_rng("limit", lease_id, world.round).roll_permille(
         RATE_LIMIT_PERMILLE
@@ -175,7 +180,10 @@ def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
         )
         world.totals["agents_at_limit"] += 1
         return AttemptOutcome(error="usage limit", retry_at_ms=now_ms)
-    return AttemptOutcome(result=format_result(lease_id, peer.address))
+    result = format_result(lease_id, peer.address)
+    if task.code.queue is not None:
+        return merge_queue.save_work(world, peer, task, result)
+    return AttemptOutcome(result=result)
 
 
 def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.rng import SeededRng
+from peer.simulation.scenario import USER_TRAFFIC_KINDS
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
@@ -33,6 +34,8 @@ def plan_messages(world: World, instance: Instance) -> list[tuple[int, list[str]
     rng = world.make_rng("messages", instance.name, world.round)
     messages = []
     for kind, percent in world.plan.scenario.traffic.items():
+        if kind in USER_TRAFFIC_KINDS:
+            continue
         count = percent // 100 + rng.roll_permille(percent % 100 * 10)
         for number in range(count):
             offset_ms = rng.randrange(world.every_ms)

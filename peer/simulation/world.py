@@ -29,6 +29,7 @@ from peer.simulation.instance import Backup, Instance, ObservedSigner
 from peer.simulation.ledger import ALL, Ledger
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.parsing import HeartbeatLog
+from peer.simulation.repository import RepositoryModel
 from peer.simulation.results import InjectedFault, Violation
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
@@ -36,7 +37,7 @@ from peer.storage import Home
 from peer.storage.paths import Identity
 from peer.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
-from soma_protocol.messages import Body
+from soma_protocol.messages import Body, Item
 
 if TYPE_CHECKING:
     from peer.simulation.checkers import Checker
@@ -68,6 +69,8 @@ class World:
         totals: Event counts for the whole run.
         round_totals: Event counts for the current round.
         reactions: Counts of the peers' reactions to faults, by round.
+        user_name: The peer that submits plans for `repository`, or "" if the scenario has none.
+        after_item: Called once a peer has processed an item and the checkers have seen that.
     """
 
     def __init__(self, plan: Plan, cluster: str) -> None:
@@ -96,6 +99,10 @@ class World:
         self.reactions: dict[int, Counter[str]] = {}
         self.reaction_trackers: dict[Instance, ReactionTracker] = {}
         self.heartbeat_log = HeartbeatLog()
+        self.repository = RepositoryModel()
+        has_user = "plan" in plan.scenario.traffic
+        self.user_name = plan.scenario.list_peer_names(1)[0] if has_user else ""
+        self.after_item: Callable[[Instance], None] | None = None
         self._events: list[tuple[int, int, Callable[[], object]]] = []
         self._undo: dict[int, Callable[[], object]] = {}
         self._event_count = 0
@@ -219,6 +226,7 @@ class World:
         return instance
 
     def _attach_observers(self, instance: Instance) -> None:
+        instance.on_handling = self._on_item_handling
         instance.on_processed = self._on_item_processed
         instance.view.on_write = lambda path, data: self._on_file_written(instance, path, data)
         instance.signer.on_sign = lambda message: self._on_signed(instance, message)
@@ -319,22 +327,28 @@ class World:
             to: The recipients' names or addresses, or "all".
             body: The content of the message.
         """
-        instance.snapshot_heartbeats(self.heartbeat_log)
-        for checker in self.checkers:
-            checker.before_operation(instance, "send")
         rng = self.make_rng("parcel", instance.name, self.now_ms)
         # A message encrypted for the previous holder of a name could not be read by the new one.
         may_encrypt = not any(
             member.reuses_name for member in self.instances.values() if member.name in to
         )
-        self.run_operation(
+        self.run_observed(
             instance,
             "send",
             lambda: send_with_random_options(instance.get_context(), to, body, rng, may_encrypt),
         )
         self.round_totals["sends"] += 1
+
+    def run_observed(
+        self, instance: Instance, operation: str, action: Callable[[], object]
+    ) -> None:
+        """Do the same as `run_operation`, under observation by the checkers."""
+        instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
-            checker.after_operation(instance, "send", 0)
+            checker.before_operation(instance, operation)
+        self.run_operation(instance, operation, action)
+        for checker in self.checkers:
+            checker.after_operation(instance, operation, 0)
         instance.release_snapshot()
 
     def _read_io_counters(self, instance: Instance) -> tuple[int, int, int]:
@@ -486,10 +500,16 @@ class World:
         for checker in self.checkers:
             checker.on_signed(instance, message)
 
+    def _on_item_handling(self, instance: Instance, item: Item) -> None:
+        for checker in self.checkers:
+            checker.before_item(instance, item)
+
     def _on_item_processed(self, instance: Instance, item_id: str) -> None:
         self.ledger.record_processed(instance.name, item_id, self.round)
         for checker in self.checkers:
             checker.on_item_processed(instance, item_id)
+        if self.after_item is not None:
+            self.after_item(instance)
 
     def _collect_new_items(self, instance: Instance) -> None:
         """Add a home's new messages to the ledger and show its received items to the checkers."""

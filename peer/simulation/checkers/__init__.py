@@ -17,6 +17,7 @@ from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
 from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
 from soma_protocol import DAY_MS
+from soma_protocol.messages import Item
 
 CHECKER_MODULES = (
     "bounds",
@@ -27,6 +28,7 @@ CHECKER_MODULES = (
     "governance",
     "signatures",
     "tasks",
+    "night",
 )
 
 
@@ -46,14 +48,14 @@ class Checker:
         self.world = world
 
     def before_operation(self, instance: Instance, operation: str) -> None:
-        """Observe a peer just before it starts an operation ("tick", "send" or "work")."""
+        """Observe a peer just before it starts an operation ("tick", "send", "work", "command")."""
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Observe a peer after an operation has finished or crashed.
 
         Args:
             instance: The peer concerned.
-            operation: The operation: "tick", "send" or "work".
+            operation: The operation: "tick", "send", "work" or "command".
             calls: The number of shared-folder calls if the operation was a tick, otherwise 0.
         """
 
@@ -68,6 +70,9 @@ class Checker:
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
         """Observe that a peer signs a document; `message` is the exact bytes being signed."""
+
+    def before_item(self, instance: Instance, item: Item) -> None:
+        """Observe a peer, inside its transaction, just before it processes a received item."""
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         """Observe that a peer has processed a received item and committed the changes."""

@@ -166,7 +166,7 @@ class HaltChecker(Checker):
         if (
             restrictions.newest_row_id >= 0
             and instance.home is restrictions.home
-            and operation != "work"
+            and operation not in ("work", "command")
         ):
             rows = instance.home.db.read(
                 "SELECT id FROM item WHERE mine = 1 AND n > ?", restrictions.newest_row_id
@@ -506,7 +506,7 @@ class AuthorizationChecker(Checker):
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id, audience)
-        if item["kind"] in ("certificate", "mentoring", "task", "step"):
+        if item["kind"] in ("certificate", "mentoring") or item["kind"].startswith("task"):
             return  # QuorumChecker, MentoringChecker and TaskChecker cover these.
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return

@@ -7,6 +7,7 @@ from collections import Counter
 import orjson
 
 from peer.simulation.checkers import Checker
+from peer.simulation.checkers.night import TaskRow, read_task_rows
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import is_heartbeat_path, strip_cluster
 from peer.simulation.workers import ScriptedAgent, format_result
@@ -14,10 +15,8 @@ from peer.simulation.world import World
 from peer.storage import Home
 from peer.storage.statistics import LEASE_EXPIRED
 
-TaskRow = tuple[str, int, str, str]  # state, attempt, worker, result
-_TASK_MESSAGES_SQL = (
-    "SELECT data FROM item WHERE author = ? AND kind IN ('task', 'step') AND state = 'processed'"
-    " ORDER BY n"
+_RECORDS_SQL = (
+    "SELECT data FROM item WHERE author = ? AND kind = 'task-state' AND state = 'processed'"
 )
 LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
 
@@ -75,13 +74,7 @@ class TaskChecker(Checker):
                 )
         if not instance.honest or not instance.has_changed(self.name, "task"):
             return
-        rows: dict[str, TaskRow] = {
-            row[0]: row[1:]
-            for row in instance.home.db.read(
-                "SELECT id, state, attempt, worker, result FROM task"
-                " WHERE json_extract(options, '$.keeper') IS NULL"
-            )
-        }
+        rows = read_task_rows(instance)
         home, before = self._snapshots.get(instance, (None, {}))
         self._snapshots[instance] = instance.home, rows
         if home is not instance.home:
@@ -90,50 +83,54 @@ class TaskChecker(Checker):
             if task_id not in rows:
                 self.fail(instance.name, f"data loss: task {task_id[:8]} disappeared from its home")
             if rows[task_id] != row:
-                self._check_transition(instance, task_id, row, rows[task_id])
+                self._check_transition(instance, row, rows[task_id])
 
     def _was_cancelled(self, instance: Instance, agent: ScriptedAgent) -> bool:
-        """Return whether the last processed message from the coordinator cancels this attempt."""
-        task_id = agent.lease_id.partition(":")[0]
-        last = None
-        for (data,) in instance.home.db.read(
-            _TASK_MESSAGES_SQL, agent.attempt.task.options.coordinator
-        ):
-            body = orjson.loads(data)["body"]
-            last = body if body["task"] == task_id else last
-        last_update = last and (last.get("step"), f"{task_id}:{last.get('attempt')}")
-        return last_update == ("cancelled", agent.lease_id)
+        """Return whether the peer has processed a record that cancels this attempt."""
+        task = agent.attempt.task
+        records = (
+            orjson.loads(data)["body"]["task"]
+            for (data,) in instance.home.db.read(_RECORDS_SQL, task.coordinator)
+        )
+        return any(
+            record["state"] == "cancelled"
+            and f"{record['id']}:{record['term']}:{record.get('attempt', 0)}" == agent.lease_id
+            for record in records
+        )
 
-    def _check_transition(
-        self, instance: Instance, task_id: str, before: TaskRow, after: TaskRow
-    ) -> None:
-        state, attempt, worker, _ = before
-        assignee = before[2] or instance.identity.address
-        if state in ("done", "cancelled"):
+    def _check_transition(self, instance: Instance, before: TaskRow, after: TaskRow) -> None:
+        if before.coordinator or after.coordinator or before.term != after.term:
+            return
+        short_id = before.id[:8]
+        lease_id = f"{before.id}:{before.term}:{before.attempt}"
+        # Only the user of a night returns and retries tasks.
+        is_final = before.state in ("done", "cancelled") and not self.world.user_name
+        if is_final and (before.state, before.result) != (after.state, after.result):
             self.fail(
-                instance.name, f"task {task_id[:8]} wrongly changed to {after} after it was {state}"
+                instance.name,
+                f"task {short_id} wrongly changed to {after.state} after it was {before.state}",
             )
-        if after[0] == "done":
-            if after[3] != format_result(f"{task_id}:{attempt}", assignee):
+        if after.result is not None and after.result != before.result:
+            if after.result != format_result(lease_id, before.worker or instance.identity.address):
                 self.fail(
                     instance.name,
-                    f"task {task_id[:8]} finished with the wrong result {after[3]!r}, which does "
-                    f"not belong to its current attempt {before}",
+                    f"task {short_id} finished with the wrong result {after.result!r}, which does "
+                    f"not belong to its attempt {before.attempt} on {before.worker}",
                 )
-            counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(task_id))[0]
-            used = sum(agent.tokens for agent in self._agents.get(task_id, ()))
+            counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(before.id))[0]
+            used = sum(agent.tokens for agent in self._agents.get(before.id, ()))
             if counted > used:
                 self.fail(
                     instance.name,
-                    f"overcharged a budget: charged {counted} tokens for task {task_id[:8]}, but "
+                    f"overcharged a budget: charged {counted} tokens for task {short_id}, but "
                     f"agents used only {used}",
                 )
-        elif state == "running" != after[0] and worker:
-            self._check_lease_expiry(instance, f"{task_id}:{attempt}", strip_cluster(worker))
+        elif before.state == "running" and before.worker:
+            self._check_lease_expiry(instance, lease_id, strip_cluster(before.worker))
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
         """Fail if a lease expired although a recent, visible heartbeat renewed it."""
-        task_id, _, attempt = lease_id.partition(":")
+        task_id, _, attempt = lease_id.split(":")
         heartbeat = instance.genuine_heartbeats.get(worker)
         expired_query = (
             "SELECT 1 FROM session JOIN task ON task.n = session.task"
@@ -158,6 +155,9 @@ class TaskChecker(Checker):
     def on_round_end(self) -> None:
         """Count the tasks that more than one agent is running at the same time."""
         instances = [*self.world.instances.values(), *self.world.clones.values()]
+        for instance in instances:
+            if not instance.powered_on:  # The time asleep does not count against a lease.
+                self._last_heartbeat_ms[instance] = self.world.now_ms + self.world.every_ms
         agent_counts = Counter(
             agent.lease_id.partition(":")[0] for instance in instances for agent in instance.agents
         )
@@ -167,6 +167,11 @@ class TaskChecker(Checker):
             self.world.totals["agents_rounds"] += agent_counts.total()
             self.world.totals["agents_rounds_double"] += agent_counts.total() - len(agent_counts)
             self.world.totals["tasks_double"] = len(self._duplicated_tasks)
+
+    def _list_forgotten_tasks(self) -> set[str]:
+        """Return the tasks that a restored user has lost, and whose questions nobody answers."""
+        user = self.world.instances.get(self.world.user_name)
+        return self.world.ledger.predecessors.keys() - (read_task_rows(user) if user else {}).keys()
 
     def on_run_end(self) -> None:
         """Check that all tasks between live peers have finished and their agents have ended."""
@@ -178,21 +183,23 @@ class TaskChecker(Checker):
         for name in sorted(live_names):
             member = self.world.instances[name]
             rows = member.home.db.read(
-                "SELECT id, state, attempt, worker, why, coalesce(json_extract(options, '$.on'),"
-                " json_extract(options, '$.keeper')) FROM task"
+                "SELECT id, state, attempt, worker, why,"
+                " coalesce(nullif(coordinator, ''), json_extract(options, '$.on')) FROM task"
                 " WHERE state NOT IN ('done', 'failed', 'cancelled')"
-                # A restored coordinator has forgotten tasks that it only advertised.
-                " AND (state <> 'open' OR json_extract(options, '$.keeper') IS NOT worker)"
+                # A restored peer forgets tasks, whose records then stay with their past workers.
+                " AND (submitter = '' OR (state NOT IN ('needs_input', 'review')"
+                " AND (coordinator = '' OR worker IS NULL)))"
             )
             for task_id, state, attempt, worker, reason, counterpart in rows:
-                if counterpart is None or strip_cluster(counterpart) in live_names:
+                is_forgotten = task_id in self._list_forgotten_tasks()
+                if not is_forgotten and strip_cluster(counterpart or name) in live_names:
                     self.fail(
                         name,
                         f"task {task_id[:8]} never finished and is still {state} (attempt "
                         f"{attempt}, peer {worker or counterpart}): {reason}",
                     )
             if any(
-                strip_cluster(agent.attempt.task.options.coordinator or name) in live_names
+                strip_cluster(agent.attempt.task.coordinator or name) in live_names
                 for agent in member.agents
             ):
                 self.fail(

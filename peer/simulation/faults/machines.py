@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from peer.simulation.drive import DRIVE_LAGS, DriveView, peek_node
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms, get_visible_store
-from peer.simulation.instance import Instance, Killed, StepAction
+from peer.simulation.instance import Backup, Instance, Killed, StepAction
+from peer.simulation.machine import ObservedDatabase
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
+from peer.storage import Home
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.health_issues import HealthIssue
@@ -187,6 +191,56 @@ def inject_reboot(world: World, instance: Instance, rng: SeededRng) -> str | Non
 
     world.schedule_recovery(slots * world.every_ms, boot)
     return f"off for {slots} slots"
+
+
+MIN_SLEEP_SLOTS = 3
+MAX_SLEEP_SLOTS = 16
+
+
+@register_fault("sleep")
+def inject_sleep(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Suspend a machine for many rounds, after which its processes and agents continue.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    slots = MIN_SLEEP_SLOTS + rng.randrange(MAX_SLEEP_SLOTS - MIN_SLEEP_SLOTS + 1)
+    instance.powered_on = False
+
+    def wake() -> None:
+        if world.instances.get(instance.name) is instance:  # Skip this if the name was reused.
+            instance.powered_on = True
+
+    world.schedule_recovery(slots * world.every_ms, wake)
+    return f"asleep for {slots} slots"
+
+
+@register_fault("lost-home")
+def inject_lost_home(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Delete a peer's database but not its key; the operator then repairs the peer.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    if instance.name in (*world.clones, world.user_name) or not instance.honest:
+        return None
+    database = ObservedDatabase()
+    home = Home(database)
+    with home.transaction():
+        home.state.begin_epoch(rng.random_bytes)
+    world.restore_backup(instance, Backup(database.serialize_image(), Counter(), world.round))
+    world.repair(instance)
+    return "the database is lost"
 
 
 @register_fault("lost-machine")

@@ -1,0 +1,144 @@
+"""The work that needs git, done on the repository model: agents' edits, baselines and landings.
+
+The steps mirror `peer.worker.merge_queue`, and the real `peer.tasks.integration` makes every
+decision. A step can take until the worker's next poll, so its task or branch may change meanwhile.
+
+Simulated peers exchange no bundles. A worker names its commit in the result's metadata instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from peer.core.context import Context
+from peer.simulation.instance import Instance
+from peer.simulation.repository import Edit, RepositoryModel, has_defect
+from peer.simulation.world import World
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.tasks import Task
+from peer.tasks import dispatch, integration, updates
+from peer.worker.outcome import AttemptOutcome
+from soma_protocol import canonical
+from soma_protocol.records import replace
+
+FILES = 8  # Fewer files cause more conflicts.
+DEFECT_PERMILLE = 150
+QUESTION_PERMILLE = 150
+SLOW_STEP_PERMILLE = 200
+_COMMIT_FIELD = "command"  # A worker may report this field, and an agent's result has none.
+_FAILED_CHECK = {"status": 1, "said": "a test failed"}
+
+Verdict = Callable[[], object]  # Records the result of a step, inside a transaction.
+
+
+def save_work(world: World, peer: Context, task: Task, author: str) -> AttemptOutcome:
+    """Let an agent edit its checkout, store the files as a commit, and return the outcome.
+
+    Args:
+        world: The simulated network.
+        peer: The worker.
+        task: A task with a repository, as it was when the attempt started.
+        author: The text that identifies the attempt, which is also its result.
+    """
+    repository = world.repository
+    base = task.code.base
+    assert base is not None
+    tree = repository.get_tree(base)
+    if task.code.saved:  # The agent resolves all conflicts.
+        tree = repository.apply_saved_work(task.id, task.code.saved, base).tree
+    rng = world.make_rng("edits", author)
+    own_edits = {edit for edit in tree if edit.task == task.id}
+    tree -= {edit for edit in own_edits if edit.kind == "defect"}
+    has_feature = any(edit.kind == "feature" for edit in own_edits)
+    tree |= {Edit(task.id, author, "follow-up" if has_feature else "feature", rng.randrange(FILES))}
+    if not world.quiet and rng.roll_permille(DEFECT_PERMILLE):
+        tree |= {Edit(task.id, author, "defect", rng.randrange(FILES))}
+    saved = repository.create_commit(base, tree)
+    with peer.home.transaction():
+        current = peer.home.tasks.get_by_row_id(task.row_id)
+        peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+    metadata = integration.encode_metadata({_COMMIT_FIELD: saved} if task.coordinator else {})
+    if not world.quiet and rng.roll_permille(QUESTION_PERMILLE):
+        return AttemptOutcome(question=author, metadata=metadata)
+    return AttemptOutcome(result=author, metadata=metadata)
+
+
+def unpack_results(instance: Instance) -> None:
+    """Make the commits that workers have reported the saved work of their tasks.
+
+    A real coordinator does this before it next uses or publishes such a task. Here it happens as
+    soon as the message has been processed, and no fault can interrupt it.
+    """
+    home = instance.home
+    rows = home.db.read(
+        "SELECT n FROM task WHERE coordinator = ''"
+        f" AND json_extract(made, '$.{_COMMIT_FIELD}') IS NOT NULL"
+    )
+    for (row_id,) in rows:
+        with instance.suspend_armed_actions(), home.transaction():
+            task = home.tasks.get_by_row_id(row_id)
+            metadata = canonical.decode(task.metadata_json.encode())
+            home.tasks.set_code(task, replace(task.code, saved=metadata.pop(_COMMIT_FIELD)))
+            home.task_sync.update(row_id, made=integration.encode_metadata(metadata))
+
+
+def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
+    """Run the steps of a peer's merge queues until none is ready or one takes longer."""
+    while True:
+        if (verdict := instance.merge_step) is not None:
+            instance.merge_step = None
+            with peer.home.transaction():
+                verdict()
+            updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
+        ready = integration.list_ready_tasks(peer)
+        if not ready:
+            return
+        instance.merge_step = _start_step(world, peer, ready[0])
+        rng = world.make_rng("slow step", ready[0].id, ready[0].rev, world.now_ms)
+        if not world.quiet and rng.roll_permille(SLOW_STEP_PERMILLE):
+            return
+
+
+def _start_step(world: World, peer: Context, task: Task) -> Verdict:
+    queue = peer.home.merge_queues.get(task.code.queue)
+    if integration.is_baseline_due(queue):
+        is_broken = has_defect(world.repository.get_tree(queue.state.root))
+        failure = "the check failed" if is_broken else ""
+        return partial(integration.record_baseline, peer, queue, failure, _FAILED_CHECK)
+    if task.state == "waiting":
+        return partial(integration.record_task_baseline, peer, queue, task)
+    with peer.home.transaction():
+        if integration.fail_without_predecessor(peer, task):
+            return lambda: None
+        task = integration.update_authors(peer, task)
+    return _start_landing(world, peer, queue, task)
+
+
+def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -> Verdict:
+    repository = world.repository
+    tip = queue.state.tip
+    saved = task.code.saved
+    tree = repository.get_tree(tip)
+    metadata = canonical.decode(task.metadata_json.encode())
+    metadata.pop("check", None)
+    if saved is not None:
+        if task.code.is_withdrawn and _is_merged_by_user(repository, task, saved, queue.state.root):
+            return partial(integration.record_manual_merge, peer, queue, task)
+        tree, conflicts = repository.apply_saved_work(task.id, saved, tip)
+        if conflicts:
+            world.totals["conflicts"] += 1
+            return partial(integration.record_conflict, peer, queue, task, f"file {conflicts[0]}")
+    if has_defect(tree):
+        world.totals["failed_checks"] += 1
+        metadata["check"] = _FAILED_CHECK
+        reason = "the check failed"
+        return partial(integration.record_failed_check, peer, queue, task, reason, metadata)
+    is_empty = tree == repository.get_tree(tip)
+    commit = None if is_empty else repository.create_commit(tip, tree, task.id)
+    return partial(integration.record_landing, peer, queue, task, commit, metadata)
+
+
+def _is_merged_by_user(repository: RepositoryModel, task: Task, saved: str, root: str) -> bool:
+    missing = repository.count_trailers(root, saved)[task.id]
+    return repository.count_trailers(saved, root)[task.id] >= missing

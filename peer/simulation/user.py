@@ -1,0 +1,255 @@
+"""The user of a night: submits plans for a repository, looks after the tasks and merges them.
+
+The first peer is the user's machine, and the second is the squad's coordinator. While faults are
+active, the user gives commands at random. In the quiet phase, the user does whatever the tasks
+need and merges everything. Commands go through the real code; only git is replaced by the model.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+from peer.core.context import Context
+from peer.simulation.instance import Instance
+from peer.simulation.merge_queue import FILES
+from peer.simulation.repository import Edit, has_defect
+from peer.simulation.rng import SeededRng
+from peer.simulation.workers import SQUAD
+from peer.simulation.world import World
+from peer.storage.merge_queues import MergeQueue
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import commands, integration, merge, submit, takeover, unmerged
+from peer.tasks.repositories import name_queue
+from peer.worker.attempt import find_work_blocker
+from soma_protocol import wire
+from soma_protocol.errors import UsageError
+from soma_protocol.task_records import MergeQueueState, RepositoryConfig
+from soma_protocol.tasks import AGENT
+
+EVENING_ROUND = 1  # The first plan is submitted once the peers have seen each other.
+MAX_PLAN_TASKS = 5
+REVIEW_PERMILLE = 150
+PINNED_PERMILLE = 100
+BROKEN_COMMIT_PERMILLE = 150
+_PATH = "/repository"
+_REPOSITORY_ID = "a" * 26
+_TARGET = "main"
+_CONFIG = RepositoryConfig(check="test")
+
+Action = Callable[[World, Context, SeededRng], None]
+
+
+def plan_actions(world: World, instance: Instance) -> list[tuple[int, Callable[[], None]]]:
+    """Draw the user's actions in this round, each with its offset in milliseconds."""
+    traffic = world.plan.scenario.traffic
+    if instance.name != world.user_name or world.round < EVENING_ROUND:
+        return []
+    rng = world.make_rng("user", world.round)
+    actions: list[Action] = [_finish_tasks]
+    if not world.quiet:
+        if not world.plan.allows_messages(f"{instance.name}:{world.round}"):
+            return []
+        has_plan = rng.roll_permille(10 * traffic["plan"]) or world.round == EVENING_ROUND
+        percent = traffic.get("command", 0)
+        count = percent // 100 + rng.roll_permille(percent % 100 * 10)
+        actions = [_submit_plan] if has_plan else []
+        actions += [rng.choice(_COMMANDS) for _ in range(count)]
+    return [
+        (rng.randrange(world.every_ms), partial(_act, world, instance, action, rng.fork(number)))
+        for number, action in enumerate(actions)
+    ]
+
+
+def _act(world: World, instance: Instance, action: Action, rng: SeededRng) -> None:
+    def run_command() -> None:
+        peer = instance.get_context()
+        if not find_work_blocker(peer):
+            with suppress(UsageError):  # The command does not apply, and the user is told so.
+                action(world, peer, rng)
+
+    world.run_observed(instance, "command", run_command)
+
+
+def _describe_head(world: World, peer: Context, coordinator: str) -> MergeQueueState:
+    """Return a merge queue that starts at the user's commit, as `prepare_submission` does."""
+    return MergeQueueState(
+        id=name_queue(peer.address, coordinator or peer.address, _REPOSITORY_ID, _TARGET),
+        repository=_REPOSITORY_ID,
+        target=_TARGET,
+        root=world.repository.head,
+        tip=world.repository.head,
+        config=_CONFIG,
+    )
+
+
+def _submit_plan(world: World, peer: Context, rng: SeededRng) -> None:
+    """Submit some tasks that depend on each other, and sometimes on an earlier one."""
+    workers = [name for name in sorted(world.instances) if name != peer.name]
+    earlier = [task for task in _list_tasks(peer) if task.state not in ("failed", "cancelled")]
+    earlier = rng.sample(earlier, min(len(earlier), rng.randrange(2)))
+    added: list[Task] = []
+    with peer.home.transaction():
+        for number in range(2 + rng.randrange(MAX_PLAN_TASKS - 1)):
+            options = TaskOptions(
+                squad=SQUAD,
+                on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
+                repo=_PATH,
+                review=rng.roll_permille(REVIEW_PERMILLE),
+            )
+            candidates = [*earlier, *added]
+            after = rng.sample(candidates, min(len(candidates), rng.randrange(3)))
+            text = f"task {number} of round {world.round}"
+            task = submit.prepare_task(peer, text, AGENT, options, 2, (), None)
+            task = submit.choose_coordinator(peer, task, after)
+            task = task._replace(queue=_describe_head(world, peer, task.coordinator))
+            added.append(submit.insert_task(peer, task, after, ()))
+            world.ledger.predecessors[task.id] = tuple(other.id for other in after)
+    world.totals["tasks"] += len(added)
+    submit.send_new_tasks(peer, added)
+
+
+def _list_tasks(peer: Context) -> list[Task]:
+    return peer.home.tasks.list_own_remote()
+
+
+def _list_needed_commands(peer: Context) -> list[tuple[Task, str]]:
+    """Return the tasks that wait for the user, each with the command that lets it continue."""
+    actions = {"needs_input": "answer", "review": "accept", "failed": "retry"}
+    return [
+        (task, "retry" if integration.is_paused_by_baseline(task) else actions[task.state])
+        for task in _list_tasks(peer)
+        if task.state in actions and not task.pending_action
+    ]
+
+
+def _attend_to_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+    for task, action in _list_needed_commands(peer):
+        with suppress(UsageError):
+            commands.submit_command(peer, task, action, "continue")
+
+
+def _give_command(
+    action: str, states: Sequence[str], world: World, peer: Context, rng: SeededRng
+) -> None:
+    if tasks := [task for task in _list_tasks(peer) if task.state in states]:
+        task = rng.choice(tasks)
+        if action == "cancel":
+            world.ledger.cancelled_tasks.add(task.id)
+        commands.submit_command(peer, task, action, f"{action} in round {world.round}")
+
+
+def _move_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+    if tasks := _list_tasks(peer):
+        source = rng.choice(tasks).coordinator or peer.address
+        takeover.move_tasks(peer, source, rng.choice(sorted(world.instances)))
+        world.totals["moves"] += 1
+
+
+def _commit_change(world: World, peer: Context, rng: SeededRng) -> None:
+    """Commit an edit of the user's own, which may break the check, and perhaps rebase."""
+    repository = world.repository
+    _fix_branch(world)
+    is_broken = rng.roll_permille(BROKEN_COMMIT_PERMILLE)
+    edit = Edit("", repository.head, "defect" if is_broken else "feature", rng.randrange(FILES))
+    tree = repository.get_tree(repository.head) | {edit}
+    repository.head = repository.create_commit(repository.head, tree)
+    if rng.roll_permille(500):
+        _rebase_queues(world, peer, rng)
+
+
+def _fix_branch(world: World) -> None:
+    repository = world.repository
+    tree = repository.get_tree(repository.head)
+    if has_defect(tree):
+        fixed = frozenset(edit for edit in tree if edit.kind != "defect")
+        repository.head = repository.create_commit(repository.head, fixed)
+
+
+def _rebase_queues(world: World, peer: Context, rng: SeededRng) -> None:
+    """Do what `merge.rebase_queues` does."""
+    _refresh_queues(world, peer)
+    for queue in unmerged.list_user_queues(peer):
+        tasks = [
+            task
+            for task in unmerged.list_unmerged_tasks(peer, queue)
+            if task.state != "cancelled" and (task.state != "done" or task.code.landed)
+        ]
+        if tasks and world.repository.head != queue.state.root:
+            data = {"queue": wire.dump(_describe_head(world, peer, queue.coordinator))}
+            commands.submit_command(peer, tasks[0], "rebase", data=data)
+
+
+def _count_merged_commits(world: World, queue: MergeQueue, task: Task) -> int:
+    return world.repository.count_trailers(queue.state.root, world.repository.head)[task.id]
+
+
+def _refresh_queues(world: World, peer: Context) -> None:
+    """Record the tasks that the user's branch has, as `merge.refresh_queues` does."""
+    for queue in unmerged.list_user_queues(peer):
+        for task in unmerged.list_unmerged_tasks(peer, queue):
+            if 0 < len(task.code.landed) <= _count_merged_commits(world, queue, task):
+                _record_merged(world, peer, task)
+
+
+def _record_merged(world: World, peer: Context, task: Task) -> None:
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    actions = {command["action"] for command in task.pending_commands}
+    if task.state == "done" and not task.is_merged and actions.isdisjoint(("return", "cancel")):
+        data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
+        commands.submit_command(peer, task, "merged", data=data)
+
+
+def _merge_some_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+    done = [task.id for task in _list_tasks(peer) if task.state == "done" and not task.is_merged]
+    _merge_tasks(world, peer, rng, rng.sample(done, min(len(done), rng.randrange(2))))
+
+
+def _merge_tasks(world: World, peer: Context, rng: SeededRng, ids: Sequence[str] = ()) -> None:
+    """Do what `merge.merge_tasks` does, and rebase if it fails."""
+    repository = world.repository
+    _refresh_queues(world, peer)
+    tasks, _ = merge.select_tasks(peer, ids)
+    head = repository.head
+    for queue in unmerged.list_user_queues(peer):
+        owners = {
+            commit: task.id
+            for task in tasks
+            if task.code.queue == queue.id
+            for commit in task.code.landed[_count_merged_commits(world, queue, task) :]
+        }
+        for commit in sorted(owners, key=lambda commit: len([*repository.iter_history(commit)])):
+            tree, conflicts = repository.apply_commit(commit, repository.get_tree(head))
+            if conflicts or has_defect(tree):
+                _rebase_queues(world, peer, rng)
+                return
+            if tree != repository.get_tree(head):
+                head = repository.create_commit(head, tree, owners[commit])
+    world.totals["merged_commits"] += len(repository.list_range(repository.head, head))
+    repository.head = head
+    for task in tasks:
+        _record_merged(world, peer, task)
+
+
+def _finish_tasks(world: World, peer: Context, rng: SeededRng) -> None:
+    """Do the morning's work: repair the branch, let all tasks continue, and merge the done ones."""
+    _fix_branch(world)
+    if any(map(integration.is_paused_by_baseline, _list_tasks(peer))):
+        _rebase_queues(world, peer, rng)
+    _attend_to_tasks(world, peer, rng)
+    _merge_tasks(world, peer, rng)
+
+
+# An action that is listed several times is that much more frequent.
+_COMMANDS: tuple[Action, ...] = (
+    *[_attend_to_tasks] * 4,
+    *[_merge_some_tasks] * 3,
+    *[partial(_give_command, "return", ("done", "review"))] * 2,
+    partial(_give_command, "cancel", ("submitted", "waiting", "running", "merging", "done")),
+    partial(_give_command, "retry", ("cancelled",)),
+    partial(_give_command, "tell", ("waiting", "running")),
+    _move_tasks,
+    _commit_change,
+)
