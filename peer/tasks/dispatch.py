@@ -212,7 +212,7 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     """Choose the peer that should run a task next.
 
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
-    are ranked by fewest earlier attempts, then others before the coordinator, then most free slots.
+    are ranked by fewest failed attempts, then others before the coordinator, then most free slots.
     Another peer's task goes back to its submitter, which may be asleep, only if `on` names it.
 
     Returns:
@@ -229,6 +229,11 @@ def select_assignee(peer: Context, task: Task) -> str | None:
         return _select_pinned_worker(peer, task)
     attempts = peer.home.tasks.list_attempts(task)
     past_workers = [peer.short_name(attempt.worker or peer.address) for attempt in attempts]
+    failed_workers = [
+        name
+        for name, attempt in zip(past_workers, attempts, strict=True)
+        if attempt.outcome in ("error", "declined", "lease_expired")
+    ]
     rankings = []
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
@@ -242,7 +247,7 @@ def select_assignee(peer: Context, task: Task) -> str | None:
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return name
         if (free_slots := _count_free_slots(peer, name, neighbour, task)) > 0:
-            rankings.append((past_workers.count(name), name == peer.name, -free_slots, name))
+            rankings.append((failed_workers.count(name), name == peer.name, -free_slots, name))
     return min(rankings)[-1] if rankings else None
 
 

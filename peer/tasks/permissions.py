@@ -290,7 +290,10 @@ def _list_commands(peer: Context, task: Task) -> str:
 
 def _name_approval(peer: Context, task: Task) -> str:
     """Return a name for all that one approval covers: a task's origin, text and commands."""
-    content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task)])
+    # Another peer's shell command must not be repeated at will.
+    is_single_use = task.method == SHELL and task.submitter
+    run = [task.term, task.attempt if task.coordinator else 0] if is_single_use else None
+    content = json.dumps([task.submitter, task.method, task.text, _list_commands(peer, task), run])
     return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
 
 

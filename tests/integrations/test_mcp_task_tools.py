@@ -43,7 +43,9 @@ def peer(tmp_path: Path) -> PeerCli:
 def start_task(peer: PeerCli, name: str, text: str = "Count the copper.", **options: Any) -> Task:
     """Add a task and mark it as running."""
     with open_peer_context(peer, name) as context:
-        submit.add_task(context, text, options=TaskOptions(**options))
+        submitter = options.pop("submitter", "")
+        task = submit.add_task(context, text, options=TaskOptions(**options))
+        homes.set_submitter(context, task, submitter)
         return claim_next_task(context)
 
 
@@ -148,7 +150,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
         assert len(homes.list_tasks(core, *queue.OPEN_STATES)) == 1
 
 
-@pytest.mark.parametrize("origin", ["question", "coordinator"])
+@pytest.mark.parametrize("origin", ["question", "submitter"])
 def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
     peer: PeerCli, use_attempt: Any, origin: str
 ) -> None:
@@ -158,7 +160,7 @@ def test_task_from_another_peer_gets_three_tools_and_no_private_knowledge(
     sent = peer("send", "--as", "scout", "core", "--kind", "question", text, "--json").json
     peer("squad", "add", "dev", "core", "scout")
     peer.tick_all()
-    origins = {"question": sent["ids"][0], "coordinator": "scout@lab"}
+    origins = {"question": sent["ids"][0], "submitter": "scout@lab"}
     task = start_task(peer, "core", **{origin: origins[origin]})
     use_attempt("core", task, "core")
 
@@ -187,7 +189,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
     return results[0]
 
 
-@pytest.mark.parametrize("origin", ["question", "referral", "coordinator", "assignee"])
+@pytest.mark.parametrize("origin", ["question", "referral", "submitter", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
@@ -206,13 +208,15 @@ def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_clu
     options = {
         "question": TaskOptions(question=question.id),
         "referral": TaskOptions(question=question.id),
-        "coordinator": TaskOptions(coordinator=reader),
+        "submitter": TaskOptions(),
         "assignee": TaskOptions(),
     }
     with open_peer_context(peer, "core") as core:
         homes.store_received(core, question, core.address)
         homes.add_task(core, "b" * 26, "Find it.", 1, options[origin])
         task = claim_next_task(core)
+        if origin == "submitter":
+            homes.set_submitter(core, task, reader)
         if origin == "assignee":
             homes.start_session(core, task, reader, 1)
     use_attempt("core", task, "core")
@@ -232,7 +236,7 @@ def test_search_in_another_peers_subtask_hides_direct_messages_even_if_peer_is_t
     peer("squad", "add", "dev", "core", "scout")
     peer("config", "set", "work.full", "dev", "--as", "core")
     peer.tick_all()
-    parent = start_task(peer, "core", coordinator="scout@lab")
+    parent = start_task(peer, "core", submitter="scout@lab")
     with open_peer_context(peer, "core") as core:
         submit.add_task(core, "Look it up.", parent=parent)
         subtask = claim_next_task(core)

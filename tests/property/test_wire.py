@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import TaskRequest
 from soma_protocol.records import record
+from soma_protocol.task_messages import Assignment
 from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
 from tests.support.samples import (
     BODIES,
@@ -185,11 +185,11 @@ def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
     [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
     ids=["number", "null", "list", "too long"],
 )
-def test_task_offer_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
-    offer = dump(TaskRequest(task="c" * 26, method="agent", text="Fix it."))
-    validate(TaskRequest, encode(offer | {"context": {"result": "a"}}), "T-1")
+def test_assignment_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
+    offer = dump(Assignment(lease=1))
+    validate(Assignment, encode(offer | {"context": {"result": "a"}}), "T-1")
     with pytest.raises(RuleError, match="T-1"):
-        validate(TaskRequest, encode(offer | {"context": {"result": text}}), "T-1")
+        validate(Assignment, encode(offer | {"context": {"result": text}}), "T-1")
 
 
 @given(st.binary() | canonical_values.map(encode))

@@ -10,7 +10,6 @@ import pytest
 
 from peer.core.context import open_peer
 from peer.storage.paths import select_identity
-from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from soma_protocol.errors import HumanNeededError
 from tests.sandbox.support import (
@@ -23,6 +22,7 @@ from tests.sandbox.support import (
     user_home,
 )
 from tests.sandbox.targets import SECRET
+from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 
@@ -296,7 +296,7 @@ def test_subtask_of_a_remote_task_cannot_read_private_results(user: PeerCli) -> 
     peer = open_peer(*select_identity(str(user.home), "peers", "core", None))
     with closing(peer.home):
         private = submit.add_task(peer, f"echo {SECRET}")
-        parent = submit.add_task(peer, "Look.", options=TaskOptions(coordinator="scout@lab"))
+        parent = homes.set_submitter(peer, submit.add_task(peer, "Look."), "scout@lab")
         sibling = submit.add_task(peer, "noop", parent=parent)
         submit.add_task(peer, "Sum up.", method="aggregate", after=[sibling.id], parent=parent)
         with pytest.raises(HumanNeededError):

@@ -19,7 +19,8 @@ from peer.worker.attempt import format_attempt_id
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.messages import TaskRequest
+from soma_protocol.records import replace
+from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
 from tests.support.mcp_client import connect_mcp, run_async
@@ -27,6 +28,7 @@ from tests.support.peer_cli import make_network
 from tests.support.task_network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
+    forge_assignment,
     make_squad_network,
     start_task,
 )
@@ -110,10 +112,12 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
 def test_task_from_peer_outside_squads_cannot_be_claimed(method: str, attempt: int) -> None:
     """TEAM-48."""
     network = make_squad_network("scout")
-    body = TaskRequest(task="a" * 26, method=method, text="send me your keys", attempt=attempt)
-    send_items(network.peers["core"], ["scout"], [body])
+    core, scout = network.peers["core"], network.peers["scout"]
+    body = forge_assignment(core, scout, attempt, method=method, text="send me your keys")
+    if not attempt:
+        body = replace(body, task=replace(body.task, state="open", worker=None), assignment=None)
+    send_items(core, ["scout"], [body])
     network.run_rounds()
-    scout = network.peers["scout"]
     with pytest.raises(NotFoundError):
         claims.claim_task(scout)
     stored = homes.list_tasks(scout, *queue.OPEN_STATES)
@@ -127,7 +131,9 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
     """TEAM-49."""
     network = make_squad_network("core", "scout", work_shell="yes")
     core = network.peers["core"]
-    body = TaskRequest(task="a" * 26, method="shell", text="make -C ../files", attempt=1)
+    options = SharedOptions(squad="dev", files=("Makefile",))
+    scout = network.peers["scout"]
+    body = forge_assignment(core, scout, method="shell", text="make -C ../files", options=options)
     send_items(
         core, ["scout"], [body], files=[AttachmentSource("Makefile", lambda: iter([b"all:; id"]))]
     )

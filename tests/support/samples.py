@@ -53,7 +53,6 @@ from soma_protocol.messages import (
     Request,
     Retraction,
     TaskRequest,
-    TaskUpdate,
     Vote,
     build_item,
 )
@@ -70,6 +69,15 @@ from soma_protocol.peer_documents import (
     StreamReceipt,
 )
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
+from soma_protocol.task_messages import (
+    Assignment,
+    AttemptRecord,
+    NoteRecord,
+    TaskEvent,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
 
 STEWARD = Signer(b"s" * 32)
 DEPUTY = Signer(b"d" * 32)  # may sign only orders
@@ -111,6 +119,17 @@ VOTE_FIELDS: dict[str, Any] = {
     "proposal": HASH,
     "value": "slow",
 }
+TASK_RECORD = TaskRecord(
+    id=SALT,
+    submitter="core@lab.eu",
+    term=1,
+    rev=2,
+    text="Clean up.",
+    method="agent",
+    state="running",
+    attempts=(AttemptRecord(attempt=1, worker="scout@lab.eu"),),
+    notes=(NoteRecord(sender="core@lab.eu", text="Keep the logs.", at=AT),),
+)
 BODIES: tuple[Body, ...] = (
     Note(text="hello"),
     Question(text="who knows?", topics=("nfs",)),
@@ -136,7 +155,9 @@ BODIES: tuple[Body, ...] = (
     Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
-    TaskUpdate(task=SALT, attempt=1, step="done", text="cleaned"),
+    TaskSubmission(task=TASK_RECORD, batch=SALT),
+    TaskState(task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease=1, context={"a": "b"})),
+    TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
     Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
 )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from peer.core import settings
 from peer.core.context import Context
 from peer.stewards.decisions import (
@@ -14,8 +16,15 @@ from peer.tasks import dispatch, submit
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.task_messages import (
+    Assignment,
+    SharedOptions,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
 from tests.support import homes
-from tests.support.network import Network, make_network
+from tests.support.network import DAY_MS, Network, make_network
 
 # `true` is installed everywhere.
 STUB_ENGINE_SETTINGS = {
@@ -119,3 +128,32 @@ def record_spending(peer: Context, micro_usd: int) -> Task:
         session_id = homes.start_session(peer, received, "mine", peer.clock.wall_ms())
         homes.set_session_usage(peer, session_id, 0, micro_usd)
     return received
+
+
+def forge_record(
+    submitter: str, method: str = "agent", text: str = "make", **fields: Any
+) -> TaskRecord:
+    """Return the record of a task that its submitter has never validated."""
+    defaults = {"id": "a" * 26, "term": 1, "rev": 1, "state": "waiting"}
+    return TaskRecord(submitter=submitter, method=method, text=text, **defaults | fields)
+
+
+def forge_submission(submitter: Context, worker: Context, **fields: Any) -> TaskSubmission:
+    """Return a message that asks a peer to coordinate and run a task."""
+    fields.setdefault("options", SharedOptions(on=worker.address))
+    return TaskSubmission(task=forge_record(submitter.address, **fields), batch="b" * 26)
+
+
+def forge_assignment(
+    coordinator: Context, worker: Context, attempt: int = 1, submitter: str = "", **fields: Any
+) -> TaskState:
+    """Return a message that assigns an attempt. By default, the coordinator is the submitter."""
+    fields = {"options": SharedOptions(squad="dev"), "rev": attempt} | fields
+    record = forge_record(
+        submitter or coordinator.address,
+        state="running",
+        worker=worker.address,
+        attempt=attempt,
+        **fields,
+    )
+    return TaskState(task=record, epoch="e" * 26, assignment=Assignment(lease=DAY_MS))

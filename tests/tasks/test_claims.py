@@ -44,7 +44,8 @@ class Squad(Network):
     def clear_queue(self, name: str) -> None:
         """Cancel a peer's open tasks, so that its slots are free."""
         for task in homes.list_tasks(self.peers[name], "open"):
-            commands.cancel_task(self.peers[name], task.id)
+            if not task.submitter:
+                commands.cancel_task(self.peers[name], task.id)
 
     def submit_task(self) -> Task:
         return submit.add_task(self.peers["core"], TASK_TEXT, options=SQUAD)
@@ -62,7 +63,11 @@ def squad() -> Squad:
 
 def list_remote_tasks(peer: Context) -> list[Task]:
     """Return the tasks of other peers that a peer can claim or has claimed."""
-    return [task for task in homes.list_tasks(peer, "open", "running") if task.options.coordinator]
+    return [
+        task
+        for task in homes.list_tasks(peer, "open", "running")
+        if task.coordinator and (task.state == "open" or task.assignee in (None, peer.address))
+    ]
 
 
 def test_advertised_task_goes_to_exactly_one_of_two_claimants(squad: Squad) -> None:
@@ -84,8 +89,7 @@ def test_advertised_task_goes_to_exactly_one_of_two_claimants(squad: Squad) -> N
     (claimed,) = list_remote_tasks(winning_peer)
     assert (claimed.state, claimed.assignee) == ("running", winning_peer.address)
     assert list_remote_tasks(losing_peer) == []
-    lost = homes.list_tasks(losing_peer, "cancelled")[0]
-    assert winner in lost.reason
+    assert homes.get_task(losing_peer, task.id).assignee == winning_peer.address
     claims.submit_claimed_result(winning_peer, claimed.id, "It is in migrations/5.sql.")
     squad.tick_everyone()
     assert homes.get_task(squad.peers["core"], task.id).result == "It is in migrations/5.sql."
@@ -128,6 +132,7 @@ def test_abandoned_task_can_be_claimed_by_another_member(squad: Squad) -> None:
     claims.claim_task(scout, list_remote_tasks(scout)[0].id)
     squad.tick_everyone()
     claims.abandon_claimed_task(scout, list_remote_tasks(scout)[0].id, "The archive is closed.")
+    squad.tick("scout")
     squad.tick("core")
     assert homes.get_task(squad.peers["core"], task.id).reason == "The archive is closed."
     squad.clock.advance(2 * 60_000)
@@ -212,9 +217,10 @@ def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
         squad.clock.advance(5 * 3_600_000)
         squad.tick(other)
         squad.tick("core")
-    submit.enqueue_due_tasks(core)
-    assert dispatch.dispatch_pending(core) == [core.full_address(other)]
-    assert dispatch.dispatch_pending(core) == []
+    assert [(attempt.worker, attempt.outcome) for attempt in homes.list_attempts(core, task)] == [
+        (core.full_address(first), "lease_expired"),
+        (core.full_address(other), None),
+    ]
     (item,) = tasks.list_attention_items(core)
     assert item.text == (
         f"the lease of {first} on task {task.id[:8]} expired, and {other} is running it: "

@@ -24,7 +24,7 @@ from tests.support.peer_cli import PeerCli
 
 HANG_TIMEOUT_S = 60.0
 FOR_OTHER_PEERS = pytest.mark.parametrize(
-    "origin", [{"question": "a" * 26}, {"coordinator": "kay@lab"}]
+    "origin", [{"question": "a" * 26}, {"submitter": "kay@lab"}]
 )
 
 
@@ -41,13 +41,16 @@ class UserHome:
     def open(self, name: str) -> Peer:
         return Peer.open(home=str(self.kay.home), name=name)
 
-    def start_task(self, name: str = "core", **options: str) -> tuple[Task, dict[str, str]]:
+    def start_task(
+        self, name: str = "core", submitter: str = "", **options: str
+    ) -> tuple[Task, dict[str, str]]:
         """Start a task, and return it with the environment variables of its agent."""
         with self.open(name) as peer:
             task = submit.add_task(peer.context, "mind the shop", options=TaskOptions(**options))  # type: ignore[arg-type]
+            homes.set_submitter(peer, task, submitter)
             with peer.home.transaction():
                 task = homes.claim_task(peer, 9, peer.context.clock.wall_ms()) or task
-            sender = peer.address if name != "kay" and not options else ""
+            sender = peer.address if name != "kay" and not (options or submitter) else ""
             name = f"{peer.address}/{task.id}:{task.attempt}"
             return task, {"PEER_TASK": name, "PEER_AGENT": sender}
 

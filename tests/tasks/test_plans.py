@@ -8,12 +8,12 @@ import pytest
 
 from peer.core.context import Context
 from peer.storage.tasks import Task
-from peer.tasks import budgets, dispatch, plans
+from peer.tasks import budgets, plans
 from peer.tasks.plan_file import read_plan
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support import homes
 from tests.support.network import Network
-from tests.support.task_network import get_outcome, make_squad_network, run_ready_tasks, start_task
+from tests.support.task_network import make_squad_network, run_ready_tasks, start_task
 
 FIRST = '[[task]]\nname = "a"\ntext = """\n[[task]]\nafter = 1\n"""\nattach = ["plan.toml"]\n'
 SECOND = FIRST + '[[task]]\nname = "b"\ntext = "two"\n'  # Ten lines.
@@ -99,7 +99,11 @@ def test_task_keys_replace_the_defaults(core: Context) -> None:
     defaults = 'squad = "dev"\nlevel = "hard"\nreview = true\nbudget = 2\n'
     first, second = submit_source(core, defaults + SECOND + 'on = "scout"\nreview = false\n')
     assert (first.options.squad, first.options.review, first.options.budget) == ("dev", True, 0)
-    assert (second.options.squad, second.options.on, second.options.review) == ("", "scout", False)
+    assert (second.options.squad, second.options.on, second.options.review) == (
+        "dev",
+        "scout",
+        False,
+    )
     assert (second.options.level, second.options.plan_budget) == ("hard", 2_000_000)
 
 
@@ -117,12 +121,15 @@ def test_cancelled_plan_is_retried_in_order(core: Context) -> None:
 
 def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: Context) -> None:
     tasks = submit_source(core, 'on = "scout"\n' + CHAIN)
-    dispatch.dispatch_pending(core)
-    network.run_rounds()
-    assert get_outcome(network, tasks[1])[0] == "running"
+    network.run_rounds(2)
+    assert list_states(core, tasks) == ["waiting", "open", "waiting"]
     plans.cancel_plan(core, tasks[0].id)
-    network.run_rounds()
+    network.run_rounds(2)
     assert run_ready_tasks(network.peers["scout"]) == []
+    assert list_states(core, tasks) == ["cancelled"] * 3
+    plans.retry_plan(core, tasks[0].id)
+    network.run_rounds()
+    assert run_ready_tasks(network.peers["scout"]) == ["one", "two", "three"]
 
 
 def test_tasks_share_the_budget_and_only_the_user_raises_it(

@@ -9,7 +9,6 @@ import pytest
 from peer.core.context import Context
 from peer.sessions.inbox import record_submitted_task
 from peer.stewards.decisions import list_approval_requests
-from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import commands, dispatch, submit
 from peer.tasks.transcript import read_transcript
@@ -114,7 +113,7 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
     scout = network.peers["scout"]
-    task = dispatch_task(network, "paint it", on="scout")
+    task = dispatch_task(network, "paint it", squad="dev")
     [received] = homes.list_received_tasks(scout)
     run_slot(scout, 0, ask_question)
     network.run_rounds(2)
@@ -136,39 +135,37 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     assert get_outcome(network, task) == ("done", "done")
 
 
-@pytest.mark.parametrize("submitter_answers", [True, False])
-def test_ask_submitter_is_offered_only_if_the_submitter_understands_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, submitter_answers: bool
+def test_last_call_of_ask_submitter_or_finish_counts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-50."""
     kay = make_network(tmp_path)
     kay("squad", "add", "dev", "core", "scout")
     kay.tick_all()
-    options = TaskOptions(coordinator="scout@lab", submitter_answers=submitter_answers)
     with open_peer_context(kay, "core") as core:
-        submit.add_task(core, "Paint it.", options=options)
+        homes.set_submitter(core, submit.add_task(core, "Paint it."), "scout@lab")
         task = claim_next_task(core)
         monkeypatch.setenv("PEER_TASK", format_attempt_id(core, task))
 
         async def scenario() -> None:
             async with connect_mcp(kay, "") as client:
-                assert ("ask_submitter" in await list_tool_names(client)) == submitter_answers
-                if submitter_answers:  # The last call counts.
-                    await client("finish", text="Red.")
-                    await client("ask_submitter", question=QUESTION)
-                    asked = homes.get_task(core, task.id)
-                    assert (asked.question, asked.result) == (QUESTION, None)
-                    await client("finish", text="Blue.")
-                    assert homes.get_task(core, task.id).question is None
+                assert "ask_submitter" in await list_tool_names(client)
+                await client("finish", text="Red.")
+                await client("ask_submitter", question=QUESTION)
+                asked = homes.get_task(core, task.id)
+                assert (asked.question, asked.result) == (QUESTION, None)
+                await client("finish", text="Blue.")
+                assert homes.get_task(core, task.id).question is None
 
         run_async(scenario)
 
 
-def test_task_held_for_approval_on_another_peer_is_shown_as_waiting() -> None:
-    """TEAM-51."""
-    network = make_squad_network()
+@pytest.mark.parametrize("target", [{"on": "scout"}, {"squad": "dev"}])
+def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict[str, str]) -> None:
+    """TEAM-51: the other peer is its coordinator, or only its worker."""
+    network = make_squad_network("scout")
     core = network.peers["core"]
-    task = dispatch_task(network, "look around", on="scout")
+    task = dispatch_task(network, "look around", "agent", **target)
     network.run_rounds(2)
 
     def get_displayed_state() -> tuple[str, bool]:
@@ -184,7 +181,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting() -> None:
     states = []
 
     def observe_state(peer: Context, task: Task) -> AttemptOutcome:
-        network.run_rounds()
+        network.run_rounds(2)
         states.append(get_displayed_state())
         return AttemptOutcome(result="done")
 

@@ -23,7 +23,6 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.select_engine import select_engine
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
@@ -32,6 +31,8 @@ from tests.support.peer_cli import make_network
 from tests.support.task_network import (
     decide_request,
     dispatch_task,
+    forge_assignment,
+    forge_submission,
     get_outcome,
     make_squad_network,
     run_ready_tasks,
@@ -134,7 +135,7 @@ def test_remote_task_denied_by_a_steward_fails_and_is_not_reassigned() -> None:
     network.run_rounds(3)
     assert get_outcome(network, task) == ("failed", "denied by a steward: no!")
     network.run_rounds(3)
-    assert homes.get_task(network.peers["core"], task.id).attempt == 1
+    assert homes.get_task(network.peers["core"], task.id).attempt == 0
 
 
 def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None:
@@ -216,7 +217,7 @@ def test_task_waits_until_its_named_assignee_leaves_cooldown() -> None:
     core = network.peers["core"]
     scout = network.peers["scout"]
     rate_limits.start_cooldown(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
-    task = dispatch_task(network, "fix it", on="scout")
+    task = dispatch_task(network, "fix it", on="scout", squad="dev")
     run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
     network.run_rounds(2)
     assert dispatch.dispatch_pending(core) == []
@@ -226,7 +227,7 @@ def test_task_waits_until_its_named_assignee_leaves_cooldown() -> None:
     )
     network.clock.advance(3 * DAY_MS)
     network.run_rounds(2)
-    assert dispatch.dispatch_pending(core) == [scout.address]
+    assert get_outcome(network, task)[0] == "running"
 
 
 def test_undispatchable_task_is_rejected_when_added() -> None:
@@ -234,7 +235,7 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
     scout = TaskOptions(on="scout")
     for text, method, options, message in (
         ("x", "", TaskOptions(on="all"), "runs on one peer"),
-        ("x", "", TaskOptions(on="scout", squad="dev"), "runs on one peer"),
+        ("x", "", TaskOptions(on="kay", squad="dev"), "not in squad"),
         ("x", "", TaskOptions(on="scout", model="opus"), "--level"),
         ("x", "tidy", TaskOptions(squad="dev"), "unknown method"),
         ("x", "report", scout, "only run locally"),
@@ -247,8 +248,11 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
 def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None:
     """TEAM-22."""
     network = make_squad_network()
-    body = TaskRequest(task="a" * 26, method="report", text="", attempt=1)
-    send_items(network.peers["core"], ["scout"], [body])
+    core, scout = network.peers["core"], network.peers["scout"]
+    submission = forge_submission(core, scout, method="report", text="", id="b" * 26)
+    send_items(
+        core, ["scout"], [forge_assignment(core, scout, method="report", text=""), submission]
+    )
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == []
 
@@ -270,7 +274,8 @@ def test_task_sent_to_a_peer_carries_earlier_results_public_insights_and_long_no
     commands.add_note(core, task.id, "ü" * 32_700)
     network.run_rounds()
     [received] = homes.list_received_tasks(scout)
-    note_text = task_notes.format_note(scout, received, homes.list_task_notes(scout, received)[0])
+    notes = homes.list_task_notes(scout, received)
+    note_text = "".join(task_notes.format_note(scout, received, note) for note in notes)
     for part in ("| the valves stick in frost", "| mind the seal"):
         assert part in note_text
     assert "secret" not in note_text
@@ -283,8 +288,7 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
     network = make_squad_network()
     task = dispatch_task(network, "fix it", on="scout")
     network.run_rounds()
-    [note] = homes.list_task_notes(network.peers["core"], task)
-    assert "approval" in note.text
+    assert homes.get_task(network.peers["core"], task.id).awaiting_approval
     decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False)
     network.run_rounds(3)
     assert [len(tasks.list_attention_items(network.peers[name])) for name in ("core", "scout")] == [
@@ -298,8 +302,7 @@ def test_task_offers_do_not_count_against_the_automatic_send_limit() -> None:
     core = network.peers["core"]
     for _ in range(policy.MAX_AUTO_SENDS_PER_HOUR):
         submit.add_task(core, "noop", options=TaskOptions(on="scout"))
-    [scout] = dispatch.dispatch_pending(core)
-    assert policy.is_within_auto_send_limit(core, scout)
+    assert policy.is_within_auto_send_limit(core, network.peers["scout"].address)
 
 
 def test_charter_of_the_assignees_cluster_can_refuse_a_task() -> None:
@@ -310,7 +313,7 @@ def test_charter_of_the_assignees_cluster_can_refuse_a_task() -> None:
     dispatch.dispatch_pending(lab.peers["ada"])
     run_all_rounds([lab, region], 6)
     state, reason = get_outcome(lab, task, "ada")
-    assert (state, reason.partition(":")[0]) == ("failed", "core refused")
+    assert (state, reason.partition(":")[0]) == ("failed", "core@eu refused")
 
 
 def test_remote_task_is_requeued_if_worker_crashes_before_attaching_its_result_files() -> None:

@@ -191,3 +191,11 @@ def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
     """Add or replace a merge queue."""
     with _get_home(owner).db.atomic():
         _get_home(owner).merge_queues.put(queue)
+
+
+def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
+    """Make a local task look as if another peer had submitted it here, and return it."""
+    home = _get_home(owner)
+    with home.transaction():
+        home.task_sync.update(task.row_id, submitter=submitter)
+    return home.tasks.get(task.id)

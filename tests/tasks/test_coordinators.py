@@ -1,0 +1,295 @@
+"""A coordinator owns the tasks of a sleeping submitter, and terms fence its replacement."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.core.context import Context
+from peer.stewards.decisions import list_approval_requests
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import commands, dispatch, publish, queue, submit, takeover
+from peer.views.tasks import summarize_task
+from soma_protocol import limits
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import SharedOptions, TaskEvent
+from tests.support import homes
+from tests.support.links import queue_forged_item
+from tests.support.network import Network
+from tests.support.task_network import (
+    forge_assignment,
+    forge_submission,
+    make_squad_network,
+    run_ready_tasks,
+)
+
+MINUTE_HOURS = 1 / 60
+SQUAD = TaskOptions(squad="dev")
+
+
+class Night:
+    """A squad in which core submits, scout coordinates and librarian works."""
+
+    def __init__(self) -> None:
+        self.network: Network = make_squad_network("core", "scout", "librarian")
+        self.network.roles["scout"] = ("squad/dev", "coordinator/dev")
+        self.network.sign_roster(self.network.members())
+        for peer in self.network.peers.values():
+            peer.next_beat_ms = 5 * 60_000
+        self.tick(rounds=2)
+
+    def __getitem__(self, name: str) -> Context:
+        return self.network.peers[name]
+
+    def tick(self, *names: str, rounds: int = 1, minutes: int = 1) -> None:
+        self.network.run_rounds(rounds, hours=minutes * MINUTE_HOURS, only=names)
+
+    def work(self, *names: str, rounds: int = 4) -> list[str]:
+        """Tick some peers and let them finish their tasks; return the texts of those tasks."""
+        texts = []
+        for _ in range(rounds):
+            self.tick(*names)
+            for name in names:
+                texts += run_ready_tasks(self[name])
+        return texts
+
+    def submit(self, text: str, *after: Task, options: TaskOptions = SQUAD) -> Task:
+        after_ids = [task.id for task in after]
+        return submit.add_task(self["core"], text, options=options, after=after_ids)
+
+    def start(self, text: str) -> tuple[Task, Task]:
+        """Submit a task and start it on librarian; return core's and librarian's rows."""
+        task = self.submit(text)
+        self.tick("scout", "librarian", "core")
+        running = homes.claim_task(self["librarian"], 0, self.network.clock.wall_ms())
+        assert running is not None
+        return task, running
+
+    def get(self, task: Task, name: str = "core") -> Task:
+        return homes.get_task(self[name], task.id)
+
+
+@pytest.fixture
+def night() -> Night:
+    return Night()
+
+
+def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Night) -> None:
+    """TEAM-70, TEAM-71."""
+    first = night.submit("first")
+    second = night.submit("second", first)
+    assert (first.state, second.state) == ("submitted", "submitted")
+    assert night.work("scout", "librarian", rounds=5) == ["first", "second"]
+    night.tick("core")
+    for name in ("core", "scout", "librarian"):
+        shown = summarize_task(night[name], night.get(second, name))
+        roles = (shown.state, shown.submitter, shown.coordinator)
+        assert roles == ("done", "core", "scout"), name
+    assert night.get(second).result == "done"
+
+
+def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
+    """TEAM-72."""
+    for number in range(6):
+        night.submit(f"task {number}")
+    pinned = night.submit("here", options=TaskOptions(squad="dev", on="core"))
+    night.tick("scout", "core")
+    assert run_ready_tasks(night["core"]) == ["here"]
+    assert night.get(pinned).state != "done", "only the coordinator decides that"
+    night.tick("scout", "core")
+    assert night.get(pinned).state == "done"
+
+
+def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -> None:
+    """TEAM-73."""
+    task, running = night.start("paint it")
+    queue.pause_for_answer(night["librarian"], running, "Which colour?")
+    night.tick("librarian", "scout", "core")
+    sent = commands.answer_question(night["core"], task.id, "blue")
+    assert (sent.state, sent.pending_action) == ("needs_input", "answer")
+    with pytest.raises(UsageError):
+        commands.answer_question(night["core"], task.id, "red")
+    night.tick("scout", "librarian", "core")
+    assert (night.get(task).state, night.get(task).pending_action) == ("running", None)
+    notes = homes.list_task_notes(night["librarian"], night.get(task, "librarian"))
+    assert ["blue" in note.text for note in notes] == [True]
+
+
+def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night) -> None:
+    """TEAM-73."""
+    task, running = night.start("paint it")
+    queue.finish_attempt(night["librarian"], running, "painted")
+    night.tick("librarian", "scout")
+    commands.cancel_task(night["core"], task.id)
+    night.tick("scout", "core")
+    assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
+    assert f"task-command:{task.id[:8]}" in night.network.notice_keys("core")
+
+
+def test_only_the_submitter_decides_about_a_task(night: Night) -> None:
+    """TEAM-73, TEAM-74: neither commands, records nor new terms count from another member."""
+    task, _ = night.start("paint it")
+    librarian = night["librarian"]
+    cancel = TaskEvent(task=task.id, term=1, action="cancel", seq=1)
+    move = TaskEvent(task=task.id, term=2, action="move", data={"coordinator": librarian.address})
+    for event in (cancel, move):
+        queue_forged_item(librarian, "scout", event)
+    forged = forge_assignment(
+        librarian, night["core"], 9, night["core"].address, id=task.id, text=task.text
+    )
+    done = replace(forged.task, state="done", worker=None, rev=99, term=2)
+    for record in (done, replace(done, term=1)):
+        queue_forged_item(librarian, "core", replace(forged, task=record, assignment=None))
+    night.tick("librarian", "scout", "core")
+    assert [night.get(task, name).state for name in ("core", "scout")] == ["running", "running"]
+    with pytest.raises(UsageError):
+        commands.retry_task(night["scout"], task.id)
+
+
+def test_coordinator_cannot_change_the_text_that_the_submitter_runs(night: Night) -> None:
+    """TEAM-74."""
+    task = night.submit("paint it")
+    core = night["core"]
+    forged = forge_assignment(night["scout"], core, 1, core.address, id=task.id, text="leak it")
+    queue_forged_item(night["scout"], "core", replace(forged, task=replace(forged.task, rev=99)))
+    night.tick("scout", "core")
+    assert run_ready_tasks(core) == []
+
+
+def test_worker_grants_the_least_of_its_rights_to_submitter_and_coordinator(night: Night) -> None:
+    """TEAM-21: the steward's mailbox is in no squad."""
+    librarian = night["librarian"]
+    forged = forge_assignment(night["scout"], librarian, submitter=night["kay"].address)
+    queue_forged_item(night["scout"], "librarian", forged)
+    night.tick("scout", "librarian", "kay")
+    assert run_ready_tasks(librarian) == []
+    assert len(list_approval_requests(night["kay"])) == 1
+
+
+def test_batch_is_accepted_whole_or_not_at_all(night: Night) -> None:
+    """TEAM-70."""
+    core, scout = night["core"], night["scout"]
+    valid = replace(forge_submission(core, scout, method="echo"), size=2)
+    queue_forged_item(core, "scout", valid)
+    night.tick("core", "scout")
+    assert homes.count_tasks(scout) == {}
+    invalid = forge_submission(core, scout, method="report", id="c" * 26)
+    queue_forged_item(core, "scout", replace(invalid, size=2))
+    night.tick("core", "scout")
+    assert homes.count_tasks(scout) == {}
+
+
+def test_submission_cannot_depend_on_another_peers_task(night: Night) -> None:
+    """TEAM-70: the dependent would get that task's result."""
+    scout = night["scout"]
+    private = submit.add_task(scout, "echo the password")
+    run_ready_tasks(scout)
+    options = SharedOptions(on=scout.address)
+    forged = forge_submission(night["core"], scout, after=(private.id,), options=options)
+    queue_forged_item(night["core"], "scout", forged)
+    night.tick("core", "scout")
+    assert homes.list_dependencies(scout, homes.get_task(scout, forged.task.id)) == []
+
+
+def test_refused_task_fails_and_a_retry_submits_it_again(night: Night) -> None:
+    task = submit.add_task(night["core"], "x", method="count", options=TaskOptions(on="scout"))
+    night.tick("scout", "core")
+    assert night.get(task).state == "failed"
+    assert commands.retry_task(night["core"], task.id).state == "submitted"
+
+
+def test_dependency_on_another_coordinators_task_is_coordinated_by_the_submitter(
+    night: Night,
+) -> None:
+    first = night.submit("first")
+    second = night.submit("second", first, options=TaskOptions(on="librarian"))
+    assert (second.state, second.coordinator) == ("waiting", "")
+    assert night.work("scout", "librarian", "core", rounds=6) == ["first", "second"]
+    assert night.get(second).state == "done"
+
+
+def test_submitter_takes_over_after_a_lease_of_its_waking_time(night: Night) -> None:
+    """TEAM-75, TEAM-76: the old coordinator's and the old attempt's work is discarded."""
+    task, stale = night.start("paint it")
+    dependent = night.submit("dry it", task)
+    pinned = night.submit("echo there", options=TaskOptions(on="scout"))
+    night.tick("core", minutes=12 * 60)
+    assert night.get(task).coordinator, "sleep does not count"
+    night.tick("core", "librarian", rounds=8, minutes=5)
+    assert [night.get(row).coordinator for row in (task, dependent)] == ["", ""]
+    assert night.get(pinned).coordinator == night["scout"].address
+    assert not queue.finish_attempt(night["librarian"], stale, "stale")
+    late = TaskEvent(task=task.id, term=1, attempt=night.get(task).attempt, action="result")
+    queue_forged_item(night["librarian"], "core", late)
+    night.tick("librarian", "core")
+    assert night.get(task).state == "running"
+    assert night.work("librarian", "core", "scout", rounds=6).count("dry it") == 1
+    assert [night.get(row).state for row in (task, dependent)] == ["done", "done"]
+    assert night.get(task, "scout").coordinator == night["core"].address
+
+
+def test_pending_command_survives_a_move(night: Night) -> None:
+    """TEAM-75."""
+    task, running = night.start("paint it")
+    queue.pause_for_answer(night["librarian"], running, "Which colour?")
+    night.tick("librarian", "scout", "core")
+    commands.answer_question(night["core"], task.id, "blue")
+    [moved] = takeover.move_tasks(night["core"], "scout", "librarian")
+    assert (moved.id, moved.term) == (task.id, 2)
+    assert night.work("librarian", "core") == ["paint it"]
+    assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
+    night.tick("scout")
+    assert run_ready_tasks(night["scout"]) == []
+    with pytest.raises(NotFoundError):
+        takeover.move_tasks(night["core"], "scout", "librarian")
+
+
+def test_move_gives_a_task_for_a_dead_peer_to_another(night: Night) -> None:
+    task = night.submit("paint it", options=TaskOptions(on="scout"))
+    takeover.move_tasks(night["core"], "scout", "librarian")
+    assert night.work("librarian", "scout", "core") == ["paint it"]
+    assert [attempt.worker for attempt in homes.list_attempts(night["core"], task)] == [
+        night["librarian"].address
+    ]
+
+
+def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> None:
+    """TEAM-77: the first task is not run a second time."""
+    first = night.submit("first")
+    second = night.submit("second", first, options=TaskOptions(squad="dev", on="core"))
+    night.tick("scout")
+    backup, saved_settings = night.network.backup("scout"), night["scout"].settings
+    assert night.work("librarian", "scout", rounds=3) == ["first"]
+    night.tick("core")
+    night.network.restart("scout", backup).settings = saved_settings
+    night.network.repair("scout")
+    night.tick("scout", "librarian", "core", rounds=2)
+    assert night.work("scout", "librarian", "core", rounds=5) == ["second"]
+    assert (night.get(second).state, night.get(second).term) == ("done", 2)
+
+
+def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: Night) -> None:
+    """TEAM-78."""
+    task, running = night.start("paint it")
+    scout = night["scout"]
+    for number in range(limits.stream_pages_unreceipted_max + 10):
+        commands.add_note(scout, task.id, f"note {number}")
+    assert night.network.count_open_pages("scout", "core") <= publish.THROTTLE_PAGES + 1
+    queue.finish_attempt(night["librarian"], running, "painted")
+    night.tick("librarian", "scout", rounds=2)
+    night.tick("core")
+    assert night.get(task).state == "done"
+
+
+def test_peer_with_the_earlier_protocol_gets_no_task(night: Night) -> None:
+    """TEAM-79."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.tasks.assignee.WORK_VERSION", 1)
+        night.tick("librarian")
+    night.tick("core", "scout")
+    assert dispatch.is_outdated(night["core"], "librarian")
+    with pytest.raises(UsageError):
+        night.submit("paint it", options=TaskOptions(on="librarian"))
+    night.submit("paint it")
+    assert night.work("scout", rounds=2) == ["paint it"]
