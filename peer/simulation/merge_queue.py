@@ -22,7 +22,8 @@ from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical
 from soma_protocol.records import replace
 
-FILES = 8  # Fewer files cause more conflicts.
+FILES = 10  # Fewer files cause more conflicts.
+FOLLOW_UP_PERMILLE = 700
 DEFECT_PERMILLE = 150
 QUESTION_PERMILLE = 150
 SLOW_STEP_PERMILLE = 200
@@ -50,8 +51,10 @@ def save_work(world: World, peer: Context, task: Task, author: str) -> AttemptOu
     rng = world.make_rng("edits", author)
     own_edits = {edit for edit in tree if edit.task == task.id}
     tree -= {edit for edit in own_edits if edit.kind == "defect"}
-    has_feature = any(edit.kind == "feature" for edit in own_edits)
-    tree |= {Edit(task.id, author, "follow-up" if has_feature else "feature", rng.randrange(FILES))}
+    if not any(edit.kind == "feature" for edit in own_edits):
+        tree |= {Edit(task.id, author, "feature", rng.randrange(FILES))}
+    elif not world.quiet and rng.roll_permille(FOLLOW_UP_PERMILLE):
+        tree |= {Edit(task.id, author, "follow-up", rng.randrange(FILES))}
     if not world.quiet and rng.roll_permille(DEFECT_PERMILLE):
         tree |= {Edit(task.id, author, "defect", rng.randrange(FILES))}
     saved = repository.create_commit(base, tree)

@@ -21,8 +21,8 @@ class Edit(NamedTuple):
     Attributes:
         task: The ID of the task that made it, or "" for the user.
         author: Identifies the attempt, or the user's commit.
-        kind: An agent writes its task's `feature` if its checkout lacks it, and otherwise a
-            `follow-up`. A `defect` makes the repository's check fail.
+        kind: An agent writes its task's `feature` if its checkout lacks it, and otherwise may
+            add a `follow-up`. A `defect` makes the repository's check fail.
         file: The number of the changed file.
     """
 

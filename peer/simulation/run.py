@@ -233,7 +233,9 @@ def _run_command(world: World, instance: Instance, action: Callable[[], None]) -
 
 
 def _run_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:
-    if _is_running(world, instance) and not instance.running_processes:
+    # A peer that has lost its database starts no worker until a tick has read the network again.
+    has_documents = bool(instance.home.documents.get_digests())
+    if _is_running(world, instance) and not instance.running_processes and has_documents:
         workers.poll_worker(world, instance, number, crash_permille)
 
 

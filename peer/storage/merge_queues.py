@@ -7,6 +7,7 @@ from typing import NamedTuple
 from peer.storage.database import Database
 from soma_protocol import canonical, wire
 from soma_protocol.errors import NotFoundError
+from soma_protocol.records import replace
 from soma_protocol.task_records import MergeQueueState
 
 _SELECT_QUEUES = "SELECT submitter, coordinator, path, state FROM merge_queue"
@@ -88,9 +89,15 @@ class MergeQueueStore:
         self._db.write(sql, queue_id, changes)
 
     def set_origin(self, state: MergeQueueState) -> None:
-        """Record the user's commit and settings that were last submitted for a stored queue."""
-        encoded = canonical.encode(wire.dump(state)).decode()
-        self._db.write("UPDATE merge_queue SET origin = ? WHERE id = ?", encoded, state.id)
+        """Record the user's latest commit and settings for all the user's queues of a branch.
+
+        Tasks move between those queues, and must never continue from an earlier commit.
+        """
+        for queue in self.list_all():
+            branch = (queue.state.repository, queue.state.target)
+            if not queue.submitter and branch == (state.repository, state.target):
+                encoded = canonical.encode(wire.dump(replace(state, id=queue.id))).decode()
+                self._db.write("UPDATE merge_queue SET origin = ? WHERE id = ?", encoded, queue.id)
 
     def find_origin(self, queue_id: str | None) -> MergeQueueState | None:
         """Return what `set_origin` stored, or else the queue's state; None if it is unknown."""

@@ -97,6 +97,8 @@ def stage_command(
         _apply_to_foreign_task(peer, task, action, text, sender)
     elif not task.coordinator:
         apply_command(peer, task, action, text, data or {}, sender)
+        if "queue" in (data or {}):  # The tasks continue from this commit if they move.
+            peer.home.merge_queues.set_origin(wire.trusted(MergeQueueState, (data or {})["queue"]))
     elif submissions.is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:

@@ -54,10 +54,11 @@ def accept_submission(peer: Context, submitter: str, state: MergeQueueState, pat
     if queue is None:
         initial = replace(state, tip=state.root, baseline="pending")
         peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
-        return
-    if (queue.coordinator, queue.path) != ("", path):
+    else:
         peer.home.merge_queues.put(queue._replace(coordinator="", path=path))
-    rebase_queue(peer, state)
+        rebase_queue(peer, state)
+    if not submitter:
+        peer.home.merge_queues.set_origin(state)
 
 
 def admit_task(peer: Context, task: Task, *, skip_baseline: bool = False) -> None:

@@ -364,7 +364,7 @@ def _fast_forward(branch: UserBranch, commit: str) -> None:
 
 def _record_merged(peer: Context, queue: MergeQueue, tasks: Sequence[Task]) -> None:
     """Tell a queue's coordinator that the user's branch has some of its tasks."""
-    data = {"queue": wire.dump(_describe_head(peer, queue))} if queue.coordinator else {}
+    data = {"queue": wire.dump(_describe_head(peer, queue))}
     with peer.home.transaction():
         for task in tasks:
             current = peer.home.tasks.get_by_row_id(task.row_id)

@@ -7,7 +7,7 @@ of earlier terms no longer count. The replica is the checkpoint; running attempt
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
@@ -85,18 +85,32 @@ def _get_sole_worker(peer: Context, task: Task) -> str:
 
 
 def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
-    """Return the candidates that still have a future, with those of them that they wait for."""
-    needed_ids = set[str]()
-    for task in reversed(candidates):
-        is_unmerged = task.state == "done" and task.code.landed and not task.code.merged
-        is_over = task.state in ("done", "cancelled") and not is_unmerged
-        has_command = any(command["action"] != "merged" for command in task.pending_commands)
-        if not is_over or has_command:
-            needed_ids |= {
-                task.id,
-                *(other.id for other in peer.home.tasks.list_dependencies(task)),
-            }
+    """Return the candidates that still have a future, with those that must stay with them.
+
+    These are their predecessors, and the cancelled tasks that are linked to any of them. A retry of
+    a task that had stayed behind would not get its predecessors' commits.
+    """
+    links = {
+        task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
+        for task in candidates
+    }
+    needed_ids = {link for task in candidates if _has_future(task) for link in links[task.id]}
+    cancelled = [links[task.id] for task in candidates if task.state == "cancelled"]
+    needed_ids = _add_linked_ids(needed_ids, cancelled)
     return [task for task in candidates if task.id in needed_ids]
+
+
+def _has_future(task: Task) -> bool:
+    is_unmerged = task.state == "done" and integration.has_unmerged_commits(task)
+    has_command = any(command["action"] != "merged" for command in task.pending_commands)
+    return task.state not in ("done", "cancelled") or is_unmerged or has_command
+
+
+def _add_linked_ids(ids: set[str], groups: Collection[set[str]]) -> set[str]:
+    """Return some IDs with those of all groups that overlap them, directly or indirectly."""
+    while added := {link for group in groups if group & ids for link in group} - ids:
+        ids = ids | added
+    return ids
 
 
 def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0) -> list[str]:
@@ -177,8 +191,7 @@ def _announce_term(peer: Context, task: Task, new: str, term: int) -> list[str]:
 def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
     """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
     old_queue = peer.home.merge_queues.get(task.code.queue)
-    origin = peer.home.merge_queues.find_origin(old_queue.id) if old_queue.coordinator else None
-    state = origin or old_queue.state
+    state = peer.home.merge_queues.find_origin(old_queue.id) or old_queue.state
     queue_id = name_queue(peer.address, new, state.repository, state.target)
     if queue_id not in opened:
         opened.add(queue_id)
@@ -309,8 +322,5 @@ def _select_squad_tasks(peer: Context, tasks: Sequence[Task]) -> list[Task]:
         for task in tasks
     }
     selected = {link for task in tasks if task.options.squad for link in links[task.id]}
-    while (
-        added := {link for group in links.values() if group & selected for link in group} - selected
-    ):
-        selected |= added
+    selected = _add_linked_ids(selected, links.values())
     return [task for task in tasks if task.id in selected]
