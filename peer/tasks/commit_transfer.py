@@ -35,6 +35,8 @@ from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.messages import Attachment, Item, TaskCommits
 
+MAX_PART_BYTES = limits.blob_bytes_max
+
 _BUNDLE_PREFIX = "commits/"  # Followed by a name for the bundle, a slash and the part's number.
 _MIN_REUSED_BYTES = 256 << 10  # Smaller bundles are merged into the next one, to save attachments.
 _FOLDER = "transfers"  # In the identity's directory: the lock and the staging repository.
@@ -157,7 +159,7 @@ def _confirm_bundles(peer: Context, channel: Channel) -> list[SentBundle]:
 def store_bundle(peer: Context, bundle: Bundle, max_parts: int) -> tuple[Attachment, ...]:
     """Store a bundle as attachments, or raise UsageError if it needs more than `max_parts`."""
     data = bundles.encode_bundle(bundle)
-    offsets = range(0, len(data), limits.blob_bytes_max)
+    offsets = range(0, len(data), MAX_PART_BYTES)
     if len(offsets) > max_parts:
         raise UsageError(
             f"the task's commits ({len(data) >> 20} MiB) and files are too large for a message; run"
@@ -172,7 +174,7 @@ def store_bundle(peer: Context, bundle: Bundle, max_parts: int) -> tuple[Attachm
 
 
 def _iter_part(data: bytes, offset: int) -> Iterator[bytes]:
-    end = min(offset + limits.blob_bytes_max, len(data))
+    end = min(offset + MAX_PART_BYTES, len(data))
     for start in range(offset, end, CHUNK_BYTES):
         yield data[start : min(start + CHUNK_BYTES, end)]
 

@@ -124,7 +124,8 @@ class RemoteSquad:
             if all(task.id in rows for task in tasks):
                 run_tick(self.submitter)
                 return
-        raise AssertionError([homes.get_task(self.coordinator, task.id) for task in tasks])
+        rows = {task.id: homes.get_task(self.coordinator, task.id) for task in tasks}
+        raise AssertionError([(row.state, row.reason) for row in rows.values()])
 
     def count_uploaded_bytes(self) -> int:
         """Return the size of all attachments since the last call, and start counting again."""
@@ -142,9 +143,13 @@ def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rem
     monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
     monkeypatch.setattr("peer.tasks.integration.RETRY_DELAY_MS", 0)
     monkeypatch.setattr("peer.tasks.launcher._is_worker_needed", lambda _: False)
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
     shop.cli("squad", "add", "dev", "core", "scout", "librarian")
     shop.cli("squad", "coordinator", "dev", "scout")
-    shop.script.write_text('eval "$(printf %s "$1" | sed -n "s/.*RUN \\(.*\\) END.*/\\1/p")"\n')
+    shop.script.write_text(
+        'echo ready; eval "$(printf %s "$1" | sed -n "s/.*RUN \\(.*\\) END.*/\\1/p")"\n'
+    )
     settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.slots": 1}
     for name in ("scout", "librarian"):
         update_settings(str(shop.cli.get_peer_dir(name)), settings)

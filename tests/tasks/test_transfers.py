@@ -15,7 +15,6 @@ from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.results import fetch_result
 from peer.tick.phases import run_tick
-from soma_protocol import limits
 from tests.support import homes
 from tests.support.git_repositories import read_objects, run_git, shop
 from tests.support.transfers import RemoteSquad, squad
@@ -48,7 +47,9 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """XFER-1, XFER-2: the first tasks are submitted before the coordinator has ticked."""
-    monkeypatch.setattr(limits, "blob_bytes_max", 400_000)  # A bundle has several parts.
+    monkeypatch.setattr(
+        "peer.tasks.commit_transfer.MAX_PART_BYTES", 400_000
+    )  # A bundle has several parts.
     add_history(squad)
     tasks = []
     for number in range(3):
@@ -167,16 +168,15 @@ def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinato
 ) -> None:
     landed = squad.submit("echo a > a")
     squad.run_night(landed)
-    asking = squad.submit(
-        """test -e b && echo c >> b || { echo b > b; echo '{"question":"?"}'; }"""
-    )
-    squad.run_night(asking, state="needs_input")
+    saved = squad.submit("cat a > b", review=True)
+    squad.run_night(saved, state="review")
     takeover.move_tasks(squad.submitter, "scout", destination)
     squad.coordinator = squad.worker if destination == "librarian" else squad.submitter
     squad.run_night(landed, awake=True)
-    commands.submit_command(squad.submitter, squad.shop.reload(asking), "answer", "go on")
-    squad.run_night(asking, awake=True)
-    assert merge_and_read(squad, "b") == "b\nc"
+    commands.submit_command(squad.submitter, squad.shop.reload(saved), "accept")
+    squad.run_night(saved, awake=True)
+    assert squad.shop.list_outcomes(saved) == ["landed"]
+    assert merge_and_read(squad, "b") == "a"
     assert merge_and_read(squad, "a") == "a"
 
 
