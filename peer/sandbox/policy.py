@@ -30,7 +30,6 @@ from soma_protocol.records import record
 # The path must be short. Socket paths are limited to about 100 bytes, and with a long path Claude
 # Code falls back to a directory that all of the user's sessions share.
 _TEMPORARY_ROOT = "/tmp" if os.name == "posix" else None
-PNPM_STORE = ".cache/pnpm-store"  # Relative to a sandbox's HOME.
 # Relative to the user's home.
 _CREDENTIAL_PATHS = (".ssh", ".gnupg", ".aws", ".claude", ".codex", ".gemini")
 _CREDENTIAL_VARIABLES = ("CLAUDE_CONFIG_DIR", "CODEX_HOME")
@@ -147,22 +146,12 @@ def open_sandbox(
             hidden=tuple(hidden),
             hosts=tuple(dict.fromkeys([*hosts, *work.hosts.split(), *additions.hosts])),
             ports=additions.ports,
-            environment=environment | _build_home_variables(home) | {"TMPDIR": scratch},
+            # Agent programs inherit these outside the sandbox, with only HOME and TMPDIR replaced.
+            # No other variable may therefore name a directory that the sandbox can write.
+            environment=environment | {"HOME": home, "TMPDIR": scratch},
         )
         with relay_ports(control, additions.ports):
             yield sandbox
-
-
-def _build_home_variables(home: str) -> dict[str, str]:
-    """Return HOME, and the variables that keep the caches of package managers there."""
-    # HOME and the working directory are separate mounts, so hard links between them fail. pnpm
-    # would react by putting its store into the working directory, and uv by printing a warning.
-    return {
-        "HOME": home,
-        "XDG_CACHE_HOME": os.path.join(home, ".cache"),
-        "UV_LINK_MODE": "copy",
-        "pnpm_config_store_dir": os.path.join(home, PNPM_STORE),
-    }
 
 
 def _select_readable_paths(

@@ -54,7 +54,7 @@ class AccessRequest:
 
 
 def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
-    """Return why a queue's commands may not run here yet, or "" if they may.
+    """Return why a queue's commands may not run in the sandbox here yet, or "" if they may.
 
     If an approval is missing, this also asks the owner for it with a notice.
     """
@@ -64,8 +64,6 @@ def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
     # The queue may come from another peer, which need not have validated it.
     if any([*map(find_host_problem, config.hosts), *map(find_port_problem, config.ports)]):
         return f"{CONFIG_FILE} requests an invalid host or port; correct it and submit again"
-    if peer.settings.work.sandbox == "off" and not _has_agent_task(peer, queue):
-        return ""
     if config.ports and not CAN_FORWARD_PORTS:
         return f"`ports` in {CONFIG_FILE} needs Linux; use another machine than {peer.name}"
     request = _build_request(peer, queue)
@@ -151,12 +149,6 @@ def _resume_tasks(peer: Context, request: AccessRequest) -> None:
     for _, task in _list_tasks(peer, request.key):
         if request.id in task.reason and not task.coordinator and not task.is_finished:
             peer.home.tasks.postpone(task, "", 0, task.interruptions)
-
-
-def _has_agent_task(peer: Context, queue: MergeQueue) -> bool:
-    """Return whether a queue has a task that stays in the sandbox when the sandbox is off."""
-    tasks = peer.home.tasks.list_by_queue(queue.id)
-    return any(task.options.by_agent and not task.is_finished for task in tasks)
 
 
 def _build_request(peer: Context, queue: MergeQueue) -> AccessRequest:

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from peer.core.context import Context
 from peer.core.text import one_line
-from peer.sandbox.policy import PNPM_STORE, SandboxAdditions
+from peer.sandbox.policy import SandboxAdditions
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import TaskOptions
@@ -30,7 +30,7 @@ from peer.tasks.access import find_access_blocker, get_approved_access
 from peer.tasks.check_slots import open_check_slot
 from peer.tasks.checkout import Checkout, create_checkout, locate_checkout
 from peer.tasks.copies import CopiedFile, install_copies, load_copies
-from peer.tasks.package_cache import PackageCache
+from peer.tasks.package_cache import PackageCache, prepare_home
 from peer.tasks.paths import get_task_dir
 from peer.tasks.repositories import open_mirror, require_mirror
 from peer.tasks.repository_data import PASSES, locate_repository_data
@@ -51,6 +51,7 @@ __all__ = [
     "CheckStoppedError",
     "fill_package_cache",
     "prepare_additions",
+    "require_access",
     "run_checks",
     "run_directory_check",
 ]
@@ -136,14 +137,13 @@ def run_checks(
     if (passed := _load_pass(locate_pass(task_check), commands)) is not None:
         log("--- these files have passed already")
         return passed
-    if reason := find_access_blocker(peer, queue):
-        raise CheckBlockedError(reason)
     if is_baseline and task_check and locate_pass("").exists():
         commands = (config.setup, "", task_check)
     tasks = _list_contributing_tasks(peer, queue, task)
 
     def run_once() -> CheckResult:
         with _open_runner(peer, task, tasks, config, log, should_stop) as (runner, directory):
+            require_access(runner, queue)
             return _run_in_checkout(runner, directory, queue, commit, commands, copies)
 
     result = run_once()
@@ -207,13 +207,15 @@ def fill_package_cache(runner: CommandRunner, queue: MergeQueue, task: Task) -> 
         _run_in_checkout(runner, slot.directory, queue, queue.state.root, commands, copies)
 
 
+def require_access(runner: CommandRunner, queue: MergeQueue) -> None:
+    """Raise CheckBlockedError if a sandbox would lack the hosts or ports that a queue requests."""
+    if runner.sandbox_mode == "on" and (reason := find_access_blocker(runner.peer, queue)):
+        raise CheckBlockedError(reason)
+
+
 def prepare_additions(peer: Context, queue: MergeQueue, checkout: Checkout) -> SandboxAdditions:
     """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
-    if not os.path.lexists(checkout.home):
-        # Before version 11, pnpm reads the location of its store from this file.
-        pnpm_settings = Path(checkout.home, ".config", "pnpm", "rc")
-        pnpm_settings.parent.mkdir(parents=True)
-        pnpm_settings.write_text(f"store-dir=~/{PNPM_STORE}\n", encoding="ascii")
+    prepare_home(checkout.home)
     hosts, ports = get_approved_access(peer, queue)
     return SandboxAdditions(home=checkout.home, hosts=tuple(hosts), ports=tuple(ports))
 

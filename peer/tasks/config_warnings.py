@@ -9,6 +9,7 @@ from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks.access import find_access_blocker
+from peer.tasks.confinement import runs_unconfined
 from peer.tasks.git import Git, GitError
 from peer.tasks.read_only import format_paths
 from peer.tasks.repo_config import CONFIG_FILE, read_repository_config
@@ -56,9 +57,11 @@ def list_access_warnings(peer: Context, tasks: Sequence[Task]) -> list[str]:
         if queue is None or task.is_finished:
             continue
         config = queue.state.config
-        if not queue.coordinator:
+        if not (config.hosts or config.ports):
+            continue
+        if not queue.coordinator and not runs_unconfined(peer, task):
             warnings.append(find_access_blocker(peer, queue))
-        if task.options.is_remote and (config.hosts or config.ports):
+        if task.options.is_remote:
             warnings.append(
                 f"each machine must approve the hosts and ports in {CONFIG_FILE} once; run `peer"
                 " task allow` there after the task has arrived"

@@ -14,9 +14,10 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from peer.core.context import Context
-from peer.core.deletion import delete_tree
+from peer.core.deletion import delete_tree, make_accessible
 from peer.platform.shell import quote_argument
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
@@ -34,6 +35,27 @@ _CACHED_DIRECTORIES = (
     "go/pkg",
 )
 _COMPLETE = "complete"  # Created next to the saved directories once all of them are copied.
+
+# HOME and the working directory are separate mounts, so hard links between them fail. pnpm would
+# react by putting its store into the working directory, and uv by printing a warning. Yarn 1 avoids
+# HOME if it runs as root.
+_HOME_SETTINGS = {
+    ".config/pnpm/rc": "store-dir=~/.cache/pnpm-store\n",
+    ".config/pnpm/config.yaml": "storeDir: ~/.cache/pnpm-store\n",
+    ".config/uv/uv.toml": 'link-mode = "copy"\n',
+    ".yarnrc": "cache-folder ./.cache/yarn\n",
+}
+
+
+def prepare_home(directory: str) -> None:
+    """Create a sandbox's HOME with the settings of package managers, unless it exists."""
+    if os.path.lexists(directory):
+        make_accessible(directory)
+        return
+    for name, text in _HOME_SETTINGS.items():
+        path = Path(directory, name)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text, encoding="ascii")
 
 
 class PackageCache:
@@ -65,7 +87,7 @@ class PackageCache:
         # If the generation was removed meanwhile, the copy may be incomplete.
         return (
             f'{{ cp -RPp {source}/. "$HOME" && [ -d {source} ]; }} 2>/dev/null ||'
-            ' { chmod -R u+w "$HOME"; find "$HOME" -mindepth 1 -delete; }\n'
+            f' (cd "$HOME" && chmod -R u+w . && rm -rf {" ".join(_CACHED_DIRECTORIES)})\n'
         )
 
     @contextmanager

@@ -20,16 +20,15 @@ from peer.sandbox.files import open_untrusted_file
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks import Task
-from peer.tasks.access import find_access_blocker
 from peer.tasks.checkout import Checkout, locate_checkout
-from peer.tasks.checks import CheckResult, fill_package_cache, prepare_additions
+from peer.tasks.checks import CheckResult, fill_package_cache, prepare_additions, require_access
 from peer.tasks.copies import install_copies, load_copies
 from peer.tasks.git import Git, infer_object_format, join_paths, split_paths
 from peer.tasks.package_cache import PackageCache
 from peer.tasks.paths import WORKSPACE, get_task_dir
 from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes
 from peer.tasks.repositories import open_mirror
-from peer.tasks.runner import CheckBlockedError, CommandRunner, Step
+from peer.tasks.runner import CommandRunner, Step
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -70,8 +69,7 @@ def run_setup(runner: CommandRunner, queue: MergeQueue, task: Task) -> CheckResu
     peer = runner.peer
     command = queue.state.config.setup
     workspace = locate_workspace(get_task_dir(peer, task.id))
-    if runner.sandbox_mode == "on" and (reason := find_access_blocker(peer, queue)):
-        raise CheckBlockedError(reason)
+    require_access(runner, queue)
     if copies := load_copies(peer, queue, task):
         _add_entries(workspace, _EXCLUDED, [copy.name for copy in copies])
         hashes = [_hash_blob(copy.content, queue.state.root) for copy in copies if copy.content]

@@ -51,16 +51,15 @@ def test_setup_gets_the_users_indexes_without_credentials(
     home = project.path.parent
     (home / "wheels").mkdir()
     (home / "wheels/name").write_text("wheel\n")
-    (home / ".config/uv").mkdir(parents=True)
-    (home / ".config/uv/uv.toml").write_text(
+    settings = home / ".config/uv/uv.toml"
+    settings.parent.mkdir(parents=True)
+    settings.write_text(
         '[[index]]\nurl = "https://me:password@uv.example.org/simple"\ndefault = true\n'
     )
     with monkeypatch.context() as shell:  # A scheduled worker lacks the variables of the shell.
         shell.setenv("PIP_FIND_LINKS", f"{home}/wheels")
         record_user_path(project.peer)
-    project.submit(
-        setup="cat $PIP_FIND_LINKS/name; echo $UV_DEFAULT_INDEX; ! cat ~/../.config/uv/* 2>&-"
-    )
+    project.submit(setup=f"cat $PIP_FIND_LINKS/name; echo $UV_DEFAULT_INDEX; ! cat {settings} 2>&-")
     assert project.check().output == "wheel\nhttps://uv.example.org/simple"
 
 
