@@ -21,6 +21,7 @@ from peer.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
     from peer.storage.agent_sessions import AgentSessionStore
+    from peer.storage.allowances import AllowanceStore
     from peer.storage.approvals import ApprovalStore
     from peer.storage.attachments import AttachmentStore
     from peer.storage.documents import DocumentStore
@@ -118,6 +119,7 @@ class Home:
     sent: _LazyStore[SentStore] = _LazyStore("sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore("key_value", "KeyValueStore")
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
+    allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
     tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")

@@ -35,7 +35,7 @@ class TaskOptions:
         on: The peer that should run the task.
         squad: The squad of which one member should run the task.
         lease: On a worker, the lease duration in milliseconds.
-        tokens: On a worker, the token limit that the coordinator set for all local attempts.
+        tokens: The token limit that the coordinator set for all local attempts together.
         allowance: The same for money, in millionths of a US dollar.
         no_sandbox: Whether the user wants this local task to run unconfined.
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.

@@ -23,7 +23,7 @@ from soma_protocol.tasks import Event, Lifecycle, Outcome, State
 
 HELD: Final = "held"  # The state of a session whose assignee waits for a steward's approval.
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
-_MAX_SESSION_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
+MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 
 class Task(NamedTuple):
@@ -913,15 +913,22 @@ class TaskStore:
             handle: The engine's id of an earlier session that is being resumed, or None.
             now_ms: The current time.
         """
+        # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
+        shared = (each for each in self.list_ancestry(task) if each.submitter or each.coordinator)
+        owner = next(shared, task)
         return self._db.insert(
-            "INSERT INTO session (task, attempt, engine, model, handle, began)"
-            " VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT INTO session (task, attempt, engine, model, handle, began, own, allowance)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?,"
+            " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
             task.row_id,
             task.attempt,
             engine,
             model,
             handle,
             now_ms,
+            not (task.submitter and "@" in engine),
+            owner.submitter,
+            owner.coordinator,
         )
 
     def update_session(
@@ -938,8 +945,8 @@ class TaskStore:
         self._db.write(
             "UPDATE session SET handle = coalesce(?, handle), tokens = ?, micros = ? WHERE n = ?",
             handle,
-            min(tokens, _MAX_SESSION_USAGE),
-            min(micro_usd, _MAX_SESSION_USAGE),
+            min(tokens, MAX_USAGE),
+            min(micro_usd, MAX_USAGE),
             session_id,
         )
 
@@ -966,6 +973,18 @@ class TaskStore:
         self._db.write(
             "UPDATE session SET ended = ?, why = ? WHERE n = ?", ended_ms, reason, session_id
         )
+        for row in self._db.read("SELECT task FROM session WHERE n = ?", session_id):
+            self.republish_usage(row[0])
+
+    def republish_usage(self, row_id: int) -> None:
+        """Have the records sent again that show the usage of a task to its submitter."""
+        self._db.write(
+            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
+            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
+            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
+            " SELECT n FROM chain)",
+            row_id,
+        )
 
     def mark_lease_expired(self, task: Task) -> None:
         """Record that a task's latest session ended because its assignee did not renew in time."""
@@ -976,18 +995,21 @@ class TaskStore:
         """Return the cost since a time in micro-USD, by local date (`2026-12-21`)."""
         rows = self._db.read(
             "SELECT date(began / 1000, 'unixepoch', 'localtime'), sum(micros) FROM session"
-            " WHERE began >= ? GROUP BY 1",
+            " WHERE began >= ? AND own GROUP BY 1",
             since_ms,
         )
         return {row[0]: row[1] for row in rows}
 
     def list_sessions(self, task: Task) -> list[Session]:
-        """Return the agent sessions of a task, oldest first."""
-        rows = self._db.read(f"{_SELECT_SESSIONS} WHERE task = ? ORDER BY n", task.row_id)
+        """Return the agent sessions of a task, oldest first. Attempt 0 counts as the oldest."""
+        sql = f"{_SELECT_SESSIONS} WHERE task = ? ORDER BY attempt > 0, n"
+        rows = self._db.read(sql, task.row_id)
         return [Session(*row) for row in rows]
 
     def sum_usage(self, since_ms: int, *, include_received: bool = True) -> tuple[int, int]:
         """Return the tokens and micro-USD used by the sessions that started since a time.
+
+        Like the other totals, it leaves out the attempts that this peer only coordinated.
 
         Args:
             since_ms: The earliest start time.
@@ -995,7 +1017,8 @@ class TaskStore:
         """
         rows = self._db.read_cached(
             "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            " WHERE began >= ? AND (? OR task NOT IN (SELECT n FROM task WHERE submitter <> ''))",
+            " WHERE began >= ? AND own"
+            " AND (? OR task NOT IN (SELECT n FROM task WHERE submitter <> ''))",
             since_ms,
             include_received,
         )
@@ -1005,7 +1028,7 @@ class TaskStore:
         """Return the usage of each session that started since a time."""
         rows = self._db.read(
             "SELECT engine, model, options, tokens, micros FROM session LEFT JOIN task"
-            " ON task.n = session.task WHERE began >= ?",
+            " ON task.n = session.task WHERE began >= ? AND own",
             since_ms,
         )
         return [
@@ -1021,18 +1044,20 @@ class TaskStore:
 
     def sum_task_usage(self, task: Task) -> tuple[int, int]:
         """Return the tokens and micro-USD used by a task and its subtasks."""
-        return self._sum_tree_usage(task, "1")
+        return self._sum_tree_usage(task, "1", "1")
 
     def sum_local_usage(self, task: Task) -> tuple[int, int]:
-        """Return the same as `sum_task_usage`, but without the attempts of other peers at it."""
-        return self._sum_tree_usage(task, "(task <> ?1 OR instr(engine, '@') = 0)")
+        """Return the same as `sum_task_usage`, without reviews and other peers' attempts at it."""
+        is_no_review = "json_extract(options, '$.review_of') IS NULL"
+        return self._sum_tree_usage(task, is_no_review, "(task <> ?1 OR instr(engine, '@') = 0)")
 
-    def _sum_tree_usage(self, task: Task, condition: str) -> tuple[int, int]:
+    def _sum_tree_usage(self, task: Task, subtasks: str, sessions: str) -> tuple[int, int]:
         rows = self._db.read_cached(
             "WITH RECURSIVE tree (n, id) AS (SELECT n, id FROM task WHERE n = ?1"
-            " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id)"
+            " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id"
+            f" WHERE {subtasks})"
             " SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            f" WHERE task IN (SELECT n FROM tree) AND {condition}",
+            f" WHERE task IN (SELECT n FROM tree) AND {sessions}",
             task.row_id,
         )
         return rows[0][0], rows[0][1]
@@ -1058,6 +1083,7 @@ class TaskStore:
             "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
             "DELETE FROM task_note WHERE task = ?",
             "DELETE FROM task_attempt WHERE task = ?",
+            "DELETE FROM task_reservation WHERE task = ?",
             "DELETE FROM task_subscriber WHERE task = ?",
             "DELETE FROM task WHERE n = ?",
         ):

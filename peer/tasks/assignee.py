@@ -10,7 +10,7 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
-from peer.tasks import integration, permissions, queue
+from peer.tasks import budgets, integration, permissions, queue
 from peer.tasks.engine_status import has_available_engine
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
@@ -68,13 +68,7 @@ def start_assignment(
 def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
-    pairs = zip(
-        (assignment.tokens, assignment.budget), home.tasks.sum_local_usage(task), strict=True
-    )
-    tokens, micro_usd = (
-        min(allowance + used, limits.int_abs_max) if allowance else 0 for allowance, used in pairs
-    )
-    options = replace(task.options, lease=assignment.lease, tokens=tokens, allowance=micro_usd)
+    options = replace(task.options, lease=assignment.lease)
     check = canonical.decode(task.metadata_json.encode()).get("check")
     home.task_sync.update(
         task.row_id,
@@ -82,6 +76,7 @@ def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
         result=None,
         made=integration.encode_metadata({"check": check} if check else {}),
     )
+    budgets.set_local_portion(peer, task, (assignment.tokens, assignment.budget))
     home.task_sync.set_context(task.row_id, assignment.context)
     known_texts = {note.text for note in home.tasks.list_notes(task)}
     if assignment.background and assignment.background not in known_texts:
@@ -107,7 +102,7 @@ def holds_attempt(peer: Context, task: Task) -> bool:
 def report_stopped_attempt(peer: Context, task: Task) -> None:
     """Report the usage of a local attempt that its coordinator has ended, in a transaction.
 
-    This frees the rest of the attempt's allowance.
+    This frees the rest of the attempt's portion of the budgets.
     """
     has_allowance = task.options.allowance or task.options.tokens
     if holds_attempt(peer, task) and (has_allowance or any(peer.home.tasks.sum_local_usage(task))):

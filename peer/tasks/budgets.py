@@ -1,31 +1,34 @@
 """Enforce token and money budgets for tasks that use an agent.
 
-The charter's budgets (`tokens`, and `money` in millionths of a dollar) apply to every agent that
-runs locally, including those of the user's own tasks. A task's own budget also covers its subtasks.
+The charter's budgets (`tokens`, and `money` in millionths of a dollar) cover the user's own tasks,
+wherever they run, and every agent that runs locally. A task's own budget also covers its subtasks.
 Each occurrence of a recurring task gets the full budget. The tasks of a plan share its budget.
 
-A remote assignee reports its usage only when the attempt ends. It therefore gets an *allowance* out
-of the charter's and the plan's budgets, which is reserved locally until the report arrives. If no
-report ever arrives, the allowance counts as spent.
+A coordinator cannot see the charter of a task's submitter. It spends from an *allowance* instead,
+which the submitter has reserved there; see `allowances`.
+
+A worker reports its usage only when the attempt ends. Each attempt therefore gets a *portion* of
+the budgets, which is reserved until the report arrives. If no report ever arrives, the portion
+counts as spent. The coordinator's own attempts at another peer's task get portions too.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
+from peer.storage.allowances import Amounts, Reservation, StoredAllowance
 from peer.storage.tasks import Task
-from soma_protocol import canonical
+from soma_protocol import limits
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
+from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL
 
 MAX_BUDGET_DOLLARS = 1_000_000
-_RESERVATION_KEY_PREFIX = "reserved:"  # A key-value prefix, followed by `ID:ATTEMPT`.
-_RESOURCES = ("tokens", "money")
-Allowance = tuple[int, int]  # Tokens and millionths of a dollar. Zero means no limit.
+RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
+_MONEY = RESOURCES.index("money")
 
 
 @record
@@ -36,30 +39,34 @@ class Budget:
         resource: `tokens`, or `money` for amounts in millionths of a dollar.
         remaining: The amount that is neither spent nor reserved.
         exhausted_reason: The message to show once nothing remains.
-        refills: Whether the budget recovers over time, as a charter's does.
-        amount: The size of a charter's or a plan's budget, or 0 for a task's own budget.
-        reserved: The amount that remote assignees may still spend.
+        refills: Whether the budget recovers by itself, as a charter's does.
+        share: The usual portion of one attempt, or 0 for a task's own budget.
+        reserved: The amount that other attempts or coordinators may still spend.
+        keeps_last_portion: Whether the last portion is left for local agents.
     """
 
     resource: str
     remaining: int
     exhausted_reason: str
     refills: bool
-    amount: int = 0
+    share: int = 0
     reserved: int = 0
+    keeps_last_portion: bool = False
 
 
-class _Reservation(NamedTuple):
-    task: str
-    attempt: int
-    worker: str
-    reserved_at_ms: int
-    allowance: Allowance
+class _Portion(NamedTuple):
+    """The unspent portion of an attempt. It `is_running` until that attempt has ended."""
+
+    task: Task
+    amounts: Amounts
+    is_running: bool
+    allowance: int | None
 
 
 def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
-    return next((budget for budget in _list_budgets(peer, task) if budget.remaining <= 0), None)
+    exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
+    return min(exhausted, key=lambda budget: budget.refills, default=None)
 
 
 def remaining_micro_usd(peer: Context, task: Task) -> int:
@@ -70,177 +77,298 @@ def remaining_micro_usd(peer: Context, task: Task) -> int:
     )
 
 
-def compute_allowance(peer: Context, task: Task) -> Allowance:
-    """Return the tokens and money that a remote assignee may spend on a task's next attempt."""
+def compute_portion(peer: Context, task: Task) -> Amounts:
+    """Return the tokens and money that a task's next attempt may spend. Zero means no limit."""
     portions = [
         (budget.resource, min(budget.remaining, _compute_portion(peer, task, budget)))
         for budget in _list_budgets(peer, task)
     ]
     tokens, micro_usd = (
         min((max(portion, 1) for kind, portion in portions if kind == resource), default=0)
-        for resource in _RESOURCES
+        for resource in RESOURCES
     )
     return tokens, micro_usd
 
 
 def is_fully_reserved(peer: Context, task: Task) -> bool:
-    """Return whether a task must wait because too much of its budget is promised to other peers.
-
-    The last portion of a budget is left for local agents.
-    """
+    """Return whether a task must wait because too much of its budget is promised to others."""
     return any(
-        budget.reserved and budget.remaining <= _compute_portion(peer, task, budget)
+        budget.reserved
+        and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
         for budget in _list_budgets(peer, task)
     )
 
 
 def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
-    """Return one attempt's portion: an equal part per squad slot, or twice the usage so far."""
-    if not budget.amount:
+    """Return one attempt's portion: the task's own budget, a share, or twice the usage so far."""
+    if not budget.share:
         return budget.remaining
+    spent = peer.home.tasks.sum_task_usage(task)[RESOURCES.index(budget.resource)]
     if task.options.budget and budget.resource == "money":
-        return task.options.budget - peer.home.tasks.sum_task_usage(task)[1]
+        return task.options.budget - spent
+    return max(budget.share, 2 * spent)
+
+
+def list_squad_peers(peer: Context) -> list[str]:
+    """Return the full addresses of the other peers that belong to any squad."""
     roster = get_authorization(peer).roster
-    other_members = sum(
-        member.active
+    return [
+        peer.full_address(member.name)
+        for member in (roster.members if roster else ())
+        if member.active
         and member.name != peer.name
         and any(role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles)
-        for member in (roster.members if roster else ())
-    )
-    slots = peer.settings.work.slots * (1 + max(other_members, 1))
-    spent = peer.home.tasks.sum_task_usage(task)[_RESOURCES.index(budget.resource)]
-    return max(-(-budget.amount // slots), 2 * spent)
+    ]
 
 
-def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
-    """Set aside the tokens and money that another peer may spend on a task assigned to it.
+def _compute_share(peer: Context, amount: int) -> int:
+    """Return an equal part of an amount for each slot of each peer in a squad."""
+    slots = peer.settings.work.slots * (1 + max(len(list_squad_peers(peer)), 1))
+    return -(-amount // slots)
 
-    Must be called inside a transaction.
+
+def reserve_portion(peer: Context, task: Task, worker: str, attempt: int, portion: Amounts) -> None:
+    """Set aside the tokens and money that another peer may spend, inside a transaction.
 
     Args:
         peer: The local peer.
-        task: The task, after it has been assigned.
-        allowance: The tokens and money that the assignee may spend.
+        task: The task, in the term of the attempt.
+        worker: The worker's full address.
+        attempt: The attempt's number.
+        portion: The tokens and money that the worker may spend.
     """
-    if any(allowance):
-        fields = [task.id, task.attempt, task.assignee, peer.clock.wall_ms(), allowance]
-        peer.home.state.put(
-            f"{_RESERVATION_KEY_PREFIX}{task.id}:{task.attempt}", canonical.encode(fields)
+    if any(portion):
+        allowance = peer.home.allowances.find(task.submitter, task.coordinator)
+        now_ms = peer.clock.wall_ms()
+        row_id = allowance.row_id if allowance else None
+        peer.home.allowances.reserve(
+            Reservation(task.row_id, task.term, attempt, worker, now_ms, *portion, row_id)
         )
-    for reservation in _load_reservations(peer):
-        if not peer.home.tasks.exists(reservation.task):
-            peer.home.state.delete(
-                f"{_RESERVATION_KEY_PREFIX}{reservation.task}:{reservation.attempt}"
-            )
 
 
-def get_reserved_allowance(peer: Context, task: Task) -> Allowance:
+def list_reservations(peer: Context, task: Task) -> list[Reservation]:
+    """Return the portions of a task's attempts whose usage has not been reported."""
+    reservations = peer.home.allowances.list_reservations()
+    return [reservation for reservation in reservations if reservation.task == task.row_id]
+
+
+def get_reserved_portion(peer: Context, task: Task) -> Amounts:
     """Return the tokens and money that are set aside for a task's current attempt."""
-    for reservation in _load_reservations(peer):
-        if (reservation.task, reservation.attempt) == (task.id, task.attempt):
-            return reservation.allowance[0], reservation.allowance[1]
+    for reservation in list_reservations(peer, task):
+        if (reservation.term, reservation.attempt) == (task.term, task.attempt):
+            return reservation.amounts
     return 0, 0
 
 
-def release_allowance(peer: Context, task: Task, worker: str, attempt: int) -> Allowance:
-    """Free the budget set aside for another peer's work on a task, once it reports its usage.
+def set_local_portion(peer: Context, task: Task, portion: Amounts) -> None:
+    """Limit the next local attempt at a task, inside a transaction. Zero means no limit."""
+    pairs = zip(portion, peer.home.tasks.sum_local_usage(task), strict=True)
+    tokens, micro_usd = (
+        min(amount + used, limits.int_abs_max) if amount else 0 for amount, used in pairs
+    )
+    options = peer.home.tasks.get_by_row_id(task.row_id).options
+    limited = replace(options, tokens=tokens, allowance=micro_usd)
+    if limited != options:
+        peer.home.task_sync.update(task.row_id, options=limited.to_json_text())
+
+
+def has_spent_local_portion(peer: Context, task: Task) -> bool:
+    """Return whether the local attempt at a task has used up its portion."""
+    return any(budget.remaining <= 0 for budget in _list_local_limits(peer, task))
+
+
+def passes_on_budget(peer: Context, parent: Task) -> bool:
+    """Return whether a task's subtasks spend from a budget that only the local peer can count."""
+    return any(
+        options.budget or options.plan_budget or options.tokens or options.allowance
+        for options in (ancestor.options for ancestor in peer.home.tasks.list_ancestry(parent))
+    )
+
+
+def may_spend(task: Task) -> bool:
+    """Return whether a task might start an agent on another peer, whose methods are unknown."""
+    return task.method not in (*BUILTIN_METHODS, SHELL)
+
+
+def list_spending_tasks(peer: Context, coordinator: str, since_ms: int = 0) -> list[Task]:
+    """Return the user's tasks on which a coordinator can spend without another command.
 
     Args:
         peer: The local peer.
-        task: The task that the report is about.
-        worker: The assignee's full address.
-        attempt: The reported attempt. Reservations for earlier attempts are released too.
-
-    Returns:
-        The allowance of that attempt, or (0, 0) if none was reserved.
+        coordinator: The coordinator's full address.
+        since_ms: A task that the user has cancelled is left out, even without the coordinator's
+            confirmation, if the allowance was last granted before this time.
     """
-    allowance = (0, 0)
-    for reservation in _load_reservations(peer):
-        if (reservation.task, reservation.worker) == (
-            task.id,
-            worker,
-        ) and reservation.attempt <= attempt:
-            peer.home.state.delete(
-                f"{_RESERVATION_KEY_PREFIX}{reservation.task}:{reservation.attempt}"
-            )
-            allowance = reservation.allowance if reservation.attempt == attempt else allowance
-    return allowance
-
-
-def _load_reservations(peer: Context) -> list[_Reservation]:
-    state = peer.home.state
-    values = [
-        state.get_bytes(_RESERVATION_KEY_PREFIX + lease_id)
-        for lease_id in state.list_suffixes(_RESERVATION_KEY_PREFIX)
+    allowance = peer.home.allowances.find("", coordinator)
+    is_recent = allowance is None or allowance.terms.rev >= since_ms
+    return [
+        task
+        for task in peer.home.tasks.list_own_replicas()
+        if task.coordinator == coordinator
+        and may_spend(task)
+        and (is_recent or task.pending_action != "cancel")
+        and (
+            task.state not in SETTLED_STATES
+            or any(can_restart(task, command["action"]) for command in task.pending_commands)
+        )
     ]
-    return [_Reservation(*json.loads(value)) for value in values if value]
 
 
-def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
-    """Yield the charter's budgets, then those of the task, its ancestors and their plans."""
-    now_ms = peer.clock.wall_ms()
-    tasks = peer.home.tasks
-    reservations = _load_reservations(peer)
-    dispatched = (
-        {(remote.id, remote.attempt) for remote in tasks.list_dispatched()} if reservations else ()
-    )
-    for index, resource in enumerate(_RESOURCES):
+def can_restart(task: Task, action: str) -> bool:
+    """Return whether a command on a task can lead to new attempts, also at other tasks."""
+    # Withdrawing a commit can put later ones into conflict.
+    return bool(task.code.landed) if action == "cancel" else action not in ("tell", "merged")
+
+
+def list_charter_budgets(peer: Context, coordinator: str = "") -> Iterator[Budget]:
+    """Yield the charter's budgets. The allowance of `coordinator`, if any, counts as available."""
+    for index, resource in enumerate(RESOURCES):
         for budget in get_authorization(peer).policy.get_budgets(resource):
-            since_ms = now_ms - budget.ms
-            reserved = sum(
-                reservation.allowance[index]
-                for reservation in reservations
-                if reservation.reserved_at_ms >= since_ms or reservation[:2] in dispatched
-            )
-            remaining = budget.amount - tasks.sum_usage(since_ms)[index] - reserved
+            since_ms = peer.clock.wall_ms() - budget.ms
+            reserved = _sum_reserved(peer, index, since_ms, coordinator)
+            remaining = budget.amount - peer.home.tasks.sum_usage(since_ms)[index] - reserved
             reason = f"the charter's budget of {resource} is exhausted"
             if reserved:
                 reason += " or reserved for other peers"
-            yield Budget(
-                resource, remaining, reason, refills=True, amount=budget.amount, reserved=reserved
-            )
-    for ancestor in tasks.list_ancestry(task):
+            share = _compute_share(peer, budget.amount)
+            yield Budget(resource, remaining, reason, True, share, reserved, True)
+
+
+def _sum_reserved(peer: Context, index: int, since_ms: int, exempt_coordinator: str) -> int:
+    """Return how much of a resource other peers may still spend on the user's tasks."""
+    store = peer.home.allowances
+    total = 0
+    open_ids = set()
+    for allowance in store.list_all():
+        limit = allowance.terms.limits[index]
+        if allowance.submitter or limit is None:
+            continue
+        if list_spending_tasks(peer, allowance.coordinator, since_ms):
+            open_ids.add(allowance.row_id)
+            if allowance.coordinator != exempt_coordinator:
+                total += max(limit - store.sum_spent(allowance)[index], 0)
+    for reservation in store.list_reservations():
+        task = peer.home.tasks.get_by_row_id(reservation.task)
+        is_running = not task.coordinator and _is_running(task, reservation)
+        is_counted = is_running or reservation.reserved_at_ms >= since_ms
+        if is_counted and not task.submitter and reservation.allowance not in open_ids:
+            total += reservation.amounts[index]
+    return total
+
+
+def _is_running(task: Task, reservation: Reservation) -> bool:
+    is_current = (task.term, task.attempt) == (reservation.term, reservation.attempt)
+    return is_current and task.state == "running"
+
+
+def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+    """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
+    ancestry = peer.home.tasks.list_ancestry(task)
+    if task.assignee is None or task.coordinator or not task.submitter:
+        # The user's own attempt at a replica is paid from its coordinator's allowance.
+        root = ancestry[-1]
+        is_covered = not root.submitter and any(other.assignee is None for other in ancestry)
+        yield from list_charter_budgets(peer, root.coordinator if is_covered else "")
+    for ancestor in ancestry:
+        local_limits = _list_local_limits(peer, ancestor)
+        yield from local_limits
+        if local_limits or ancestor.coordinator:
+            return  # The coordinator has divided the remaining budgets.
         options = ancestor.options
-        reason = f"the budget of task {ancestor.id[:8]} is exhausted"
-        if options.tokens:
-            remaining = options.tokens - tasks.sum_local_usage(ancestor)[0]
-            yield Budget("tokens", remaining, f"{reason} ({options.tokens} tokens)", refills=False)
-        if options.allowance:
-            remaining = options.allowance - tasks.sum_local_usage(ancestor)[1]
-            dollars = format_dollars(options.allowance)
-            yield Budget("money", remaining, f"{reason} ({dollars})", refills=False)
-        if ancestor.coordinator:
-            continue  # Its coordinator has divided the remaining budgets.
         if options.budget and not options.every:
-            remaining = options.budget - tasks.sum_task_usage(ancestor)[1]
-            yield Budget(
-                "money", remaining, f"{reason} ({format_dollars(options.budget)})", refills=False
-            )
+            remaining = options.budget - peer.home.tasks.sum_task_usage(ancestor)[_MONEY]
+            reason = _describe_task_budget(ancestor, format_dollars(options.budget))
+            yield Budget("money", remaining, reason, refills=False)
         if options.plan_budget:
-            yield _compute_plan_budget(peer, ancestor, reservations)
+            yield _compute_plan_budget(peer, ancestor)
+    submitter = ancestry[-1].submitter
+    if submitter and (allowance := peer.home.allowances.find(submitter, "")):
+        yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
 
 
-def _compute_plan_budget(peer: Context, task: Task, reservations: list[_Reservation]) -> Budget:
+def _describe_task_budget(task: Task, amount: str) -> str:
+    return f"the budget of task {task.id[:8]} is exhausted ({amount})"
+
+
+def _list_local_limits(peer: Context, task: Task) -> list[Budget]:
+    """Return the state of the portion that a local attempt at a task was given."""
+    options = task.options
+    has_portion = options.tokens or options.allowance
+    if not has_portion or not (task.coordinator or task.assignee is None):
+        return []
+    amounts = (options.tokens, options.allowance)
+    labels = (f"{options.tokens} tokens", format_dollars(options.allowance))
+    usage = peer.home.tasks.sum_local_usage(task)
+    return [
+        Budget(resource, amount - used, _describe_task_budget(task, label), refills=False)
+        for resource, amount, used, label in zip(RESOURCES, amounts, usage, labels, strict=True)
+        if amount
+    ]
+
+
+def _list_portions(peer: Context) -> Iterator[_Portion]:
+    """Yield the reserved portions, and the rest of those that local attempts were given."""
+    for reservation in peer.home.allowances.list_reservations():
+        task = peer.home.tasks.get_by_row_id(reservation.task)
+        is_running = _is_running(task, reservation)
+        yield _Portion(task, reservation.amounts, is_running, reservation.allowance)
+    for task in peer.home.tasks.list_foreign(peer.address):
+        if not task.coordinator and (local_limits := _list_local_limits(peer, task)):
+            remaining = {budget.resource: max(budget.remaining, 0) for budget in local_limits}
+            amounts = (remaining.get("tokens", 0), remaining.get("money", 0))
+            allowance = peer.home.allowances.find(task.submitter, "")
+            yield _Portion(task, amounts, True, allowance.row_id if allowance else None)
+
+
+def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -> tuple[int, int]:
+    """Return the free and the reserved part of an amount. Unreported portions count as spent."""
+    reserved = sum(portion.amounts[index] for portion in portions if portion.is_running)
+    return unspent - sum(portion.amounts[index] for portion in portions), reserved
+
+
+def _compute_plan_budget(peer: Context, task: Task) -> Budget:
     """Return the state of the budget that a task shares with the other tasks of its plan."""
     tasks = peer.home.tasks
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
-    spent = sum(tasks.sum_task_usage(member)[1] for member in members.values())
-    reserved = 0
-    for reservation in reservations:
-        if member := members.get(reservation.task):
-            if member.state == "running" and member.attempt == reservation.attempt:
-                reserved += reservation.allowance[1]
-            else:
-                spent += reservation.allowance[1]
-    refills = spent < amount and reserved > 0
+    spent = sum(tasks.sum_task_usage(member)[_MONEY] for member in members.values())
+    portions = [
+        portion
+        for portion in _list_portions(peer)
+        if portion.task.id in members or portion.task.cause in members
+    ]
+    remaining, reserved = _subtract_portions(amount - spent, portions, _MONEY)
+    refills = reserved > 0 and remaining + reserved > 0
     reason = f"the plan's budget ({format_dollars(amount)}) is " + (
-        "reserved for other peers"
+        "reserved for other attempts"
         if refills
         else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
     )
-    return Budget("money", amount - spent - reserved, reason, refills, amount, reserved)
+    return Budget("money", remaining, reason, refills, _compute_share(peer, amount), reserved)
+
+
+def _list_allowance_budgets(
+    peer: Context, task: Task, allowance: StoredAllowance
+) -> Iterator[Budget]:
+    """Yield the state of the allowance that a task shares with its submitter's other tasks."""
+    terms = allowance.terms
+    name = peer.short_name(allowance.submitter)
+    for index, (resource, limit) in enumerate(zip(RESOURCES, terms.limits, strict=True)):
+        if limit is None:
+            continue
+        unspent = limit - peer.home.allowances.sum_spent(allowance)[index]
+        portions = [each for each in _list_portions(peer) if each.allowance == allowance.row_id]
+        remaining, reserved = _subtract_portions(unspent, portions, index)
+        # The submitter tops up an empty allowance by itself once its charter's budget recovers.
+        refills = not limit or (reserved > 0 and remaining + reserved > 0)
+        amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
+        reason = f"the allowance from {name}'s charter budget ({amount}) is " + (
+            "not available yet"
+            if refills
+            else f"used up; send a new one with `peer task retry {task.id[:8]}`"
+        )
+        yield Budget(resource, remaining, reason, refills, max(terms.shares[index], 1), reserved)
 
 
 def to_micro_usd(dollars: float) -> int:

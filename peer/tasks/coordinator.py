@@ -14,14 +14,15 @@ from peer.core.context import Context
 from peer.core.text import one_line
 from peer.storage.tasks import HELD, Session, Task
 from peer.tasks import (
+    allowances,
     artifacts,
-    budgets,
     commands,
     integration,
     permissions,
     queue,
     records,
     updates,
+    usage,
 )
 from peer.tasks.replica import has_matching_queue
 from soma_protocol import wire
@@ -64,6 +65,7 @@ def receive_submission(peer: Context, item: Item, submission: TaskSubmission) ->
         return None
     try:
         with peer.home.db.savepoint():
+            allowances.receive_allowance(peer, submitter, submission.allowance)
             for member in items:
                 _accept_task(peer, member)
             peer.home.tasks.promote_due(peer.clock.wall_ms())
@@ -105,7 +107,8 @@ def _accept_task(peer: Context, item: Item) -> None:
         if not task.coordinator:
             integration.withdraw_commits(peer, task)
         options = replace(records.load_options(peer, record), files=task.options.files)
-        home.task_sync.update(task.row_id, options=options.to_json_text())
+        plan = records.derive_plan_id(record)  # A worker knew it under its coordinator's plan ID.
+        home.task_sync.update(task.row_id, options=options.to_json_text(), plan=plan)
     else:
         task = records.add_foreign_task(peer, record, "")
     home.task_sync.update(task.row_id, coordinator="", rev=0, **records.get_state_columns(record))
@@ -227,16 +230,16 @@ def apply_worker_event(peer: Context, task: Task, item: Item, event: TaskEvent) 
         peer.home.attachments.release([item.id])
     if not sessions:
         return f"task {task.id[:8]} was never assigned to {worker}"
-    usage = _record_usage(peer, task, sessions, event)
+    used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micros))
     if event.action in _PROGRESS_ACTIONS:
         if is_current:
             _record_progress(peer, task, sessions[-1], event)
         return None
-    allowance = (0, 0)
-    if event.term == task.term:
-        allowance = budgets.release_allowance(peer, task, worker, event.attempt)
+    portion = usage.release_portions(peer, task, worker, event.term, event.attempt)
+    if task.coordinator and task.submitter and any(used):
+        usage.send_late_usage(peer, task._replace(attempt=0), event.term)
     if is_current:
-        is_spent = any(0 < allowed <= used for allowed, used in zip(allowance, usage, strict=True))
+        is_spent = any(0 < allowed <= amount for allowed, amount in zip(portion, used, strict=True))
         _end_attempt(peer, task, item, event, is_spent=is_spent)
     return None
 
@@ -255,7 +258,7 @@ def _record_progress(peer: Context, task: Task, session: Session, event: TaskEve
 def _end_attempt(
     peer: Context, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
 ) -> None:
-    """Move a task on after its worker's final event. `is_spent`: the allowance was used up."""
+    """Move a task on after its worker's final event. `is_spent`: the portion was used up."""
     store = peer.home.tasks
     worker = item.head.author
     is_result = event.action == "result"
@@ -271,32 +274,10 @@ def _end_attempt(
         queue.pause_for_answer(peer, task, event.text, metadata)
     elif event.action == "decline":  # The next assignment prefers another peer.
         queue.requeue_declined_task(peer, task, worker, reason)
+    elif event.action == "error":
+        queue.fail_budgeted_attempt(peer, task, reason, is_spent=is_spent)
     else:
-        budget = budgets.find_exhausted_budget(peer, task)
-        is_permanent = event.action != "error" or (budget is not None and not budget.refills)
-        if is_spent and not is_permanent:  # This does not count as a failed attempt.
-            queue.interrupt_attempt(peer, task, "the worker used up its allowance from the budget")
-        else:
-            queue.fail_attempt(peer, task, reason, is_permanent=is_permanent)
-
-
-def _record_usage(
-    peer: Context, task: Task, sessions: Sequence[Session], event: TaskEvent
-) -> tuple[int, int]:
-    """Record and return the tokens and money that a worker has used since its last report."""
-    tokens = max(event.tokens - sum(session.tokens for session in sessions), 0)
-    micro_usd = max(event.micros - sum(session.micro_usd for session in sessions), 0)
-    charged = next(
-        (session for session in reversed(sessions) if session.attempt == event.attempt),
-        sessions[-1],
-    )
-    if tokens or micro_usd:
-        peer.home.tasks.update_session(
-            charged.row_id, None, charged.tokens + tokens, charged.micro_usd + micro_usd
-        )
-        if not task.coordinator:
-            peer.home.task_sync.raise_rev(task.row_id)
-    return tokens, micro_usd
+        queue.fail_attempt(peer, task, reason, is_permanent=True)
 
 
 def _extract_metadata(task: Task, item: Item, event: TaskEvent) -> str:

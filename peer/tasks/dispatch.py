@@ -164,7 +164,7 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
             task = peer.home.tasks.get_by_row_id(pending.row_id)
             name = select_assignee(peer, task) if task == pending else None
             if name == peer.name:
-                peer.home.tasks.set_assignee(task)
+                _assign_locally(peer, task)
             elif name is not None:
                 assign_task(peer, task, peer.full_address(name))
     return [
@@ -286,7 +286,8 @@ def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, tas
     ):
         return 0
     if name == peer.name:
-        return capacity.free
+        charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
+        return capacity.free if all(budget.remaining > 0 for budget in charter) else 0
     held_ids = [lease_id.partition(":")[0] for lease_id in capacity.holds]
     advertised_leases = sum(
         tasks.exists(task_id) and not tasks.get(task_id).coordinator for task_id in held_ids
@@ -299,6 +300,16 @@ def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, tas
             for assigned in leases.list_assigned_tasks(peer)
         )
     )
+
+
+def _assign_locally(peer: Context, task: Task) -> None:
+    """Pass an open task to the local workers, with a portion if another peer pays for it."""
+    if task.submitter and uses_agent(peer, task.method):
+        # Without a portion, the worker finds the exhausted budget and fails the task.
+        is_exhausted = budgets.find_exhausted_budget(peer, task) is not None
+        portion = (0, 0) if is_exhausted else budgets.compute_portion(peer, task)
+        budgets.set_local_portion(peer, task, portion)
+    peer.home.tasks.set_assignee(task)
 
 
 def assign_task(peer: Context, task: Task, worker: str) -> bool:
@@ -318,7 +329,8 @@ def assign_task(peer: Context, task: Task, worker: str) -> bool:
         return False
     task = integration.fix_base(peer, store.get_by_row_id(task.row_id))
     if uses_agent(peer, task.method):
-        budgets.reserve_allowance(peer, task, budgets.compute_allowance(peer, task))
+        portion = budgets.compute_portion(peer, task)
+        budgets.reserve_portion(peer, task, worker, task.attempt, portion)
     store.start_session(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     peer.home.task_sync.subscribe(task.row_id, worker)
     return True

@@ -81,16 +81,27 @@ def _choose_coordinators(
     peer: Context, plan: Plan, prepared: dict[str, submit.PreparedTask]
 ) -> None:
     """Give each prepared task its coordinator and its merge queue."""
+    _set_coordinators(peer, plan, prepared, stays_here=False)
+    has_budget = any(task.options.plan_budget for task in prepared.values())
+    if has_budget and len({task.coordinator for task in prepared.values()}) > 1:
+        _set_coordinators(peer, plan, prepared, stays_here=True)  # One peer must count the cost.
     queues: submit.QueueCache = {}
+    for name in plan.sort_by_dependencies():
+        with plan.locate_errors(name):
+            prepared[name] = submit.prepare_repository(peer, prepared[name], queues)
+
+
+def _set_coordinators(
+    peer: Context, plan: Plan, prepared: dict[str, submit.PreparedTask], *, stays_here: bool
+) -> None:
     for name in plan.sort_by_dependencies():
         with plan.locate_errors(name, "after"):
             after = [
                 prepared.get(other) or _get_earlier_task(peer, other)
                 for other in plan.tasks[name].after
             ]
-            prepared[name] = submit.choose_coordinator(peer, prepared[name], after)
-        with plan.locate_errors(name):
-            prepared[name] = submit.prepare_repository(peer, prepared[name], queues)
+            task = prepared[name]
+            prepared[name] = submit.choose_coordinator(peer, task, after, stays_here=stays_here)
 
 
 def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:

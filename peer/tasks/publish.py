@@ -137,12 +137,14 @@ def _build_message(peer: Context, task: Task, address: str) -> TaskState:
     assignment = _build_assignment(peer, task, address) if _is_assigned(task, address) else None
     if assignment is None and address != task.submitter:
         record = replace(record, result=None, made=ResultMetadata(), notes=())
+    if address != task.submitter:
+        record = replace(record, usage=())
     return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
 
 
 def _build_assignment(peer: Context, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
-    tokens, micro_usd = budgets.get_reserved_allowance(peer, task)
+    tokens, micro_usd = budgets.get_reserved_portion(peer, task)
     return Assignment(
         lease=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
         budget=micro_usd,

@@ -17,7 +17,7 @@ from peer.core.schedule import Timetable, check_cron
 from peer.core.text import one_line
 from peer.mail.replies import send_reply
 from peer.storage.tasks import Task
-from peer.tasks import integration
+from peer.tasks import budgets, integration
 from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.updates import report_to_coordinator
 from soma_protocol import DAY_MS, tasks
@@ -158,6 +158,28 @@ def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool =
         return peer.home.tasks.apply_event(
             task, "failed", now_ms, tries=failures, why=reason, not_before=retry_at_ms, result=None
         )
+
+
+def fail_budgeted_attempt(peer: Context, task: Task, reason: str, *, is_spent: bool) -> bool:
+    """Record the failure of an attempt to which the local peer gave a portion of the budgets.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The task as it was when the attempt started.
+        reason: The worker's error.
+        is_spent: Whether the attempt used up its portion. The task then continues with a new one,
+            without counting a failure, unless a whole budget is exhausted.
+
+    Returns:
+        False if the attempt is no longer current.
+    """
+    budget = budgets.find_exhausted_budget(peer, task._replace(assignee=""))
+    if budget is not None and not budget.refills:
+        reason = budget.exhausted_reason if is_spent else reason
+        return fail_attempt(peer, task, reason, is_permanent=True)
+    if is_spent:
+        return interrupt_attempt(peer, task, "the attempt used up its portion of the budget")
+    return fail_attempt(peer, task, reason)
 
 
 def pause_for_answer(peer: Context, task: Task, question: str, metadata: str = "{}") -> bool:

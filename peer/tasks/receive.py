@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.storage.tasks import Task
-from peer.tasks import artifacts, claims, commands, commit_transfer, coordinator, replica, takeover
+from peer.tasks import (
+    allowances,
+    artifacts,
+    claims,
+    commands,
+    commit_transfer,
+    coordinator,
+    replica,
+    takeover,
+    usage,
+)
 from soma_protocol.messages import Item, TaskCommits
 from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 
@@ -44,6 +54,8 @@ def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
         return _receive_command(peer, task, author, event)
     if task is None:
         return f"task {event.task[:8]} is not known to this peer"
+    if event.action == "usage":
+        return usage.receive_late_usage(peer, task, author, event)
     return _receive_reply(peer, task, author, event)
 
 
@@ -56,6 +68,7 @@ def _receive_command(peer: Context, task: Task | None, author: str, event: TaskE
     if task is not None and task.submitter != author:
         return f"task {task.id[:8]} was not submitted by {author}"
     if task is not None and _is_commanded(task, author, event):
+        allowances.receive_allowance(peer, author, event.allowance)
         if event.action == "sync":
             peer.home.task_sync.raise_rev(task.row_id)
         else:

@@ -13,6 +13,7 @@ from peer.core.text import one_line
 from peer.mail.save_attachments import sanitize_filename
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task, TaskAttempt
+from peer.tasks import usage
 from peer.tasks.integration import encode_metadata
 from peer.tasks.paths import WORKSPACE, get_task_dir
 from peer.tasks.updates import truncate_for_message
@@ -71,6 +72,7 @@ def build_record(peer: Context, task: Task) -> TaskRecord:
         result=task.result if task.state != "running" else None,
         made=wire.trusted(ResultMetadata, metadata),
         attempts=_list_attempt_records(peer, task),
+        usage=usage.list_usage_records(peer, task),
         notes=tuple(
             NoteRecord(sender=note.sender or peer.address, text=note.text, at=note.timestamp_ms)
             for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
@@ -90,15 +92,8 @@ def _share_options(peer: Context, options: TaskOptions) -> SharedOptions:
 
 
 def _list_attempt_records(peer: Context, task: Task) -> tuple[AttemptRecord, ...]:
-    sessions = peer.home.tasks.list_sessions(task)
     return tuple(
-        AttemptRecord(
-            attempt=number,
-            worker=worker or peer.address,
-            outcome=outcome,
-            tokens=sum(session.tokens for session in sessions if session.attempt == number),
-            micros=sum(session.micro_usd for session in sessions if session.attempt == number),
-        )
+        AttemptRecord(attempt=number, worker=worker or peer.address, outcome=outcome)
         for number, worker, outcome in peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
     )
 
@@ -195,10 +190,6 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
         record: The task's record. No task with its id may exist.
         coordinator: The coordinator's full address, or "" for the local peer.
     """
-    plan = None
-    if record.plan is not None:  # No peer can add tasks to the plan of another.
-        digest = hashlib.sha256(f"{record.submitter} {record.plan}".encode()).digest()
-        plan = canonical.encode_base32(digest[:16])
     task = peer.home.tasks.add(
         record.id,
         record.text,
@@ -207,7 +198,7 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
         peer.clock.wall_ms(),
         priority=record.priority,
         name=record.name,
-        plan=plan,
+        plan=derive_plan_id(record),
     )
     peer.home.task_sync.update(
         task.row_id,
@@ -219,6 +210,14 @@ def add_foreign_task(peer: Context, record: TaskRecord, coordinator: str) -> Tas
         rev=-1,
     )
     return peer.home.tasks.get_by_row_id(task.row_id)
+
+
+def derive_plan_id(record: TaskRecord) -> str | None:
+    """Return the local ID of a submitted task's plan, to which no other peer can add tasks."""
+    if record.plan is None:
+        return None
+    digest = hashlib.sha256(f"{record.submitter} {record.plan}".encode()).digest()
+    return canonical.encode_base32(digest[:16])
 
 
 def has_same_definition(task: Task, record: TaskRecord) -> bool:
@@ -254,26 +253,11 @@ def import_history(peer: Context, task: Task, record: TaskRecord) -> None:
     for attempt in record.attempts:
         worker = "" if attempt.worker == peer.address else attempt.worker
         store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
-        if worker and not (task.submitter and task.coordinator):
-            _import_usage(peer, task, attempt)
+    if not (task.submitter and task.coordinator):
+        usage.import_usage(peer, task, record.usage)
     known = {
         (note.timestamp_ms, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)
     }
     for note in record.notes:
         if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:
             store.add_note(task, note.sender, note.text, note.at)
-
-
-def _import_usage(peer: Context, task: Task, attempt: AttemptRecord) -> None:
-    store = peer.home.tasks
-    now_ms = peer.clock.wall_ms()
-    sessions = {(session.attempt, session.engine): session for session in store.list_sessions(task)}
-    session = sessions.get((attempt.attempt, attempt.worker))
-    if session is None:
-        numbered = task._replace(attempt=attempt.attempt)
-        store.start_session(numbered, attempt.worker, "", None, now_ms)
-        session = store.list_sessions(task)[-1]
-    tokens, micro_usd = max(attempt.tokens, session.tokens), max(attempt.micros, session.micro_usd)
-    store.update_session(session.row_id, None, tokens, micro_usd)
-    if attempt.outcome is not None and session.ended_ms is None:
-        store.end_session(session.row_id, "", now_ms)

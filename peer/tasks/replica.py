@@ -21,6 +21,7 @@ from peer.tasks import (
     records,
     submissions,
     updates,
+    usage,
 )
 from peer.tasks.repositories import name_queue
 from soma_protocol.messages import Item
@@ -176,6 +177,7 @@ def begin_term(peer: Context, submitter: str, event: TaskEvent) -> str | None:
         return f"task {task.id[:8]} was not submitted by {submitter}"
     if event.term > task.term:
         assignee.report_stopped_attempt(peer, task)
+        usage.send_late_usage(peer, task, task.term)
         reason = f"{peer.short_name(submitter)} moved it to {peer.short_name(coordinator)}"
         abandon_task(peer, task, coordinator, event.term, reason)
     return None

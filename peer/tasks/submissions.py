@@ -16,7 +16,7 @@ from peer.core.text import one_line
 from peer.governance.authorization import get_authorization
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
-from peer.tasks import artifacts, leases, records, updates
+from peer.tasks import allowances, artifacts, budgets, leases, records, updates
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
@@ -128,8 +128,11 @@ def _send_batch(peer: Context, coordinator: str, tasks: Sequence[Task]) -> bool:
         unsent = {task.id: task for task in list_unsent_batches(peer).get(coordinator, ())}
         if any(task.id not in unsent or unsent[task.id].term != task.term for task in tasks):
             return False
+        was_open = allowances.is_open(peer, coordinator)
+        terms = allowances.grant_allowance(peer, coordinator, was_open=was_open)
         for submission, files in messages:
-            updates.send_update(peer, coordinator, submission, files=files)
+            funded = replace(submission, allowance=terms)
+            updates.send_update(peer, coordinator, funded, files=files)
         for task in tasks:
             peer.home.task_sync.subscribe(task.row_id, coordinator, 0)
             send_pending_commands(peer, unsent[task.id])
@@ -202,15 +205,26 @@ def queue_command(
         "text": updates.truncate_for_message(text),
         "data": data,
     }
+    was_open = allowances.is_open(peer, task.coordinator)
     peer.home.task_sync.update(task.row_id, pending=json.dumps([*pending, command]))
     if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
-        updates.send_update(peer, task.coordinator, build_command_event(task, command), files=files)
+        if budgets.can_restart(task, action):
+            allowances.grant_allowance(peer, task.coordinator, was_open=was_open)
+        _send_command(peer, task, command, files)
 
 
 def send_pending_commands(peer: Context, task: Task) -> None:
     """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
     for command in task.pending_commands:
-        updates.send_update(peer, task.coordinator, build_command_event(task, command))
+        _send_command(peer, task, command, ())
+
+
+def _send_command(
+    peer: Context, task: Task, command: dict[str, Any], files: tuple[Attachment, ...]
+) -> None:
+    terms = allowances.get_terms(peer, task.coordinator)
+    event = replace(build_command_event(task, command), allowance=terms)
+    updates.send_update(peer, task.coordinator, event, files=files)
 
 
 def build_command_event(task: Task, command: dict[str, Any]) -> TaskEvent:

@@ -19,7 +19,7 @@ from peer.governance.policy import PolicyDecision
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import integration, permissions, repositories, submissions
+from peer.tasks import budgets, integration, permissions, repositories, submissions
 from peer.tasks.dispatch import select_coordinator, validate_remote_task
 from peer.tasks.environment import is_called_by_agent
 from peer.tasks.integration import has_unmerged_commits
@@ -125,16 +125,28 @@ def send_new_tasks(peer: Context, added: Sequence[Task]) -> list[Task]:
 
 
 def choose_coordinator(
-    peer: Context, task: PreparedTask, predecessors: Sequence[Task | PreparedTask]
+    peer: Context,
+    task: PreparedTask,
+    predecessors: Sequence[Task | PreparedTask],
+    *,
+    stays_here: bool = False,
 ) -> PreparedTask:
     """Return a task with its coordinator. It stays here if its predecessors have another one.
+
+    Args:
+        peer: The local peer.
+        task: The result of `prepare_task`.
+        predecessors: The tasks that must finish first.
+        stays_here: Whether the local peer must coordinate the task.
 
     Raises:
         UsageError: It has a repository, and a predecessor's commits would be missing there.
     """
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
-    coordinator = "" if needs_approval else select_coordinator(peer, task.options)
+    shares_budget = task.parent is not None and budgets.passes_on_budget(peer, task.parent)
+    is_local = stays_here or needs_approval or shares_budget
+    coordinator = "" if is_local else select_coordinator(peer, task.options)
     others = [other for other in predecessors if other.coordinator != coordinator]
     if not task.options.repo:
         return task._replace(coordinator="" if others else coordinator)

@@ -88,7 +88,8 @@ def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
     """Return the candidates that still have a future, with those that must stay with them.
 
     These are their predecessors, and the cancelled tasks that are linked to any of them. A retry of
-    a task that had stayed behind would not get its predecessors' commits.
+    a task that had stayed behind would not get its predecessors' commits. A plan with a budget
+    moves whole, because its coordinator must know all that has been spent.
     """
     links = {
         task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
@@ -96,7 +97,8 @@ def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
     }
     needed_ids = {link for task in candidates if _has_future(task) for link in links[task.id]}
     cancelled = [links[task.id] for task in candidates if task.state == "cancelled"]
-    needed_ids = _add_linked_ids(needed_ids, cancelled)
+    budgeted = [{task.id, task.plan or ""} for task in candidates if task.options.plan_budget]
+    needed_ids = _add_linked_ids(needed_ids, [*cancelled, *budgeted])
     return [task for task in candidates if task.id in needed_ids]
 
 
@@ -312,11 +314,12 @@ def _resubmit_if_lost(peer: Context, address: str, tasks: Sequence[Task]) -> str
 
 
 def _select_squad_tasks(peer: Context, tasks: Sequence[Task]) -> list[Task]:
-    """Return the squad tasks, and the others that share a merge queue or a dependency with them."""
+    """Return the squad tasks, and the others that share a queue, dependency or budget with them."""
     links = {
         task.id: {
             task.id,
             task.code.queue or task.id,
+            task.plan if task.plan and task.options.plan_budget else task.id,
             *(other.id for other in peer.home.tasks.list_dependencies(task)),
         }
         for task in tasks

@@ -23,6 +23,7 @@ from peer.tasks import (
     assignee,
     auto_answer,
     awake,
+    budgets,
     dispatch,
     integration,
     permissions,
@@ -213,6 +214,8 @@ def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
         queue.requeue_declined_task(peer, task, peer.address, outcome.error)
     elif outcome.retry_at_ms is not None:
         queue.release_task(peer, task, outcome.error, outcome.retry_at_ms)
+    elif outcome.error and not task.coordinator and budgets.has_spent_local_portion(peer, task):
+        queue.fail_budgeted_attempt(peer, task, outcome.error, is_spent=True)
     elif outcome.error:
         queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
     elif outcome.question:

@@ -31,6 +31,7 @@ from soma_protocol.wire import (
 
 MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
+MAX_RECORD_USAGE = 100  # Likewise.
 MAX_PREDECESSORS = 256
 MAX_BATCH_TASKS = 1_000
 
@@ -135,18 +136,65 @@ class ResultMetadata:
 
 @record(kw_only=True)
 class AttemptRecord:
-    """One attempt at a task. `outcome` is absent while it is undecided.
-
-    Attributes:
-        tokens: The tokens that it used.
-        micros: Its cost, in millionths of a dollar.
-    """
+    """One attempt at a task. `outcome` is absent while it is undecided."""
 
     attempt: Counter
     worker: AddressText
     outcome: Outcome | None = None
+
+
+@record(kw_only=True)
+class UsageRecord:
+    """A worker's total usage for a task and its subtasks, up to and including one attempt.
+
+    Attributes:
+        micros: The cost, in millionths of a dollar.
+        reserved_tokens: The attempt's token limit, until the worker has reported its end.
+        reserved_micros: The same for its cost limit.
+    """
+
+    worker: AddressText
+    attempt: Counter
     tokens: Count = 0
     micros: Count = 0
+    reserved_tokens: Count = 0
+    reserved_micros: Count = 0
+
+    @property
+    def reserved(self) -> tuple[int, int]:
+        """The tokens and the money that are reserved."""
+        return self.reserved_tokens, self.reserved_micros
+
+
+@record(kw_only=True)
+class Allowance:
+    """The amounts that a coordinator may spend on all tasks of one submitter together.
+
+    Attributes:
+        opened: Identifies the allowance. Usage counts from its first terms on.
+        rev: The time of these terms, in Unix milliseconds. The highest wins.
+        tokens: The token limit, or absent for none.
+        micros: The same for the cost, in millionths of a dollar.
+        share_tokens: The usual token limit of one attempt.
+        share_micros: The same for its cost.
+    """
+
+    opened: Count
+    rev: Count
+    tokens: Count | None = None
+    micros: Count | None = None
+    share_tokens: Count = 0
+    share_micros: Count = 0
+
+    @property
+    def limits(self) -> tuple[int | None, int | None]:
+        """The limits on tokens and on money."""
+        return self.tokens, self.micros
+
+    @property
+    def shares(self) -> tuple[int, int]:
+        """The usual tokens and money of one attempt."""
+        return self.share_tokens, self.share_micros
 
 
 @record(kw_only=True)
@@ -199,6 +247,7 @@ class TaskRecord:
     result: Text | None = None
     made: ResultMetadata = ResultMetadata()
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
+    usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
     code: TaskCode = TaskCode()
     queue: MergeQueueState | None = None
@@ -239,6 +288,7 @@ class TaskSubmission:
         size: The number of its tasks.
         epoch: The recipient's epoch as the submitter last saw it.
         requires: The predecessors that are not done yet. The recipient must know these.
+        allowance: The latest terms of the recipient's allowance.
     """
 
     kind: ClassVar[str] = "task-submit"
@@ -247,6 +297,7 @@ class TaskSubmission:
     size: Annotated[int, Between(1, MAX_BATCH_TASKS)] = 1
     epoch: Epoch | None = None
     requires: Predecessors = ()
+    allowance: Allowance | None = None
 
 
 @record(kw_only=True)
@@ -272,13 +323,16 @@ class TaskEvent:
         action: From a worker: `result`, `question`, `error`,
             `refuse` (permanently), `decline`, `note`, `hold`, `start` or `claim`. From the
             submitter: a command of the user, `sync`, or `move`, which announces a new term. From a
-            coordinator: `deny` (a batch, command or claim) or `resign`.
+            coordinator: `deny` (a batch, command or claim) or `resign`. From a former
+            coordinator or worker to the submitter: `usage`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
         data: Further arguments of a command. For `move`, `coordinator` is the new coordinator.
         made: The facts about a result.
         tokens: The tokens that a worker has used on all attempts at the task.
         micros: The cost of those attempts, in millionths of a dollar.
+        usage: For `usage`, all that the sender knows of.
+        allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
 
     kind: ClassVar[str] = "task-event"
@@ -292,3 +346,5 @@ class TaskEvent:
     made: ResultMetadata = ResultMetadata()
     tokens: Count = 0
     micros: Count = 0
+    usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
+    allowance: Allowance | None = None

@@ -129,3 +129,30 @@ CREATE TABLE transfer_error (
     reason   TEXT NOT NULL,
     fixable  INTEGER NOT NULL
 ) WITHOUT ROWID;
+
+-- The tables of `peer.storage.allowances`. `terms` is an `Allowance`. Sessions refer to `n`, so it
+-- is never reused.
+CREATE TABLE task_allowance (
+    n           INTEGER PRIMARY KEY AUTOINCREMENT,
+    submitter   TEXT NOT NULL,
+    coordinator TEXT NOT NULL,
+    terms       TEXT NOT NULL,
+    UNIQUE (submitter, coordinator)
+);
+
+CREATE TABLE task_reservation (
+    task        INTEGER NOT NULL,
+    term        INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    worker      TEXT NOT NULL,
+    reserved_at INTEGER NOT NULL,
+    tokens      INTEGER NOT NULL,
+    micros      INTEGER NOT NULL,
+    allowance   INTEGER,
+    PRIMARY KEY (task, term, attempt)
+) WITHOUT ROWID;
+
+-- `own` is 0 if one peer ran the session for another, and this peer only coordinated it.
+ALTER TABLE session ADD COLUMN own INTEGER NOT NULL DEFAULT 1;
+ALTER TABLE session ADD COLUMN allowance INTEGER;
+CREATE INDEX session_allowance ON session (allowance) WHERE allowance IS NOT NULL;

@@ -1,0 +1,108 @@
+"""Store the allowances that submitters grant to coordinators, and those reserved for attempts."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.storage.database import Database
+from soma_protocol import canonical, wire
+from soma_protocol.task_messages import Allowance
+
+Amounts = tuple[int, int]  # Tokens, and millionths of a dollar.
+
+
+class StoredAllowance(NamedTuple):
+    """An allowance between two peers, one of which is "" for the local peer.
+
+    Attributes:
+        row_id: Identifies the sessions and reservations that draw on it.
+        terms: The latest terms that the submitter has sent.
+    """
+
+    row_id: int
+    submitter: str
+    coordinator: str
+    terms: Allowance
+
+
+class Reservation(NamedTuple):
+    """The tokens and money that another peer may spend on one attempt, and has not reported yet.
+
+    Attributes:
+        task: The task's row id.
+        worker: That peer's full address.
+        reserved_at_ms: The time at which the local peer made the reservation or learned of it.
+        allowance: The row id of the allowance that it draws on, if any.
+    """
+
+    task: int
+    term: int
+    attempt: int
+    worker: str
+    reserved_at_ms: int
+    tokens: int
+    micro_usd: int
+    allowance: int | None
+
+    @property
+    def amounts(self) -> Amounts:
+        """The tokens and the money. Zero means no limit."""
+        return self.tokens, self.micro_usd
+
+
+class AllowanceStore:
+    """The tables `task_allowance` and `task_reservation`. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def list_all(self) -> list[StoredAllowance]:
+        """Return the latest allowance of each pair of a submitter and a coordinator."""
+        rows = self._db.read_cached("SELECT n, submitter, coordinator, terms FROM task_allowance")
+        return [
+            StoredAllowance(*row[:3], wire.trusted(Allowance, canonical.decode(row[3].encode())))
+            for row in rows
+        ]
+
+    def find(self, submitter: str, coordinator: str) -> StoredAllowance | None:
+        """Return the latest allowance that a submitter has granted to a coordinator, if any."""
+        pair = (submitter, coordinator)
+        return next((stored for stored in self.list_all() if stored[1:3] == pair), None)
+
+    def put(self, submitter: str, coordinator: str, terms: Allowance) -> None:
+        """Store an allowance. Unless it continues the previous one, nothing is spent from it."""
+        known = self.find(submitter, coordinator)
+        self._db.write(
+            "INSERT OR REPLACE INTO task_allowance VALUES (?, ?, ?, ?)",
+            known.row_id if known and known.terms.opened == terms.opened else None,
+            submitter,
+            coordinator,
+            canonical.encode(wire.dump(terms)).decode(),
+        )
+
+    def sum_spent(self, allowance: StoredAllowance) -> Amounts:
+        """Return the usage of the sessions that draw on an allowance."""
+        rows = self._db.read_cached(
+            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
+            " WHERE allowance = ?",
+            allowance.row_id,
+        )
+        return rows[0][0], rows[0][1]
+
+    def exclude_session(self, session_id: int) -> None:
+        """Record that a session does not draw on any allowance that is stored here."""
+        self._db.write("UPDATE session SET allowance = NULL WHERE n = ?", session_id)
+
+    def list_reservations(self) -> list[Reservation]:
+        """Return all reservations."""
+        return [Reservation(*row) for row in self._db.read_cached("SELECT * FROM task_reservation")]
+
+    def reserve(self, reservation: Reservation) -> None:
+        """Add a reservation, unless its attempt has one."""
+        sql = "INSERT OR IGNORE INTO task_reservation VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+        self._db.write(sql, *reservation)
+
+    def release(self, reservation: Reservation) -> None:
+        """Delete a reservation."""
+        sql = "DELETE FROM task_reservation WHERE task = ? AND term = ? AND attempt = ?"
+        self._db.write(sql, *reservation[:3])
