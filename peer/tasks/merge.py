@@ -121,7 +121,9 @@ def merge_tasks(
         refresh_queues(peer)
         tasks, skipped = select_tasks(peer, ids)
         groups = _group_by_branch(peer, [task for task in tasks if task.code.landed])
-        replays = [replay for group in groups if (replay := _replay(peer, group, log)).commits]
+        replays = [
+            replay for group in groups if (replay := _replay_tasks(peer, group, log)).commits
+        ]
         heads = [_create_user_commits(replay) for replay in replays]
         urls = []
         for (branch, commits), head in zip(replays, heads, strict=True):
@@ -216,7 +218,9 @@ def _group_by_branch(
     return list(groups.values())
 
 
-def _replay(peer: Context, group: Sequence[tuple[UserBranch, list[Task]]], log: Log) -> _Replay:
+def _replay_tasks(
+    peer: Context, group: Sequence[tuple[UserBranch, list[Task]]], log: Log
+) -> _Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
     branch = group[0][0]
     git = branch.mirror.git
