@@ -21,7 +21,7 @@ from peer.simulation.world import World
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, integration, merge, submit, takeover, unmerged
+from peer.tasks import commands, dispatch, integration, merge, submit, takeover, unmerged
 from peer.tasks.repositories import name_queue
 from peer.worker.attempt import find_work_blocker
 from soma_protocol import wire
@@ -177,7 +177,8 @@ def _rebase_queues(world: World, peer: Context, rng: SeededRng) -> None:
             for task in unmerged.list_unmerged_tasks(peer, queue)
             if task.state != "cancelled" and (task.state != "done" or task.code.landed)
         ]
-        if tasks and world.repository.head != queue.state.root:
+        is_pending = any(task.pending_action == "rebase" for task in tasks)
+        if tasks and world.repository.head != queue.state.root and not is_pending:
             data = {"queue": wire.dump(_describe_head(world, peer, queue.coordinator))}
             commands.submit_command(peer, tasks[0], "rebase", data=data)
 
@@ -191,27 +192,29 @@ def _refresh_queues(world: World, peer: Context) -> None:
     for queue in unmerged.list_user_queues(peer):
         for task in unmerged.list_unmerged_tasks(peer, queue):
             if 0 < len(task.code.landed) <= _count_merged_commits(world, queue, task):
-                _record_merged(world, peer, task)
+                _record_merged(world, peer, [task])
 
 
-def _record_merged(world: World, peer: Context, task: Task) -> None:
-    task = peer.home.tasks.get_by_row_id(task.row_id)
-    actions = {command["action"] for command in task.pending_commands}
-    if task.state == "done" and not task.is_merged and actions.isdisjoint(("return", "cancel")):
+def _record_merged(world: World, peer: Context, tasks: Sequence[Task]) -> None:
+    ready = [task for task in tasks if merge.is_ready(task)]
+    for task in ready:
         data = {"queue": wire.dump(_describe_head(world, peer, task.coordinator))}
-        commands.submit_command(peer, task, "merged", data=data)
+        with peer.home.transaction():
+            commands.stage_command(peer, task, "merged", data=data)
+    dispatch.sync_tasks(peer, ready)
 
 
 def _merge_some_tasks(world: World, peer: Context, rng: SeededRng) -> None:
-    done = [task.id for task in _list_tasks(peer) if task.state == "done" and not task.is_merged]
-    _merge_tasks(world, peer, rng, rng.sample(done, min(len(done), rng.randrange(2))))
-
-
-def _merge_tasks(world: World, peer: Context, rng: SeededRng, ids: Sequence[str] = ()) -> None:
-    """Do what `merge.merge_tasks` does, and rebase if it fails."""
-    repository = world.repository
     _refresh_queues(world, peer)
-    tasks, _ = merge.select_tasks(peer, ids)
+    done = [task.id for task in _list_tasks(peer) if task.state == "done" and not task.is_merged]
+    tasks, _ = merge.select_tasks(peer, rng.sample(done, min(len(done), rng.randrange(2))))
+    if not _merge_tasks(world, peer, tasks):
+        _rebase_queues(world, peer, rng)
+
+
+def _merge_tasks(world: World, peer: Context, tasks: Sequence[Task]) -> bool:
+    """Do what `merge.merge_tasks` does, and return False after a conflict or a failed check."""
+    repository = world.repository
     head = repository.head
     for queue in unmerged.list_user_queues(peer):
         owners = {
@@ -223,14 +226,13 @@ def _merge_tasks(world: World, peer: Context, rng: SeededRng, ids: Sequence[str]
         for commit in sorted(owners, key=lambda commit: len([*repository.iter_history(commit)])):
             tree, conflicts = repository.apply_commit(commit, repository.get_tree(head))
             if conflicts or has_defect(tree):
-                _rebase_queues(world, peer, rng)
-                return
+                return False
             if tree != repository.get_tree(head):
                 head = repository.create_commit(head, tree, owners[commit])
     world.totals["merged_commits"] += len(repository.list_range(repository.head, head))
     repository.head = head
-    for task in tasks:
-        _record_merged(world, peer, task)
+    _record_merged(world, peer, tasks)
+    return True
 
 
 def _finish_tasks(world: World, peer: Context, rng: SeededRng) -> None:
@@ -239,7 +241,12 @@ def _finish_tasks(world: World, peer: Context, rng: SeededRng) -> None:
     if any(map(integration.is_paused_by_baseline, _list_tasks(peer))):
         _rebase_queues(world, peer, rng)
     _attend_to_tasks(world, peer, rng)
-    _merge_tasks(world, peer, rng)
+    _refresh_queues(world, peer)
+    # The branches of two coordinators can conflict with each other, so each is merged by itself.
+    for queue in unmerged.list_user_queues(peer):
+        tasks = [task for task in merge.select_tasks(peer, ())[0] if task.code.queue == queue.id]
+        if not _merge_tasks(world, peer, tasks):
+            _rebase_queues(world, peer, rng)
 
 
 # An action that is listed several times is that much more frequent.

@@ -168,13 +168,13 @@ def select_tasks(peer: Context, ids: Sequence[str]) -> tuple[list[Task], list[Ta
         task
         for queue in list_user_queues(peer)
         for task in list_unmerged_tasks(peer, queue)
-        if _is_ready(task)
+        if is_ready(task)
     ]
     selected: dict[str, Task] = {}
     skipped = []
     for task in candidates:
         required = _list_unmerged_predecessors(peer, task)
-        blocker = next((other for other in required if not _is_ready(other)), None)
+        blocker = next((other for other in required if not is_ready(other)), None)
         if blocker is None:
             selected |= {other.id: other for other in required}
         elif ids:
@@ -187,7 +187,7 @@ def select_tasks(peer: Context, ids: Sequence[str]) -> tuple[list[Task], list[Ta
     return sorted(selected.values(), key=lambda task: task.row_id), skipped
 
 
-def _is_ready(task: Task) -> bool:
+def is_ready(task: Task) -> bool:
     """Return whether a task is done, and the user has neither returned nor cancelled it since."""
     actions = {command["action"] for command in task.pending_commands}
     return task.state == "done" and actions.isdisjoint(("return", "cancel"))
@@ -373,7 +373,7 @@ def _record_merged(peer: Context, queue: MergeQueue, tasks: Sequence[Task]) -> N
         for task in tasks:
             current = peer.home.tasks.get_by_row_id(task.row_id)
             # If the task has gained a commit meanwhile, the trailers decide at the next refresh.
-            is_unchanged = _is_ready(current) and current.code.landed == task.code.landed
+            is_unchanged = is_ready(current) and current.code.landed == task.code.landed
             if is_unchanged and not current.is_merged:
                 stage_command(peer, current, "merged", data=data)
     sync_tasks(peer, tasks)
@@ -406,7 +406,7 @@ def refresh_queues(peer: Context) -> None:
         with suppress(SomaError):
             branch = UserBranch(peer, queue)
             counts = branch.count_merged_commits()
-            landed = [task for task in tasks if _is_ready(task) and task.code.landed]
+            landed = [task for task in tasks if is_ready(task) and task.code.landed]
             if merged := [task for task in landed if len(task.code.landed) <= counts[task.id]]:
                 _record_merged(peer, queue, merged)
             _publish_branch(peer, branch)

@@ -7,6 +7,7 @@ of earlier terms no longer count. The replica is the checkpoint; running attempt
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Sequence
 
 from peer.core.context import Context
@@ -133,6 +134,10 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
     for task in tasks:
         if not task.coordinator:
             integration.withdraw_commits(peer, task)
+        # The new term starts from the user's latest commit, which a rebase would set back.
+        pending = [command for command in task.pending_commands if command["action"] != "rebase"]
+        peer.home.task_sync.update(task.row_id, pending=json.dumps(pending))
+    tasks = [store.get_by_row_id(task.row_id) for task in tasks]
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         state = _get_checkpoint_state(peer, task)
