@@ -17,7 +17,6 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
@@ -300,10 +299,13 @@ def _check_results(peer: Context, replay: _Replay, passed_trees: set[str], log: 
     config = read_repository_config(branch.repository.git, branch.head)
     queue = branch.queue._replace(state=replace(branch.queue.state, config=config))
 
-    @cache
+    results: dict[tuple[str, Task | None], CheckResult] = {}
+
     def check(commit: str, task: Task | None = None) -> CheckResult:
-        log(f"checking the merged code on {branch.name}")
-        return run_checks(peer, queue, commit, task)
+        if (commit, task) not in results:
+            log(f"checking the merged code on {branch.name}")
+            results[commit, task] = run_checks(peer, queue, commit, task)
+        return results[commit, task]
 
     def has_passed(commit: str) -> bool:
         return branch.mirror.git.resolve_tree(commit) in passed_trees

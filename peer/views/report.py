@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
-from functools import cache
 
 from peer.core.context import Context, open_peer
 from peer.core.notice import Notice
@@ -150,10 +149,7 @@ def _describe_ready_task(task: Row) -> Entry:
 
 
 def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
-    @cache
-    def open_branch(queue_id: str | None) -> UserBranch:
-        return UserBranch(peer, peer.home.merge_queues.get(queue_id))
-
+    branches: dict[str, UserBranch] = {}
     for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
         check = get_check_result(task)
         micro_usd = sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
@@ -164,7 +160,10 @@ def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
                 row["files"] = len(files)
                 row["added"] = sum(file.added for file in files)
                 row["removed"] = sum(file.removed for file in files)
-                row["conflicts"] = open_branch(task.code.queue).find_conflicts(task)
+                queue = peer.home.merge_queues.get(task.code.queue)
+                if queue.id not in branches:
+                    branches[queue.id] = UserBranch(peer, queue)
+                row["conflicts"] = branches[queue.id].find_conflicts(task)
         yield row | {
             "id": task.id,
             "text": one_line(task.text, 100),

@@ -31,12 +31,14 @@ _SECTIONS = (
     ("Needs an answer", ("needs_input",)),
     ("Needs review", ("review",)),
     ("Failed", ("failed",)),
-    ("Running", ("running",)),
-    ("Waiting", ("open", "waiting", "scheduled")),
+    ("Running", ("running", "merging")),
+    ("Waiting", ("submitted", "open", "waiting", "scheduled")),
     ("Finished", ("done", "cancelled")),
 )
 # The actions available for a task in each state.
 _BUTTONS = {
+    "submitted": ("stop",),
+    "merging": ("stop",),
     "needs_input": ("stop",),
     "review": ("accept", "return", "stop"),
     "failed": ("retry", "stop"),

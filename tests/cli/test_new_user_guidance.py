@@ -267,6 +267,8 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
         dispatch.dispatch_pending(core)
     peer.tick_all()
     assert id_ in peer("task", "show", id_, "--as", "scout").stdout
+    peer("work", "--as", "scout")
+    peer.tick_all(2)
     assert "unknown, run by scout" in peer("spend", *CORE).stdout
 
 

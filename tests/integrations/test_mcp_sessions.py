@@ -167,7 +167,11 @@ def test_local_task_gets_the_sessions_repository_a_check_and_dependencies(
         earlier = [show_task(peer, first), show_task(peer, second)]
         assert not any("repo" in task for task in earlier)
         task = show_task(peer, third)
-        assert (task["repo"], task["check"], task["by_agent"]) == (str(shop), "make test", True)
+        assert (task["repo"], task["check_command"], task["by_agent"]) == (
+            str(shop),
+            "make test",
+            True,
+        )
         assert task["after"] == [dependency["id"] for dependency in earlier]
 
     run_async(scenario)

@@ -16,8 +16,8 @@ from peer.tasks import integration, merge, submit
 from peer.tasks.git import Git
 from peer.tasks.repositories import open_mirror
 from soma_protocol.errors import SomaError
-from soma_protocol.records import replace
 from tests.support import homes
+from tests.support.cli_tasks import UNUSED_SLOT
 from tests.support.git_repositories import RepositoryPeer, run_git
 from tests.support.git_repositories import shop as plain_shop
 
@@ -38,7 +38,7 @@ def land(
 ) -> Task:
     """Put a task's files on the integration branch without running an agent or a check."""
     task = task or add_task(shop)
-    queue = shop.peer.home.merge_queues.get(task.code.queue)
+    queue = homes.get_merge_queue(shop.peer, task)
     mirror = open_mirror(shop.peer, queue)
     git = Git.isolated(mirror.path, GIT_DIR=mirror.path, GIT_INDEX_FILE=f"{mirror.path}/test-index")
     git.run("read-tree", queue.state.tip)
@@ -47,14 +47,13 @@ def land(
         git.run("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}")
     message = message or f"Work\n\nPeer-Task: {task.id}"
     commit = git.create_commit(git.run("write-tree"), [queue.state.tip], "scout@lab", message)
+    now_ms = shop.peer.clock.wall_ms()
     with shop.peer.home.transaction():
-        store = shop.peer.home.tasks
-        store.set_code(task, replace(shop.reload(task).code, needs_baseline=False))
-        store.promote_due(shop.peer.clock.wall_ms())
-        running = homes.claim_task(shop.peer, 7, shop.peer.clock.wall_ms())
+        integration.record_task_baseline(shop.peer, queue, shop.reload(task))
+        running = homes.claim_task(shop.peer, UNUSED_SLOT, now_ms)
         assert running is not None
         assert running.id == task.id
-        store.apply_event(running, "enqueued", shop.peer.clock.wall_ms(), result="ok")
+        homes.apply_task_event(shop.peer, running, "enqueued", now_ms, result="ok")
         assert integration.record_landing(shop.peer, queue, shop.reload(task), commit, {})
     return shop.reload(task)
 
@@ -265,8 +264,7 @@ def test_returned_task_holds_back_its_dependents_and_merges_only_its_follow_up(
 ) -> None:
     task = land(shop, {"a": "1\n"})
     dependent = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", task))
-    with shop.peer.home.transaction():
-        shop.peer.home.tasks.apply_event(task, "returned", shop.peer.clock.wall_ms())
+    homes.apply_task_event(shop.peer, task, "returned", shop.peer.clock.wall_ms())
     outcome = merge.merge_tasks(shop.peer, ())
     assert (outcome.merged, outcome.skipped) == ((), (dependent.id,))
     run_git(shop.repo, "cherry-pick", f"{BRANCH}^")
@@ -289,6 +287,13 @@ def test_merge_moves_each_target_branch_whatever_is_checked_out(shop: Repository
     assert trailers == [[on_main.id], [on_feature.id], []]
     assert (worktree / "b").exists()
     assert not run_git(shop.repo, "status", "--porcelain")
+
+
+def test_merge_leaves_a_branch_alone_while_the_user_rebases_it(shop: RepositoryPeer) -> None:
+    land(shop, {"a": "1\n"})
+    shop.commit_files({"mine": "1\n"})
+    run_git(shop.repo, "-c", "sequence.editor=echo break >>", "rebase", "-qi", "HEAD^")
+    refuse_merge(shop)
 
 
 def test_users_commit_on_the_peer_branch_is_kept(shop: RepositoryPeer) -> None:
