@@ -121,7 +121,12 @@ def _list_needed_commands(peer: Context) -> list[tuple[Task, str]]:
     return [
         (task, "retry" if integration.is_paused_by_baseline(task) else actions[task.state])
         for task in _list_tasks(peer)
-        if task.state in actions and not task.pending_action
+        if task.state in actions
+        and not task.pending_action
+        and not any(
+            other.state in ("failed", "cancelled") and task.state == "failed"
+            for other in peer.home.tasks.list_dependencies(task)
+        )
     ]
 
 

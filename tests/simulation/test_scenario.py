@@ -200,6 +200,7 @@ def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
         "flash-crowd",
         "hostile-guest",
         "mail-abroad",
+        "night",
         "office-of-fifty",
         "split-brain",
         "squad",

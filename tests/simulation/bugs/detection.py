@@ -130,7 +130,9 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
 
 @cache
 def build_scenario(name: str) -> Scenario:
-    """Return the `any-weather` scenario with the named overrides applied."""
+    """Return the `any-weather` scenario with the named overrides, or else a built-in scenario."""
+    if name not in SCENARIO_OVERRIDES:
+        return load_scenario(name)
     return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
 
 

@@ -1,4 +1,4 @@
-"""Planted bugs in remote tasks: assignment, leases, results and usage accounting."""
+"""Planted bugs in remote tasks: assignment, leases, results, terms and merge queues."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ BUGS = (
         "Never renews a lease, so it expires although the assignee sends heartbeats.",
         (
             Edit(
-                "peer.tasks.dispatch:_update_lease_ages",
-                "0 if is_held and heartbeat != last_heartbeat else age_ms + elapsed_ms",
+                "peer.tasks.leases:update_ages",
+                "0 if is_renewed else age_ms + elapsed_ms",
                 "age_ms + elapsed_ms",
             ),
         ),
@@ -22,7 +22,7 @@ BUGS = (
         "Never expires a lease.",
         (
             Edit(
-                "peer.tasks.dispatch:expire_leases",
+                "peer.tasks.leases:expire_leases",
                 "if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):",
                 "if age_ms >= 0:",
             ),
@@ -34,9 +34,14 @@ BUGS = (
         "Accepts the result of an earlier attempt.",
         (
             Edit(
-                "peer.tasks.dispatch:handle_assignee_update",
-                '(task.state, task.assignee, task.attempt) != ("running", author, update.attempt)',
-                'task.state != "running"',
+                "peer.tasks.coordinator:apply_worker_event",
+                '(task.state, task.assignee) == ("running", worker)',
+                'task.state == "running"',
+            ),
+            Edit(
+                "peer.tasks.coordinator:apply_worker_event",
+                "(task.term, task.attempt) == (event.term, event.attempt)",
+                "task.term == event.term",
             ),
         ),
         scenario="cut-off-squads",
@@ -70,9 +75,9 @@ BUGS = (
         "Continues a task that its coordinator has cancelled.",
         (
             Edit(
-                "peer.tasks.assignee:handle_coordinator_update",
-                'if update.step == "cancelled":',
-                "if not update.step:",
+                "peer.tasks.replica:store_record",
+                "if is_new_attempt or not is_assigned:",
+                "if is_new_attempt or not (is_assigned or assignee.holds_attempt(peer, task)):",
             ),
         ),
         scenario="squads",
@@ -82,7 +87,7 @@ BUGS = (
         "Counts the usage of an assignee's earlier attempts again with each later attempt.",
         (
             Edit(
-                "peer.tasks.dispatch:_record_usage",
+                "peer.tasks.usage:charge_worker",
                 " - sum(session.tokens for session in sessions)",
                 "",
             ),
@@ -94,11 +99,107 @@ BUGS = (
         "Finishes a remote task without notifying its coordinator.",
         (
             Edit(
-                "peer.tasks.queue:_notify_coordinator",
-                "if task.options.coordinator:",
-                'if task.options.coordinator and step != "done":',
+                "peer.tasks.queue:end_assignment",
+                "report_to_coordinator(peer, task, action, text)",
+                'action == "result" or report_to_coordinator(peer, task, action, text)',
             ),
         ),
         scenario="squads",
+    ),
+    Bug(
+        "attempt-not-checked",
+        "Accepts a worker's event for an earlier attempt that the same worker had.",
+        (
+            Edit(
+                "peer.tasks.coordinator:apply_worker_event",
+                "(task.term, task.attempt) == (event.term, event.attempt)",
+                "task.term == event.term",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "record-term-not-checked",
+        "Stores a record of an earlier term or a former coordinator.",
+        (
+            Edit(
+                "peer.tasks.replica:_find_record_problem",
+                "(task.coordinator, task.term) != (author, record.term)",
+                "not task.coordinator",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "command-term-not-checked",
+        "Applies a command that was sent in an earlier term.",
+        (
+            Edit(
+                "peer.tasks.receive:_receive_command",
+                " and task.term == event.term",
+                "",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "restored-coordinator-continues",
+        "Keeps coordinating other peers' tasks after a restore.",
+        (
+            Edit(
+                "peer.tasks.takeover:check_own_epoch",
+                "peer.home.tasks.list_coordinated_for_others()",
+                "()",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "landed-work-not-moved",
+        "Leaves a done task's commits behind when the task moves.",
+        (
+            Edit(
+                "peer.tasks.takeover:_get_checkpoint_state",
+                'task.state == "done" and task.code.landed and not task.code.merged',
+                "False",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "attempt-starts-at-root",
+        "Starts an attempt without the commits of its predecessors.",
+        (
+            Edit(
+                "peer.tasks.integration:fix_base",
+                ".state.tip",
+                ".state.root",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "cancelled-commit-kept",
+        "Leaves the commits of a cancelled task on the integration branch.",
+        (
+            Edit(
+                "peer.tasks.queue:apply_cancellation",
+                "integration.withdraw_commits(peer, task)",
+                "pass",
+            ),
+        ),
+        scenario="night",
+    ),
+    Bug(
+        "last-record-not-sent",
+        "Does not tell the submitter that a task has landed.",
+        (
+            Edit(
+                "peer.tasks.publish:_send_record",
+                "updates.send_update(peer, address, message, files=files)",
+                'task.state == "done" or updates.send_update(peer, address, message, files=files)',
+            ),
+        ),
+        scenario="night",
     ),
 )
