@@ -16,7 +16,7 @@ import pytest
 
 from peer.core.context import open_peer
 from peer.storage.paths import select_identity
-from peer.tasks import dispatch
+from peer.tasks import leases
 from peer.tick.phases import run_tick
 from tests.support.git_repositories import repo, run_git
 from tests.support.peer_cli import PeerCli, make_network
@@ -44,7 +44,7 @@ class Machine:
 
     def tick_until(self, condition: Callable[[], bool]) -> None:
         """Tick until a condition holds."""
-        deadline = time.monotonic() + 300
+        deadline = time.monotonic() + 100
         while not condition():
             assert time.monotonic() < deadline, json.dumps(self.list_tasks())
             self.cli("tick")
@@ -85,7 +85,7 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
         "--json",
     ).json
     core.tick_until(lambda: core.list_tasks()[0]["state"] == "running")
-    dead = assignees.pop(core.list_tasks()[0]["agent"].partition("@")[0])
+    dead = assignees.pop(core.list_tasks()[0]["worker"])
     dead.tick_until(pid_file.exists)
     for pid in pid_file.read_text().split():  # The worker and its agent.
         os.kill(int(pid), signal.SIGKILL)
@@ -94,12 +94,12 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
     (other,) = assignees.values()
     other.agent.write_text(
         f'printf "%s\\0" "$1" >> {prompts}\ntest -e tried && echo right > price.txt\n'
-        "touch tried; cat ../files/notes.txt"
+        "touch tried; cat ../inputs/files/notes.txt"
     )
     core.cli("tick")  # This reads the dead peer's last heartbeat.
     with monkeypatch.context() as patch:
-        patch.setattr(dispatch, "MIN_LEASE_MS", 0)
-        patch.setattr(dispatch, "HEARTBEATS_PER_LEASE", 0)
+        patch.setattr(leases, "MIN_LEASE_MS", 0)
+        patch.setattr(leases, "HEARTBEATS_PER_LEASE", 0)
         run_tick(open_peer(*select_identity(str(core.home), "peers", "core", None)))
 
     def is_done() -> bool:
@@ -114,15 +114,16 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
     metadata = core.cli("task", "show", task["id"], "--json").json["made"]
     core.cli("task", "fetch", task["id"], "--branch", "fixed")
     assert run_git(repo, "show", "fixed:price.txt") == "right"
-    assert metadata["commit"] == run_git(repo, "rev-parse", "fixed")
+    assert core.list_tasks()[0]["commit"] == run_git(repo, "rev-parse", "fixed")
     assert metadata["by"] == f"{other.name}@lab"
     assert metadata["check"]["status"] == 0
     assert core.list_tasks()[0]["result"] == "in euros"
     assert metadata["message"] in output
     assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
-    assert "merged" not in metadata
+    assert not core.list_tasks()[0]["merged"]
     run_git(repo, "merge", "-q", "fixed")
-    assert "merged     fixed, main" in core.cli("task", "show", task["id"]).stdout
+    core.cli("report")
+    assert core.cli("task", "show", task["id"], "--json").json["merged"]
 
 
 @pytest.mark.slow
@@ -145,6 +146,7 @@ def test_rate_limited_peer_hands_its_tasks_branch_and_notes_to_the_next_assignee
         return bool(core.list_tasks()[0]["state"] == "done")
 
     core.tick_until(is_done)
+    core.cli("task", "fetch", task)
     assert run_git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
     assert "in euros" in core.list_tasks()[0]["result"]
     assert r"librarian\@lab started this task" in core.list_tasks()[0]["result"]
@@ -163,7 +165,7 @@ def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path:
     scout.tick_until(lambda: [row["state"] for row in scout.list_tasks()] == ["done"])
     assert core.cli(*argv, "--wait").stdout.endswith("more characters\n")
     content = Path(core.cli("task", "fetch", task).stdout.strip()).read_bytes()
-    assert content.decode() == scout.list_tasks()[0]["result"]
+    assert content.decode().split() == [str(number + 1) for number in range(9_000)]
     metadata = core.cli("task", "show", task, "--json").json["made"]
     assert (metadata["command"], metadata["status"]) == ("count", "0")
     assert metadata["sha256"] == [hashlib.sha256(content).hexdigest()]

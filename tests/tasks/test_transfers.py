@@ -9,17 +9,20 @@ from pathlib import Path
 import pytest
 
 from peer.core.context import Context
+from peer.core.settings_editor import update_settings
 from peer.tasks import commands, merge, takeover
 from peer.tasks.artifacts import CommitsMissingError, unpack_received
 from peer.tasks.git_rules import GitRules
 from peer.tasks.paths import MIRRORS
 from peer.tasks.results import fetch_result
 from peer.tick.phases import run_tick
+from peer.worker.methods import reload_settings
+from soma_protocol.errors import UsageError
 from tests.support import homes
-from tests.support.git_repositories import read_objects, run_git, shop
+from tests.support.git_repositories import global_config, read_objects, run_git, shop
 from tests.support.transfers import RemoteSquad, squad
 
-__all__ = ["shop", "squad"]
+__all__ = ["global_config", "shop", "squad"]
 
 pytestmark = pytest.mark.slow
 
@@ -210,3 +213,64 @@ def test_task_fails_if_its_worker_ignores_a_git_filter(
     for peer in (squad.worker, squad.coordinator, squad.submitter):
         [mirror] = Path(peer.folder or "", MIRRORS).glob("*.git")
         assert (b"plain text\n" in read_objects(mirror)) == (peer is squad.worker)
+
+
+def test_each_submitter_and_repository_gets_a_separate_mirror_on_the_coordinator(
+    squad: RemoteSquad, tmp_path: Path
+) -> None:
+    """TEAM-60."""
+    run_git(tmp_path, "init", "-q", "unrelated")
+    run_git(tmp_path / "unrelated", "commit", "-qm", "start", "--allow-empty")
+    for submitter, repository, mirror_count in (
+        (squad.shop.peer, squad.shop.repo, 1),
+        (squad.shop.peer, squad.shop.repo, 1),
+        (squad.worker, squad.shop.repo, 2),
+        (squad.shop.peer, tmp_path / "unrelated", 3),
+    ):
+        run_git(repository, "commit", "-qm", f"from {submitter.name}", "--allow-empty")
+        squad.submitter = submitter
+        task = squad.submit("true", repo=str(repository))
+        run_tick(squad.coordinator)
+        unpack_received(squad.coordinator, homes.get_task(squad.coordinator, task.id))
+        assert (
+            len(list(Path(squad.coordinator.folder or "", MIRRORS).glob("*.git"))) == mirror_count
+        )
+
+
+@pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none"])
+def test_shallow_or_partial_clone_cannot_be_sent_to_other_peers(
+    squad: RemoteSquad, tmp_path: Path, option: str
+) -> None:
+    squad.shop.commit_files({"price.txt": "newer\n"})
+    run_git(squad.shop.repo, "config", "uploadpack.allowFilter", "true")
+    run_git(tmp_path, "clone", "-q", option, squad.shop.repo.as_uri(), "incomplete")
+    with pytest.raises(UsageError):
+        squad.submit("true", repo=str(tmp_path / "incomplete"))
+    if option == "--depth=1":
+        run_git(tmp_path / "incomplete", "fetch", "-q", "--unshallow")
+        squad.run_night(squad.submit("true", repo=str(tmp_path / "incomplete")))
+
+
+def test_remote_task_works_with_sha256_objects_and_without_the_workers_global_gitignore(
+    squad: RemoteSquad, tmp_path: Path, global_config: Path
+) -> None:
+    (global_config / "ignore").write_text("notes\n")
+    run_git(tmp_path, "init", "-q", "--object-format=sha256", "modern")
+    run_git(tmp_path / "modern", "commit", "-qm", "start", "--allow-empty")
+    task = squad.submit("touch notes", repo=str(tmp_path / "modern"))
+    squad.run_night(task)
+    [commit] = unpack_received(squad.submitter, task).code.landed
+    assert run_git(squad.shop.get_mirror(task), "ls-tree", "--name-only", commit) == "notes"
+
+
+def test_submitter_can_be_the_worker_of_a_task_that_another_peer_coordinates(
+    squad: RemoteSquad,
+) -> None:
+    settings = squad.shop.cli.get_peer_dir("core")
+    update_settings(str(settings), {"work.normal": "hand"})
+    reload_settings(squad.submitter)
+    squad.step(squad.submitter, squad.coordinator)
+    first = squad.submit("echo a > a")
+    squad.run_night(first)
+    squad.run_night(squad.submit("cat a > b", on="core"), awake=True)
+    assert merge_and_read(squad, "b") == "a"
