@@ -24,6 +24,7 @@ from peer.tasks import (
     updates,
     usage,
 )
+from peer.tasks.commit_transfer import list_bundle_parts
 from peer.tasks.replica import has_matching_queue
 from soma_protocol import wire
 from soma_protocol.errors import SomaError, UsageError
@@ -268,6 +269,9 @@ def _end_attempt(
     metadata = _extract_metadata(task, item, event)
     store.submit_result(task.id, task.attempt, None, metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
+    if not is_result and not is_question and list_bundle_parts(item.head.attachments):
+        note = f"{worker} started this task; continue from its work."
+        store.add_note(task, "", note, peer.clock.wall_ms())
     if is_result:
         queue.finish_attempt(peer, task, event.text, metadata)
     elif is_question:

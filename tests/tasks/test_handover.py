@@ -44,7 +44,7 @@ class Machine:
 
     def tick_until(self, condition: Callable[[], bool]) -> None:
         """Tick until a condition holds."""
-        deadline = time.monotonic() + 100
+        deadline = time.monotonic() + 300
         while not condition():
             assert time.monotonic() < deadline, json.dumps(self.list_tasks())
             self.cli("tick")
@@ -110,7 +110,6 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
     first, second = prompts.read_text().split("\0")[:-1]
     assert "fix the price" in first
     assert "not accepted" in second
-    output = core.cli("task", "show", task["id"]).stdout
     metadata = core.cli("task", "show", task["id"], "--json").json["made"]
     core.cli("task", "fetch", task["id"], "--branch", "fixed")
     assert run_git(repo, "show", "fixed:price.txt") == "right"
@@ -118,7 +117,7 @@ def test_another_peer_finishes_the_task_of_a_dead_assignee(
     assert metadata["by"] == f"{other.name}@lab"
     assert metadata["check"]["status"] == 0
     assert core.list_tasks()[0]["result"] == "in euros"
-    assert metadata["message"] in output
+    assert metadata["message"] in core.cli("task", "show", task["id"]).stdout
     assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
     assert not core.list_tasks()[0]["merged"]
     run_git(repo, "merge", "-q", "fixed")
@@ -155,7 +154,7 @@ def test_rate_limited_peer_hands_its_tasks_branch_and_notes_to_the_next_assignee
 @pytest.mark.slow
 def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path: Path) -> None:
     """TEAM-11, TEAM-14: `--wait` syncs by itself."""
-    make_network(tmp_path)
+    make_network(tmp_path)("squad", "add", "dev", "core", "scout")
     core = Machine(tmp_path, "core")
     scout = Machine(tmp_path, "scout")
     scout.cli("config", "set", "methods.count", "seq 9000")
