@@ -81,7 +81,8 @@ class MergeQueueStore:
         Returns:
             The number of changes, by queue id.
         """
-        return dict(self._db.read_cached("SELECT queue, changes FROM merge_queue_change"))
+        # The query cache does not notice the writes of a trigger.
+        return dict(self._db.read("SELECT queue, changes FROM merge_queue_change"))
 
     def clear_changes(self, queue_id: str, changes: int) -> None:
         """Record that a number of changes has been handled, unless there are more by now."""

@@ -36,7 +36,7 @@ def is_trusted(peer: Context, task: Task) -> bool:
     is_foreign = (
         task.options.question or has_remote_result or permissions.list_involved_peers(peer, task)
     )
-    return not (task.options.by_agent or is_foreign)
+    return not (task.options.by_agent or task.code.has_agent_commits or is_foreign)
 
 
 def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:

@@ -130,7 +130,12 @@ def update_authors(peer: Context, task: Task) -> Task:
         if attempt.outcome != "declined"
         and (other.id != task.id or task.state != "running" or attempt.attempt < task.attempt)
     }
-    return _update_code(peer, task, authors=tuple(sorted(authors)[: limits.held_tasks_max]))
+    return _update_code(
+        peer,
+        task,
+        authors=tuple(sorted(authors)[: limits.held_tasks_max]),
+        has_agent_commits=any(other.options.by_agent for other in contributors),
+    )
 
 
 def has_unmerged_commits(task: Task) -> bool:

@@ -61,6 +61,8 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
     commit = task.code.saved or next(reversed(task.code.landed), None)
     if commit is None and not names and "changed" not in metadata:
         raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
+    if not names and task.code.queue is None and metadata.get("changed"):
+        raise NotFoundError(f"an older version put this task on the branch {name_branch(task.id)}")
     if not names and (commit is None or metadata.get("changed") == []):
         raise NotFoundError(f"task {task.id[:8]} changed nothing in its repository")
     copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)

@@ -39,6 +39,7 @@ from peer.tasks.snapshot import Confine, run_unconfined
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
 
 SKILL_INPUT = "skill"  # In the inputs directory.
 SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.
@@ -95,6 +96,8 @@ class Attempt:
     def sandbox_mode(self) -> confinement.SandboxMode:
         """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
         options = self.task.options
+        if self.task.code.has_agent_commits:  # Setup and the agent's commands run that code.
+            options = replace(options, by_agent=True)
         mode = confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
         if mode in ("off", "unavailable"):
             Path(self.folder, _UNCONFINED_MARKER).write_text(mode)

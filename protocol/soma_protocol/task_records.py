@@ -80,6 +80,7 @@ class TaskCode:
         landed: Its commits on the integration branch, oldest first.
         merged: Whether the user's branch has those commits.
         authors: The peers that wrote the unmerged commits in `base`, and its saved work.
+        has_agent_commits: Whether an agent created the task of one of those commits.
         needs_baseline: Whether it must wait until its commands have been tried without an agent.
         is_withdrawn: Whether `saved` had landed, and has to land again on a rebuilt branch.
         parent: The tip of the branch before its first commit landed.
@@ -96,6 +97,7 @@ class TaskCode:
     landed: Annotated[tuple[Commit, ...], AtMost(MAX_LANDED_COMMITS)] = ()
     merged: bool = False
     authors: Annotated[tuple[AddressText, ...], AtMost(limits.held_tasks_max)] = ()
+    has_agent_commits: bool = False
     needs_baseline: bool = False
     is_withdrawn: bool = False
     parent: Commit | None = None

@@ -66,7 +66,8 @@ class RepositoryPeer:
     def add_task(self, text: str = "fix the price", *after: Task, **overrides: Any) -> Task:
         """Add a task for the scripted agent in the repository."""
         options = TaskOptions(engine="hand", **{"repo": str(self.repo), **overrides})
-        return submit.add_task(self.peer, text, options=options, after=[task.id for task in after])
+        after_ids = [task.id for task in after]
+        return submit.add_task(self.peer, text, method="agent", options=options, after=after_ids)
 
     def run_worker(self, script: str) -> None:
         """Run the queued tasks in a worker process, with `script` as the agent."""

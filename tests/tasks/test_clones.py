@@ -12,105 +12,97 @@ from pathlib import Path
 import pytest
 
 from peer.core.deletion import delete_tree
-from peer.storage.task_options import TaskOptions
-from peer.storage.tasks import Task
-from peer.tasks import commands
-from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.snapshot import run_unconfined
-from peer.tasks.task_branch import open_branch, receive_task
+from peer.tasks.repositories import open_mirror, prepare_submission
 from peer.tasks.user_repository import count_uncommitted_files
-from peer.tasks.workspace import clone_for_check, commit_workspace, prepare_workspace
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.git_repositories import (
     RepositoryPeer,
-    bundle_head,
     global_config,
     read_objects,
     run_attempt,
     run_git,
     run_script,
+    save_work,
     shop,
 )
 
 __all__ = ["global_config", "shop"]
 
 
-def commit_on_task_branch(shop: RepositoryPeer, task: Task, files: dict[str, str]) -> None:
-    """Add a commit to a task's branch as the user would."""
-    run_git(shop.repo, "switch", "-q", f"peer/{task.id[:8]}")
-    shop.commit_files(files)
-    run_git(shop.repo, "switch", "-q", "main")
-
-
-def test_tasks_git_clone_has_only_its_branch_and_no_link_to_other_repositories(
+def test_tasks_git_clone_has_only_its_history_and_no_link_to_other_repositories(
     shop: RepositoryPeer,
 ) -> None:
-    """TEAM-60."""
+    """TEAM-60: also after the clone has moved to a newer commit."""
     run_git(shop.repo, "switch", "-qc", "private")
     shop.commit_files({"plan": "private plan"})
     run_git(shop.repo, "tag", "v1")
     run_attempt(shop, shop.add_task(), "echo other task > other")
     run_git(shop.repo, "switch", "-q", "main")
     task = shop.add_task()
-    workspace = prepare_workspace(shop.peer, task, run_unconfined)
     (mirror,) = shop.list_mirrors()
-    with clone_for_check(shop.peer, task) as check:
-        for clone in (workspace, check):
-            directory = Path(clone.directory)
-            assert run_git(directory, "rev-parse", "--absolute-git-dir") == clone.git_directory
-            assert run_git(directory, "for-each-ref", "--format=%(refname)") == (
-                f"refs/heads/peer/{task.id[:8]}"
-            )
-            assert run_git(directory, "status", "--porcelain") == ""
-            assert b"private plan" not in read_objects(directory)
-            assert b"other task" not in read_objects(directory)
-            for path in filter(Path.is_file, Path(clone.git_directory).rglob("*")):
-                assert path.stat().st_nlink == 1
-                assert mirror.name.encode() not in path.read_bytes(), path
-                assert bytes(shop.repo) not in path.read_bytes(), path
+    for number in range(2):
+        directory = run_script(shop, task, "true")
+        git_directory = Path(f"{directory}.git")
+        assert run_git(directory, "rev-parse", "--absolute-git-dir") == str(git_directory)
+        assert run_git(directory, "for-each-ref", "--format=%(objectname)") == (
+            run_git(shop.repo, "rev-parse", "main")
+        )
+        assert run_git(directory, "status", "--porcelain") == ""
+        assert b"private plan" not in read_objects(directory)
+        assert b"other task" not in read_objects(directory)
+        for path in filter(Path.is_file, git_directory.rglob("*")):
+            assert path.stat().st_nlink == 1
+            assert mirror.name.encode() not in path.read_bytes(), path
+            assert bytes(shop.repo) not in path.read_bytes(), path
+        shop.advance_branch({"more": str(number)})
     assert not (shop.repo / ".git" / "worktrees").exists()
 
 
-def test_each_task_submitter_and_repository_gets_a_separate_git_mirror(
+def test_each_coordinator_submitter_and_repository_gets_a_separate_git_mirror(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """TEAM-60."""
-    run_git(tmp_path, "init", "-q", "unrelated")
-    run_git(tmp_path / "unrelated", "commit", "-qm", "start", "--allow-empty")
-    for submitter, repository, mirror_count in (
-        ("scout@lab", shop.repo, 1),
-        ("scout@lab", shop.repo, 1),
-        ("librarian@lab", shop.repo, 2),
-        ("scout@lab", tmp_path / "unrelated", 3),
-    ):
-        run_git(repository, "commit", "-qm", f"from {submitter}", "--allow-empty")
-        task = shop.add_task()._replace(
-            options_json=TaskOptions(repo="remote", coordinator=submitter).to_json_text()
-        )
-        receive_task(shop.peer, task, bundle_head(repository), GitRules())
-        assert len(shop.list_mirrors()) == mirror_count
-    with pytest.raises(SomaError):
-        receive_task(shop.peer, task, bundle_head(shop.repo, "^HEAD~1"), GitRules())
+    """TEAM-60: the others can name any repository."""
+    run_git(tmp_path, "clone", "-q", str(shop.repo), "other")
+    own = shop.get_queue(shop.add_task())
+    queues = [
+        own,
+        shop.get_queue(shop.add_task(repo=str(tmp_path / "other"))),
+        own._replace(submitter="scout@lab"),
+        own._replace(submitter="librarian@lab"),
+        own._replace(submitter="scout@lab", coordinator="librarian@lab"),
+    ]
+    assert len({open_mirror(shop.peer, queue).path for queue in queues}) == len(queues)
 
 
 def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: RepositoryPeer) -> None:
     tasks = [shop.add_task() for _ in range(4)]
     with ThreadPoolExecutor(len(tasks)) as pool:
         list(pool.map(lambda task: run_attempt(shop, task, f"echo {task.id} > id"), tasks))
-    assert [shop.read_branch_file(task, "id") for task in tasks] == [task.id for task in tasks]
     (mirror,) = shop.list_mirrors()
+    for task in tasks:
+        assert run_git(mirror, "show", f"{shop.reload(task).code.saved}:id") == task.id
     run_git(mirror, "fsck")
-    (mirror / "refs" / "heads" / "peer" / f"{tasks[0].id[:8]}.lock").touch()
+    (mirror / "packed-refs.lock").touch()
     assert run_attempt(shop, tasks[0], "touch more").changed_files == ("id", "more")
 
 
-def test_git_ignored_files_survive_between_task_attempts_if_the_commit_is_unchanged(
+def test_git_ignored_files_survive_when_the_clone_moves_to_a_newer_commit(
     shop: RepositoryPeer,
 ) -> None:
+    """MERGE-4."""
     task = shop.add_task()
-    first = run_attempt(shop, task, "echo right > price.txt; touch build.log")
-    assert run_attempt(shop, task, "test -e build.log") == first
+    directory = run_script(shop, task, "echo right > price.txt; touch build.log")
+    save_work(shop, task)
+    os.utime(directory / ".gitignore", (1, 1))
+    run_git(shop.repo, "rm", "-q", "test.sh")
+    shop.advance_branch({"docs/new": "1"})
+    script = (
+        "test -e build.log; test -e docs/new; test ! -e test.sh;"
+        " test \"$(git status --porcelain)\" = ' M price.txt'"
+    )
+    assert run_attempt(shop, task, script).changed_files == ("price.txt",)
+    assert (directory / ".gitignore").stat().st_mtime == 1, "builds stay incremental"
 
 
 def test_users_git_excludes_and_line_ending_settings_apply_to_the_task(
@@ -123,9 +115,10 @@ def test_users_git_excludes_and_line_ending_settings_apply_to_the_task(
         "touch .env scratch; printf 'a\\r\\n' > new; grep -q \"$(printf '\\r')\" price.txt;"
         " test \"$(git status --porcelain)\" = '?? new'"
     )
-    result = run_attempt(shop, shop.add_task(), script)
+    task = shop.add_task()
+    result = run_attempt(shop, task, script)
     assert result.changed_files == ("new",)
-    assert run_git(shop.repo, "cat-file", "-s", f"{result.commit}:new") == "2"
+    assert run_git(shop.get_mirror(task), "cat-file", "-s", f"{result.commit}:new") == "2"
 
 
 def test_dotfiles_that_the_sandbox_stubs_out_are_committed_only_if_already_tracked(
@@ -152,21 +145,23 @@ def test_symlinks_are_committed_as_links_and_never_followed(
     outside.chmod(0o500)
     shop.commit_files({"docs/key": "public"})
     task = shop.add_task()
-    links = ("docs", "price.txt", ".git", "../repo.git", "../check", "../check.git")
+    links = ("docs", "price.txt", ".git", "../repo.git", "../repo.empty", "../repo.modules")
     script = "; ".join(f"rm -rf {name}; ln -s {outside} {name}" for name in links)
     result = run_attempt(shop, task, f"{script}; ln -s {outside}/key key")
     assert result.changed_files == ("docs", "docs/key", "key", "price.txt")
-    with clone_for_check(shop.peer, task):
-        run_script(shop, task, "test ! -L .git; test ! -L ../repo.git")
-    commit_on_task_branch(shop, task, {"more": "1"})
+    run_script(shop, task, "test ! -L .git; test ! -L ../repo.git")
+    run_attempt(
+        shop, task, f"ln -s {outside} x.log; cd ..; rm -r repo.git; ln -s {outside} repo.git"
+    )
+    shop.advance_branch({"more": "1", "x.log/planted": "1"})
     run_script(shop, task, f"test -e more; cd ..; rm -rf repo; ln -s {outside} repo")
     with pytest.raises(ChangeRefusedError):
-        commit_workspace(shop.peer, task, run_unconfined)
+        save_work(shop, task)
     run_attempt(shop, task, "test -e more")
-    commands.cancel_task(shop.peer, task.id)
+    assert b"private key" not in read_objects(shop.get_mirror(task))
+    shop.command(task, "cancel")
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(task).exists()
-    assert b"private key" not in read_objects(shop.repo)
     assert sorted(os.listdir(outside)) == ["index.lock", "key"]
     assert outside.stat().st_mode & 0o777 == 0o500
 
@@ -203,19 +198,19 @@ def test_committing_a_tasks_work_fails_if_it_is_too_slow_or_too_large(
     with monkeypatch.context() as patch:
         patch.setattr("peer.tasks.git.BOUNDED_TIMEOUT_S", 0.1)
         with pytest.raises(SomaError):
-            commit_workspace(shop.peer, task, lambda *_: ["sh", "-c", "sleep 9999; true"])
+            save_work(shop, task, lambda *_: ["sh", "-c", "sleep 9999; true"])
     with monkeypatch.context() as patch:
         patch.setattr("peer.tasks.snapshot.MAX_SNAPSHOT_BYTES", 100_000)
         with pytest.raises(ChangeRefusedError):
-            commit_workspace(shop.peer, task, run_unconfined)
-    assert commit_workspace(shop.peer, task, run_unconfined).changed_files == ("large",)
+            save_work(shop, task)
+    assert save_work(shop, task).changed_files == ("large",)
 
 
 def test_sandbox_start_failure_is_not_reported_as_a_refused_change(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     run_script(shop, task, "touch new")
     with pytest.raises(SomaError) as failure:
-        commit_workspace(shop.peer, task, lambda *_: ["false"])
+        save_work(shop, task, lambda *_: ["false"])
     assert not isinstance(failure.value, ChangeRefusedError)
 
 
@@ -240,46 +235,39 @@ def test_task_work_can_be_committed_in_a_sandbox_that_exposes_only_declared_path
     directory = run_script(shop, task, "rm test.sh; echo right > price.txt; mkdir d; touch d/new")
     (directory / "d").chmod(0)
     with pytest.raises(ChangeRefusedError):
-        commit_workspace(shop.peer, task, confine)
+        save_work(shop, task, confine)
     (directory / "d").chmod(0o700)
-    result = commit_workspace(shop.peer, task, confine)
+    result = save_work(shop, task, confine)
     assert result.changed_files == ("d/new", "price.txt", "test.sh")
     assert writable_paths == [str(shop.get_task_dir(task) / "snapshot")] * 2
 
 
-@pytest.mark.parametrize("is_interrupted", [False, True])
-def test_users_commits_to_a_task_branch_are_merged_with_the_agents_concurrent_work(
-    shop: RepositoryPeer, is_interrupted: bool
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_interrupted_work_is_combined_with_newer_commits(
+    shop: RepositoryPeer, is_refused: bool
 ) -> None:
+    """Work that cannot be saved yet stays on its old base until the agent has corrected it."""
     task = shop.add_task()
     run_attempt(shop, task, "touch first")
-    run_script(shop, task, "touch second")
-    commit_on_task_branch(shop, task, {"users": "1"})
-    if is_interrupted:
-        run_script(shop, task, "test -e second; test -e users")
-    result = commit_workspace(shop.peer, task, run_unconfined)
-    assert result.changed_files == ("first", "second", "users")
-    assert run_git(shop.repo, "rev-parse", result.branch) == result.commit
+    run_script(shop, task, "touch second" + "; git init -q nested" * is_refused)
+    shop.advance_branch({"users": "1"})
+    result = run_attempt(shop, task, "test -e second; test -e users || rm -r nested")
+    assert result.changed_files == ("first", "second")
+    parent = run_git(shop.get_mirror(task), "rev-parse", f"{result.commit}^")
+    assert parent == run_git(shop.repo, "rev-parse", "main")
 
 
-def test_task_branch_is_not_moved_while_checked_out_and_a_conflict_loses_no_work(
-    shop: RepositoryPeer,
-) -> None:
+def test_integration_branch_is_not_moved_while_it_is_checked_out(shop: RepositoryPeer) -> None:
     """TEAM-60."""
+    shop.add_task()
+    shop.run_until_idle("touch first; echo ok")
     task = shop.add_task()
-    branch = run_attempt(shop, task, "touch first").branch
-    run_script(shop, task, "echo agent > price.txt")
-    run_git(shop.repo, "switch", "-q", branch)
-    with pytest.raises(SomaError):
-        commit_workspace(shop.peer, task, run_unconfined)
+    run_git(shop.repo, "switch", "-q", "peer/core/main")
+    before = run_git(shop.repo, "rev-parse", "HEAD")
+    shop.run_until_idle("touch second; echo ok")
+    assert shop.reload(task).state == "done"
+    assert run_git(shop.repo, "rev-parse", "HEAD") == before
     assert run_git(shop.repo, "status", "--porcelain") == ""
-    shop.commit_files({"price.txt": "user\n"})
-    with pytest.raises(UsageError):
-        commit_workspace(shop.peer, task, run_unconfined)
-    run_git(shop.repo, "branch", "-m", branch, "renamed")
-    run_attempt(shop, task, "true")
-    assert shop.read_branch_file(task, "price.txt") == "agent"
-    assert run_git(shop.repo, "show", "renamed:price.txt") == "user"
 
 
 def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: RepositoryPeer) -> None:
@@ -299,14 +287,13 @@ def test_shallow_or_partial_git_clone_serves_local_tasks_but_cannot_be_sent_to_p
     run_git(tmp_path, "clone", "-q", option, shop.repo.as_uri(), "incomplete")
     incomplete = tmp_path / "incomplete"
     task = shop.add_task(repo=str(incomplete))
-    result = run_attempt(shop, task, "echo right > price.txt")
-    assert run_git(incomplete, "show", f"{result.branch}:price.txt") == "right"
-    with open_branch(shop.peer, task) as branch:
-        with pytest.raises(UsageError):
-            branch.write_bundle(str(tmp_path / "bundle"))
-        if option == "--depth=1":
-            run_git(incomplete, "fetch", "-q", "--unshallow")
-            assert branch.write_bundle(str(tmp_path / "bundle"))
+    shop.run_until_idle("echo right > price.txt; echo ok")
+    assert run_git(incomplete, "show", f"{shop.get_metadata(task)['branch']}:price.txt") == "right"
+    with pytest.raises(UsageError):
+        prepare_submission(shop.peer, str(incomplete), "scout@lab")
+    if option == "--depth=1":
+        run_git(incomplete, "fetch", "-q", "--unshallow")
+        prepare_submission(shop.peer, str(incomplete), "scout@lab")
 
 
 def test_task_work_is_committed_in_a_git_repository_with_sha256_objects(
@@ -323,23 +310,3 @@ def test_doctor_fix_leaves_mirrors_and_clones_unchanged(shop: RepositoryPeer) ->
     report = shop.cli.run(["doctor", "--fix", "--as", "core"])
     assert shop.list_mirrors()[0].name not in report.stdout
     assert (directory / "draft.1.new").exists()
-
-
-def test_task_worktree_left_by_an_older_release_is_reported_and_not_deleted(
-    shop: RepositoryPeer,
-) -> None:
-    task = shop.add_task()
-    worktree = shop.get_task_dir(task) / "repo"
-    run_git(shop.repo, "worktree", "add", "-qb", f"peer/{task.id[:8]}", str(worktree))
-    (worktree / "price.txt").write_text("half done")
-    shop.run_worker("echo ok")
-    assert shop.reload(task).state == "failed"
-    assert str(worktree) in shop.reload(task).reason
-    commands.cancel_task(shop.peer, task.id)
-    shop.delete_finished_tasks()
-    assert (worktree / "price.txt").read_text() == "half done"
-    shutil.rmtree(worktree)
-    run_git(shop.repo, "worktree", "prune")
-    commands.retry_task(shop.peer, task.id)
-    shop.run_worker("echo ok")
-    assert shop.reload(task).state == "done"

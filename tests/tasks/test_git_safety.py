@@ -10,16 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage.task_options import TaskOptions
-from peer.tasks import commands
+from peer.storage.tasks import Task
 from peer.tasks.bundles import Bundle
+from peer.tasks.commit_verification import import_result
 from peer.tasks.git import Git
-from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.repositories import open_mirror
 from peer.tasks.results import fetch_result
-from peer.tasks.task_branch import open_branch, receive_task
-from peer.tasks.workspace import commit_workspace
 from soma_protocol.errors import SomaError, UsageError
+from tests.support import homes
 from tests.support.git_repositories import (
     RepositoryPeer,
     bundle_head,
@@ -27,6 +26,7 @@ from tests.support.git_repositories import (
     run_attempt,
     run_git,
     run_script,
+    save_work,
     shop,
 )
 
@@ -42,7 +42,7 @@ def test_task_commit_process_starts_outside_the_workspace_without_workers_enviro
     monkeypatch.setenv("LD_LIBRARY_PATH", ":/missing")
     log = tmp_path / "log"
     prefix = ["sh", "-c", '{ pwd -P; env; } > "$0"; exec "$@"', str(log)]
-    assert commit_workspace(shop.peer, task, lambda *_: prefix).changed_files == ("new",)
+    assert save_work(shop, task, lambda *_: prefix).changed_files == ("new",)
     start_directory, _, environment = log.read_text().partition("\n")
     assert not Path(start_directory).is_relative_to(directory.resolve())
     assert "LD_LIBRARY_PATH" not in environment
@@ -63,6 +63,12 @@ def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer, script: s
     shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add_task(), script)
+
+
+def receive_result(shop: RepositoryPeer, task: Task, bundle: Bundle) -> str:
+    """Import a bundle as the result that scout has produced for a task."""
+    queue = shop.get_queue(task)
+    return import_result(shop.peer, queue, bundle, queue.state.tip, "scout@lab")
 
 
 def build_pack(*entries: bytes) -> bytes:
@@ -91,10 +97,9 @@ def test_remote_task_result_cannot_reference_git_objects_of_another_task(
         blob = bytes.fromhex(run_git(shop.repo, "rev-parse", "private:plan"))
         copy_seven_bytes = bytes([len("private plan"), 7, 0x90, 7])
         pack = build_pack(b"\x74" + blob + zlib.compress(copy_seven_bytes))
-    with open_branch(shop.peer, shop.add_task()) as branch:
-        with pytest.raises(SomaError):
-            branch.receive_result(Bundle(commit, "sha1", pack), "scout@lab")
-        assert branch.state.tip == branch.state.base
+    task = shop.add_task()
+    with pytest.raises(SomaError):
+        receive_result(shop, task, Bundle((commit,), (shop.get_queue(task).state.tip,), pack))
 
 
 def test_git_query_that_hangs_raises_instead_of_returning_empty(
@@ -116,23 +121,6 @@ def bundle_remote_result(shop: RepositoryPeer, script: str, *identity: str) -> B
     return bundle_head(clone, "^origin/main")
 
 
-def test_task_cleanup_keeps_a_remote_result_that_never_reached_the_users_repository(
-    shop: RepositoryPeer,
-) -> None:
-    task = shop.add_task()
-    bundle = bundle_remote_result(shop, "echo right > price.txt")
-    with open_branch(shop.peer, task) as branch:
-        branch.synchronize()
-        run_git(shop.repo, "switch", "-q", branch.name)
-        with pytest.raises(SomaError):
-            branch.receive_result(bundle, "scout@lab")
-    run_git(shop.repo, "switch", "-q", "main")
-    commands.cancel_task(shop.peer, task.id)
-    shop.delete_finished_tasks()
-    (mirror,) = shop.list_mirrors()
-    assert run_git(mirror, "show", f"{branch.name}:price.txt") == "right"
-
-
 @pytest.mark.parametrize(
     "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
 )
@@ -143,8 +131,8 @@ def test_task_result_that_would_overwrite_a_git_ignored_file_is_refused(
     for name in ("my.log", "logs/old.log"):
         (shop.repo / name).write_text("precious")
     bundle = bundle_remote_result(shop, script)
-    with open_branch(shop.peer, shop.add_task()) as branch, pytest.raises(ChangeRefusedError):
-        branch.receive_result(bundle, "scout@lab")
+    with pytest.raises(ChangeRefusedError):
+        receive_result(shop, shop.add_task(), bundle)
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add_task(), f"rm .gitignore; {script}")
     result = run_attempt(shop, shop.add_task(), "rm .gitignore; mkdir logs; touch logs/new.log")
@@ -159,11 +147,11 @@ def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
     for role in honest_roles:
         identity += ["-c", f"{role}.name=scout@lab", "-c", f"{role}.email=scout@lab"]
     bundle = bundle_remote_result(shop, "touch new", *identity)
-    with open_branch(shop.peer, shop.add_task()) as branch:
-        branch.receive_result(bundle, "scout@lab")
-    names = run_git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
+    task = shop.add_task()
+    commit = receive_result(shop, task, bundle)
+    names = run_git(shop.get_mirror(task), "log", "-1", "--format=%an %ae %cn %ce", commit)
     assert names.split() == ["scout@lab"] * 4
-    assert (branch.state.tip == bundle.commit) == (len(honest_roles) == 2)
+    assert (commit == bundle.heads[0]) == (len(honest_roles) == 2)
 
 
 @pytest.mark.parametrize("kind", ["branch", "tag"])
@@ -196,8 +184,10 @@ def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
     shop: RepositoryPeer, global_config: Path
 ) -> None:
     (global_config / "ignore").write_text("notes\n")
-    task = shop.add_task()._replace(
-        options_json=TaskOptions(repo="remote", coordinator="scout@lab").to_json_text()
-    )
-    receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())
+    task = shop.add_task()
+    queue = shop.get_queue(task)._replace(submitter="scout@lab", coordinator="scout@lab", path="")
+    mirror = open_mirror(shop.peer, queue)
+    mirror.create("sha1")
+    mirror.git.fetch(str(shop.repo), queue.state.root)
+    homes.put_merge_queue(shop.peer, queue)
     assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)

@@ -11,9 +11,7 @@ import pytest
 
 from peer.cli.commands.task import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
-from peer.tasks import commands, workspace
 from peer.tasks.results import fetch_result
-from peer.tasks.snapshot import run_unconfined
 from peer.tasks.user_repository import UserRepository, count_uncommitted_files
 from soma_protocol.errors import SomaError, UsageError
 from tests.support import homes
@@ -22,7 +20,7 @@ from tests.support.git_repositories import GIT_IDENTITY, RepositoryPeer, run_git
 __all__ = ["shop"]
 
 
-def test_task_work_is_committed_to_its_own_branch(shop: RepositoryPeer) -> None:
+def test_task_work_lands_on_the_integration_branch(shop: RepositoryPeer) -> None:
     (shop.repo / "price.txt").write_text("half done\n")
     before = run_git(shop.repo, "rev-parse", "HEAD"), run_git(shop.repo, "status", "--porcelain")
     task = shop.add_task()
@@ -31,13 +29,14 @@ def test_task_work_is_committed_to_its_own_branch(shop: RepositoryPeer) -> None:
         "; echo > test.sh/x; echo done"
     )
     assert (shop.reload(task).state, shop.reload(task).result) == ("done", "done")
-    branch = f"peer/{task.id[:8]}"
+    branch = "peer/core/main"
     metadata = shop.get_metadata(task)
     assert (metadata["branch"], metadata["commit"]) == (
         branch,
         run_git(shop.repo, "rev-parse", branch),
     )
     assert metadata["changed"] == ["new/ü\n.txt", "price.txt", "test.sh", "test.sh/x"]
+    assert metadata["stat"] == {"files": 4, "insertions": 3, "deletions": 2}
     assert shop.read_branch_file(task, "price.txt") == "right"
     log = run_git(shop.repo, "log", "--format=%an %s", f"main..{branch}")
     assert log == f"{shop.peer.address} fix the price"
@@ -58,20 +57,20 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
         ' echo 3 > more; touch "$(git rev-parse --git-dir)/index.lock"; echo ok'
     )
     assert shop.reload(task).state == "done"
-    branch = f"peer/{task.id[:8]}"
+    branch = "peer/core/main"
     assert run_git(shop.repo, "log", "--format=%s", f"main..{branch}") == "fix the price"
     assert shop.get_metadata(task)["changed"] == ["more", "price.txt", "test.sh"]
     assert run_git(shop.repo, "branch", "--format=%(refname:short)").split() == ["main", branch]
 
 
-def test_work_that_fails_verification_returns_to_agent_then_to_user_after_last_attempt(
+def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_attempt(
     shop: RepositoryPeer,
 ) -> None:
     task = shop.add_task(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
     shop.run_worker("echo note >> notes; echo all tests pass")
     current = shop.reload(task)
     metadata = shop.get_metadata(task)
-    assert (current.state, current.failed_attempts, current.attempt) == ("review", 3, 3)
+    assert (current.state, shop.list_outcomes(task)) == ("failed", ["check_failed"] * 3)
     assert current.result == "all tests pass"
     assert "exit code 3" in current.reason
     assert "the price is wrong" in shop.cli("task", "show", task.id, "--as", "core").stdout
@@ -83,16 +82,14 @@ def test_work_that_fails_verification_returns_to_agent_then_to_user_after_last_a
     check_output = shop.get_task_dir(task) / "inputs/check-output.txt"
     assert str(check_output) in second
     assert check_output.read_text() == "the price is wrong"
-    assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", (
-        "each attempt continued in the same directory"
-    )
-    commands.return_result(shop.peer, task.id, "write right into price.txt")
+    assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
+    shop.command(task, "retry")
     shop.run_worker("echo right > price.txt; echo done")
     assert shop.reload(task).state == "done"
-    assert "write right into price.txt" in shop.list_prompts()[3]
-    tree = run_git(shop.repo, "rev-parse", f"peer/{task.id[:8]}^{{tree}}")
+    assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", "no attempt's work is lost"
+    tree = run_git(shop.repo, "rev-parse", "peer/core/main^{tree}")
     check = {"status": 0, "said": "", "judges": [], "tree": tree, "sandbox": "off"}
-    assert shop.get_metadata(task)["check"] == check
+    assert shop.get_metadata(task)["check"].items() >= check.items()
 
 
 def test_task_verification_command_sees_only_the_committed_files(shop: RepositoryPeer) -> None:
@@ -103,7 +100,6 @@ def test_task_verification_command_sees_only_the_committed_files(shop: Repositor
     )
     assert shop.reload(task).state == "done"
     assert shop.get_metadata(task)["check"]["judges"] == [".github/ci", "test.sh"]
-    assert not list(shop.get_task_dir(task).glob("check*"))
 
 
 def test_task_verification_command_that_closes_its_output_runs_to_completion(
@@ -118,12 +114,13 @@ def test_task_result_survives_worker_crash_during_its_verification_command(
     shop: RepositoryPeer,
 ) -> None:
     marker = shop.repo.parent / "killed"
+    pid = shop.repo.parent / "pid"
     task = shop.add_task(
-        check=f"test -e {marker} || {{ touch {marker}; kill -9 $PPID; }}; sh test.sh"
+        check=f"sh test.sh && {{ test -e {marker} || {{ touch {marker}; kill -9 $(cat {pid}); }} }}"
     )
-    shop.run_worker("echo right > price.txt; echo first")
+    shop.run_worker(f"echo $PPID > {pid}; echo right > price.txt; echo first")
     assert marker.exists()
-    assert (shop.reload(task).state, shop.reload(task).result) == ("running", "first")
+    assert (shop.reload(task).state, shop.reload(task).result) == ("merging", "first")
     shop.run_worker("echo second")
     assert (shop.reload(task).state, shop.reload(task).result) == ("done", "first")
     assert len(shop.list_prompts()) == 1, "the agent does not run again"
@@ -143,32 +140,37 @@ def test_uncommitted_work_survives_a_worker_crash(shop: RepositoryPeer) -> None:
     assert shop.read_branch_file(task, "price.txt") == "half"
 
 
-def test_retention_deletes_task_files_empty_branches_and_finally_the_git_mirror(
+def test_retention_keeps_unmerged_work_and_finally_deletes_the_git_mirror(
     shop: RepositoryPeer,
 ) -> None:
+    """MERGE-9."""
     idle = shop.add_task()
-    shop.run_worker("echo nothing to do")
-    task = shop.add_task(review=True)
-    shop.run_worker("echo right > price.txt; touch .bashrc; echo ok")
-    (mirror,) = shop.list_mirrors()
+    shop.run_until_idle("echo nothing to do")
+    failed = shop.add_task(check="false")
+    shop.run_until_idle("touch attempt; echo ok")
+    task = shop.add_task()
+    shop.run_until_idle("echo right > price.txt; touch .bashrc build.log; echo ok")
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(idle).exists()
-    branches = run_git(shop.repo, "branch", "--format=%(refname:short)").split()
-    assert branches == ["main", f"peer/{task.id[:8]}"]
-    refs = run_git(mirror, "for-each-ref", "--format=%(refname)").split()
-    assert refs
-    assert all(task.id[:8] in ref for ref in refs)
-    commands.accept_result(shop.peer, task.id)
+    assert homes.count_tasks(shop.peer) == {"done": 1, "failed": 1}
+    run_git(shop.repo, "merge", "-q", "peer/core/main")
+    shop.command(task, "merged")
+    shop.run_merge_queues()
+    assert not list(shop.get_task_dir(task).glob("repo*"))
+    assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
+    assert (shop.get_task_dir(failed) / "repo").exists()
+    shop.command(failed, "cancel")
+    assert shop.list_mirrors(), "the next submission builds on it"
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(task).exists()
     assert shop.list_mirrors() == []
-    assert shop.read_branch_file(task, "price.txt") == "right"
+    assert (shop.repo / "price.txt").read_text() == "right\n"
 
 
 def test_retention_keeps_a_task_whose_work_was_never_committed(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     shop.run_worker("echo half > price.txt; kill -9 $PPID")
-    commands.cancel_task(shop.peer, task.id)
+    shop.command(task, "cancel")
     shop.delete_finished_tasks()
     assert (shop.get_task_dir(task) / "repo" / "price.txt").read_text() == "half\n"
     shutil.rmtree(shop.get_task_dir(task) / "repo")
@@ -178,34 +180,16 @@ def test_retention_keeps_a_task_whose_work_was_never_committed(shop: RepositoryP
 
 
 @pytest.mark.parametrize("deleted", ["repo", "."])
-def test_work_continues_from_the_branch_after_its_directory_is_deleted(
+def test_work_continues_from_the_mirror_after_its_directory_is_deleted(
     shop: RepositoryPeer, deleted: str
 ) -> None:
     task = shop.add_task(review=True)
     shop.run_worker("echo >> lines; echo ok")
     shutil.rmtree(shop.get_task_dir(task) / deleted)
-    commands.return_result(shop.peer, task.id, "once more")
+    shop.command(task, "return", "once more")
     shop.run_worker("echo >> lines; wc -l < lines")
     assert shop.reload(task).result == "2"
     assert shop.get_metadata(task)["changed"] == ["lines"]
-
-
-def test_user_can_commit_to_merge_and_delete_a_task_branch(shop: RepositoryPeer) -> None:
-    task = shop.add_task(review=True)
-    branch = f"peer/{task.id[:8]}"
-    shop.run_worker("echo right > price.txt; echo ok")
-    run_git(shop.repo, "switch", "-q", branch)
-    (shop.repo / "price.txt").write_text("right, and in euros\n")
-    run_git(shop.repo, "commit", "-qam", "euros")
-    with pytest.raises(SomaError, match=f"{branch}.*{shop.repo.name}"):
-        workspace.prepare_workspace(shop.peer, task, run_unconfined)
-    run_git(shop.repo, "switch", "-q", "main")
-    commands.return_result(shop.peer, task.id, "see what I made of it")
-    shop.run_worker("cat price.txt; git branch --show-current")
-    assert shop.reload(task).result == f"right, and in euros\n{branch}"
-    commands.accept_result(shop.peer, task.id)
-    run_git(shop.repo, "merge", "-q", branch)
-    run_git(shop.repo, "branch", "-d", branch)
 
 
 def test_worker_started_by_a_git_hook_ignores_inherited_git_variables(
@@ -360,16 +344,21 @@ def test_programs_configured_in_a_repository_never_run(
         f"; cp -a {inner}/.git/config {inner}/.git/hooks ../repo.git"
         f"; echo true > test.sh; echo 'gitdir: {inner}/.git' > .git; echo ok"
     )
-    assert (shop.reload(task).state, shop.reload(task).failed_attempts) == ("done", 1), shop.reload(
-        task
-    ).reason
+    assert (shop.reload(task).state, len(shop.list_prompts())) == ("done", 2)
     subprocess.run(["git", "clone", "-q", shop.repo, tmp_path / "clone"], check=True)
     fetch_result(shop.peer, task.id, str(tmp_path / "clone"), None)
     count_uncommitted_files(str(shop.repo))
+    assert shop.read_branch_file(task, "test.sh") == "true"
+    # The follow-up moves the clone past another task's commit.
+    shop.add_task()
+    shop.run_worker("touch other; echo ok")
+    shop.command(task, "return", "once more")
+    shop.run_worker("ls other")
+    assert shop.reload(task).result == "other"
+    shop.command(task, "cancel")
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(task).exists()
     assert not trap_log.exists(), trap_log.read_text()
-    assert shop.read_branch_file(task, "test.sh") == "true"
     for repo in (shop.repo, inner):
         _trigger_traps(repo)
     untriggered = {path.name for path in traps.iterdir()} - {
@@ -393,11 +382,10 @@ def test_missing_objects_are_not_fetched_with_repository_configured_programs(
     run_git(origin, "add", ".")
     run_git(origin, "commit", "-qm", "start")
     run_git(tmp_path, "clone", "-q", "--shared", "whole", "part")
-    run_git(clone, "branch", "peer/abcdefgh")
     trap = _write_trap(tmp_path, "trap")
     run_git(clone, "config", "core.alternateRefsCommand", trap)
     repository = UserRepository(str(clone))
-    repository.copy_branch(repository.git_directory, "peer/abcdefgh", "fixed")
+    repository.create_branch(str(origin), repository.head, "fixed", may_advance=False)
     assert run_git(clone, "rev-parse", "fixed") == repository.head
     assert not (tmp_path / "sprung").exists()
     for name, value in (
@@ -410,7 +398,7 @@ def test_missing_objects_are_not_fetched_with_repository_configured_programs(
     blob = run_git(origin, "rev-parse", "HEAD:a")
     (origin / ".git" / "objects" / blob[:2] / blob[2:]).unlink()
     with pytest.raises(SomaError):
-        workspace.prepare_workspace(shop.peer, shop.add_task(repo=str(clone)), run_unconfined)
+        shop.add_task(repo=str(clone))
     assert not (tmp_path / "sprung").exists()
 
 
