@@ -518,8 +518,12 @@ class TasksApi(RuntimeApi):
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
     """Return whether a task has finished or is waiting for a review, answer or approval."""
+    from peer.tasks.access import is_awaiting_access
+
     if task.pending_action in ("answer", "accept", "return", "retry"):
         return False  # The state is about to change.
+    if task.state == "waiting" and is_awaiting_access(task):
+        return True
     return task.state in SETTLED_STATES or (
         task.state == "waiting" and bool(task.awaiting_approval)
     )

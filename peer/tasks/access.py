@@ -26,6 +26,7 @@ from soma_protocol.records import record, replace
 
 _APPROVAL_PREFIX = "access:"  # Followed by the repository's key, for state entries and notices.
 _ID_CHARS = 16
+_COMMAND = "peer task allow"
 
 
 @record(kw_only=True)
@@ -69,7 +70,7 @@ def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
     request = _build_request(peer, queue)
     if request.is_approved:
         return ""
-    command = f"peer task allow {request.id}"
+    command = f"{_COMMAND} {request.id}"
     with peer.home.db.atomic():
         peer.home.notices.open_or_update(
             f"{_APPROVAL_PREFIX}{request.key}",
@@ -78,7 +79,20 @@ def find_access_blocker(peer: Context, queue: MergeQueue) -> str:
             f"to approve it, run `{command}`",
             peer.clock.wall_ms(),
         )
-    return f"the hosts or ports in {CONFIG_FILE} need approval; run `{command}` on {peer.name}"
+    return f"waiting for approval of hosts or ports; run `{command}` on {peer.name}"
+
+
+def find_attempt_blocker(peer: Context, task: Task) -> str:
+    """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or (peer.settings.work.sandbox == "off" and not task.options.by_agent):
+        return ""
+    return find_access_blocker(peer, queue)
+
+
+def is_awaiting_access(task: Task) -> bool:
+    """Return whether a task's reason, which is also replicated, has the command for an approval."""
+    return not task.is_finished and f"`{_COMMAND} " in task.reason
 
 
 def list_access_requests(peer: Context) -> list[AccessRequest]:
@@ -116,20 +130,22 @@ def decide_access(peer: Context, request_id: str, *, is_approved: bool) -> Acces
             peer.home.state.delete(key)
         peer.home.notices.resolve(key, peer.clock.wall_ms())
         if is_approved:
-            _resume_tasks(peer, request)
+            _resume_tasks(peer, request.key)
     return replace(request, is_approved=is_approved)
 
 
-def resolve_obsolete_notices(peer: Context) -> None:
-    """Stop asking for approvals that no unfinished task needs any more."""
+def withdraw_obsolete_requests(peer: Context) -> None:
+    """Stop asking for approvals that no task needs any more, as after a rebase."""
     home = peer.home
     for notice in home.notices.list_open():
-        if notice.key.startswith(_APPROVAL_PREFIX) and not any(
-            not _build_request(peer, queue).is_approved and not task.is_finished
-            for queue, task in _list_tasks(peer, notice.key.removeprefix(_APPROVAL_PREFIX))
+        key = notice.key.removeprefix(_APPROVAL_PREFIX)
+        if key != notice.key and not any(
+            not task.is_finished and find_attempt_blocker(peer, task)
+            for task in _list_tasks(peer, key)
         ):
-            with home.transaction(durable=False):
+            with home.transaction():
                 home.notices.resolve(notice.key, peer.clock.wall_ms())
+                _resume_tasks(peer, key)
 
 
 def get_approved_access(peer: Context, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
@@ -138,17 +154,22 @@ def get_approved_access(peer: Context, queue: MergeQueue) -> tuple[Sequence[str]
     return (request.hosts, request.ports) if request.is_approved else ((), ())
 
 
-def _list_tasks(peer: Context, key: str) -> list[tuple[MergeQueue, Task]]:
-    """Return the tasks of the repository with this key, each with its queue."""
+def _list_tasks(peer: Context, key: str) -> list[Task]:
+    """Return the tasks of the repository with this key."""
     queues = [queue for queue in peer.home.merge_queues.list_all() if name_repository(queue) == key]
-    return [(queue, task) for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
+    return [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
 
 
-def _resume_tasks(peer: Context, request: AccessRequest) -> None:
-    """End the delay of the tasks that wait for a request, which their reason names."""
-    for _, task in _list_tasks(peer, request.key):
-        if request.id in task.reason and not task.coordinator and not task.is_finished:
-            peer.home.tasks.postpone(task, "", 0, task.interruptions)
+def _resume_tasks(peer: Context, key: str) -> None:
+    """Let the tasks of a repository continue that no longer have to wait for access here."""
+    store = peer.home.tasks
+    for task in _list_tasks(peer, key):
+        if not is_awaiting_access(task) or find_attempt_blocker(peer, task):
+            continue
+        if task.coordinator and task.assignee is None:  # This is an attempt that is held here.
+            store.approve(task.id, peer.clock.wall_ms())
+        elif not task.coordinator and task.state != "running":
+            store.postpone(task, "", 0, task.interruptions)
 
 
 def _build_request(peer: Context, queue: MergeQueue) -> AccessRequest:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.tasks import Task
-from peer.tasks import budgets, integration, permissions, queue
+from peer.tasks import access, budgets, integration, permissions, queue
 from peer.tasks.engine_status import has_available_engine
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.updates import flush_outbox, report_to_coordinator, send_update
@@ -19,6 +19,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
 from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
+from soma_protocol.task_records import RepositoryConfig
 from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
 
 CAPACITY_KEY = "work"  # The stored `Capacity` that heartbeats advertise.
@@ -59,10 +60,21 @@ def start_assignment(
         if rule := permissions.admit_foreign_task(peer, task):
             home.task_sync.update(task.row_id, state="waiting", held=1)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
+        elif reason := access.find_attempt_blocker(peer, task):
+            _wait_for_access(peer, task, reason)
     except (HumanNeededError, UsageError) as error:
         queue.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
         return str(error)
     return None
+
+
+def _wait_for_access(peer: Context, task: Task, reason: str) -> None:
+    """Hold an attempt until its hosts and ports are approved, or decline it if they cannot be."""
+    if access.is_awaiting_access(task._replace(reason=reason)):
+        peer.home.task_sync.update(task.row_id, state="waiting", held=1, why=reason)
+        report_to_coordinator(peer, task, "hold", reason)
+    else:
+        queue.end_assignment(peer, task, "decline", reason)
 
 
 def _apply_terms(peer: Context, task: Task, assignment: Assignment) -> None:
@@ -110,8 +122,10 @@ def report_stopped_attempt(peer: Context, task: Task) -> None:
 
 
 def report_start(peer: Context, task: Task) -> None:
-    """Tell the coordinator of a task that was held for approval that the task has now started."""
-    if task.coordinator and permissions.is_approved(peer, task):
+    """Tell the coordinator of a task that may have been held that it has now started."""
+    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    config = merge_queue.state.config if merge_queue else RepositoryConfig()
+    if task.coordinator and (config.hosts or config.ports or permissions.is_approved(peer, task)):
         with peer.home.transaction():
             report_to_coordinator(peer, task, "start")
         flush_outbox(peer, [task.coordinator])

@@ -25,7 +25,7 @@ from soma_protocol.messages import Attachment, Body
 from soma_protocol.task_messages import ResultMetadata, TaskEvent
 
 # A worker reports these fields with its result. The coordinator determines all others.
-WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted")
+WORKER_METADATA_FIELDS = ("command", "status", "learned", "sandbox", "omitted", "changed_by_setup")
 _WORKER_PATH_LISTS = ("conflicts", "unmarked_conflicts")
 _MAX_LISTED_PATHS = 20
 

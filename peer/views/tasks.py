@@ -123,7 +123,7 @@ def get_displayed_state(peer: Context, task: Task) -> tuple[State, str]:
     """
     if peer.home.tasks.is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
-        return "waiting", f"has not started: {name} held it for a steward's approval"
+        return "waiting", task.reason or f"has not started: {name} held it for an approval"
     return task.state, task.reason
 
 

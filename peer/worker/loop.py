@@ -31,7 +31,7 @@ from peer.tasks import (
     submit,
     updates,
 )
-from peer.tasks.access import resolve_obsolete_notices
+from peer.tasks.access import withdraw_obsolete_requests
 from peer.tasks.check_slots import clean_up_checks
 from peer.tasks.environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.tasks.launcher import (
@@ -182,7 +182,7 @@ def recover_orphaned_tasks(peer: Context) -> None:
     ever use the dead worker's slot.
     """
     clean_up_checks(peer)
-    resolve_obsolete_notices(peer)
+    withdraw_obsolete_requests(peer)
     for slot in sorted({running.slot or 0 for running in peer.home.tasks.list_running()}):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
             for task in peer.home.tasks.list_running(slot) if is_orphaned else ():

@@ -11,7 +11,7 @@ from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks.checkout_warnings import list_checkout_warnings
-from peer.tasks.config_warnings import list_config_warnings
+from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
 from peer.tasks.dispatch import is_outdated, list_squad_members
@@ -128,10 +128,10 @@ def collect_warnings(
 
 
 def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
-    """Say which peers coordinate some submitted tasks, and whether this machine may sleep."""
+    """Name the coordinators and pending approvals of tasks, and say if this machine may sleep."""
     remote = [task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task)]
     coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
-    notes = []
+    notes = list_access_warnings(peer, tasks)
     if coordinators:
         may_sleep = all(task.coordinator or task.is_finished for task in tasks)
         suffix = ", so this machine may sleep" if may_sleep else ""

@@ -105,6 +105,7 @@ class ResultMetadata:
         changed: The paths that the task changed.
         stat: The numbers of changed `files`, `insertions` and `deletions`.
         omitted: The new files that were left out of the commit.
+        changed_by_setup: The tracked files that the repository's setup changed.
         conflicts: The paths that conflicted in the worktree.
         unmarked_conflicts: Those of them without markers, such as modified and deleted files.
         files: The names of the files that were submitted with the result.
@@ -124,6 +125,7 @@ class ResultMetadata:
     changed: tuple[Text, ...] | None = None
     stat: dict[Word, Count] | None = None
     omitted: Text | None = None
+    changed_by_setup: Text | None = None
     conflicts: tuple[Text, ...] | None = None
     unmarked_conflicts: tuple[Text, ...] | None = None
     files: tuple[FileName, ...] | None = None

@@ -13,7 +13,7 @@ from peer.tasks.checks import CheckBlockedError
 from peer.tasks.user_environment import record_user_path
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from tests.sandbox.support import Json, has_ended, user_home
+from tests.sandbox.support import Json, has_ended, join_squad, user_home
 from tests.support.checks import CheckedRepository, query_port, serve_tcp, write_config
 from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
@@ -158,3 +158,24 @@ def test_task_waits_for_approval_and_then_reaches_its_port(account: PeerCli) -> 
         task_id = submit_with_port(account, port)
         approve_when_waiting(account, task_id, "core")
         wait_for_result(account, task_id)
+
+
+def test_remote_task_waits_for_its_coordinator_and_its_worker(account: PeerCli) -> None:
+    """SETUP-9."""
+    join_squad(account)
+    with serve_tcp() as port:
+        task_id = submit_with_port(account, port, "--squad", "dev")
+        approve_when_waiting(account, task_id, "core")
+        approve_when_waiting(account, task_id, "scout")
+        wait_for_result(account, task_id)
+
+
+def test_waiting_for_a_task_ends_with_the_command_that_approves_it(account: PeerCli) -> None:
+    repository = user_home(account) / "shop"
+    repository.mkdir()
+    write_config(repository, check="true", hosts=["example.org"])
+    account("config", "set", "engines.stub", "echo")
+    arguments = ("--wait", "--engine", "stub", "--repo", repository, "Work.")
+    errors = account("do", *arguments, code=6).stderr
+    [request] = account("task", "allow", "--json").json
+    assert f"peer task allow {request['id']}" in errors

@@ -314,7 +314,8 @@ def _print_result(invocation: Invocation, peer: Peer, task: Task) -> None:
             f"the result of task {short_id} needs your review; see `peer task show {short_id}`"
         )
     if task.state == "waiting":
-        raise HumanNeededError(f"task {short_id} needs a steward's approval; see `peer approvals`")
+        reason = task.reason or "it needs a steward's approval; see `peer approvals`"
+        raise HumanNeededError(f"task {short_id} cannot start yet: {reason}")
     if task.state != "done":
         raise SomaError(
             f"task {short_id} {task.state}: {task.reason or 'no reason given'}; to run it again: "
