@@ -151,14 +151,14 @@ def _list_files(top: str, entries: Sequence[str]) -> list[str]:
     """Return the files and links at or below the entries, which may come from another peer."""
     names: dict[str, None] = {}
     for entry in entries:
-        for name in () if find_path_problem(entry) else _walk(top, entry.removesuffix("/")):
+        for name in () if find_path_problem(entry) else _walk_files(top, entry.removesuffix("/")):
             names[name] = None
             if len(names) > MAX_COPIED_FILES:
                 raise _refuse_size()
     return sorted(names)
 
 
-def _walk(top: str, name: str) -> Iterator[str]:
+def _walk_files(top: str, name: str) -> Iterator[str]:
     path = os.path.join(top, name)
     if not os.path.lexists(path):
         return
@@ -167,7 +167,7 @@ def _walk(top: str, name: str) -> Iterator[str]:
         return
     for child in os.listdir(path):
         if child.lower() != ".git":
-            yield from _walk(top, f"{name}/{child}")
+            yield from _walk_files(top, f"{name}/{child}")
 
 
 def _refuse_size() -> UsageError:

@@ -28,7 +28,7 @@ def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
     with serve_tcp() as port, serve_tcp() as other_port, open_core_peer(account, script) as peer:
         write_config(shop, setup="echo package >~/installed", ports=[port])
         task = peer.do("Work.", options=TaskOptions(engine=agent, repo=str(shop)))
-        wait_until(peer.home.notices.list_open)
+        wait_until(lambda: peer.task(task.id).reason)
         [request] = list_access_requests(peer.context)
         decide_access(peer.context, request.id, is_approved=True)
         start_worker(peer.context)

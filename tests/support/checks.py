@@ -18,6 +18,7 @@ from peer.tasks import submit
 from peer.tasks.checks import CheckResult, run_checks
 from peer.tasks.repositories import open_mirror
 from peer.tasks.user_repository import UserRepository
+from tests.support import homes
 from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
 
@@ -52,7 +53,7 @@ class CheckedRepository:
 
     @property
     def queue(self) -> MergeQueue:
-        return self.peer.home.merge_queues.get(self.task.code.queue)
+        return homes.get_merge_queue(self.peer, self.task)
 
     def add_result(self, files: dict[str, str], *existing: str) -> str:
         """Put a commit into the mirror, as a landing would, and leave the user's branch alone."""

@@ -15,6 +15,7 @@ from peer.tasks.check_slots import clean_up_checks
 from peer.tasks.checks import CheckBlockedError, CheckStoppedError
 from peer.tasks.copies import load_copies, store_received_copies
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 from tests.support.checks import CheckedRepository
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
@@ -167,3 +168,16 @@ def test_received_copies_replace_earlier_ones_and_stay_below_the_listed_paths(
             store_received_copies(project.peer, queue, {name: b""})
     [copy] = load_copies(project.peer, queue, None)
     assert (copy.name, copy.content) == ("secrets/key", b"new")
+
+
+def test_task_of_another_peer_gets_the_users_files_only_if_they_are_sent(
+    project: CheckedRepository,
+) -> None:
+    """SETUP-7."""
+    (project.path / ".env").write_text("secret")
+    task = project.submit(copy=[".env"])._replace(coordinator="scout@lab")
+    assert load_copies(project.peer, project.queue, task) == []
+    options = replace(task.options, send_copies=True)
+    assert load_copies(
+        project.peer, project.queue, task._replace(options_json=options.to_json_text())
+    )
