@@ -250,7 +250,9 @@ class TasksApi(RuntimeApi):
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
                 start_worker(self.context)
                 worker_checked_ms = now_ms
-            if row.options.is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
+            if (
+                row.options.is_remote or row.state == "reviewing"
+            ) and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
                 changes = self._tick_if_changed(changes)
                 mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)

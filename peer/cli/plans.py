@@ -35,6 +35,7 @@ _TASK_OPTIONS = [
     "--attach",
     "--check",
     "--review",
+    "--reviewer",
     "--label",
     "--budget",
 ]

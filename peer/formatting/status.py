@@ -167,6 +167,7 @@ def _format_task_counts(status: Status) -> str:
     unfinished = {
         "running": current.get("running", 0),
         "being checked": current.get("merging", 0),
+        "with a reviewer": current.get("reviewing", 0),
         "waiting": waiting,
         "submitted": current.get("submitted", 0),
         "to answer": recent["to_answer"],

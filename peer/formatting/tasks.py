@@ -38,6 +38,7 @@ _ACTIONS_BY_STATE = {
     "waiting": ("watch", "cancel"),
     "scheduled": ("cancel",),
     "needs_input": ("answer {} TEXT", "cancel"),
+    "reviewing": ("watch", "accept", "return {} WHY", "cancel"),
     "review": ("accept", "return {} WHY"),
     "failed": ("retry", "cancel"),
     "cancelled": ("retry",),
@@ -110,6 +111,7 @@ _STATE_TEXTS = {
     "scheduled": "repeats on a schedule; next run at {start_time}",
     "running": "{progress}",
     "needs_input": "has a question and waits for the answer",
+    "reviewing": "has a result for its reviewer{reason}",
     "review": "has a result for you to review{reason}",
     "done": "is done",
     "failed": "failed{reason}",
@@ -218,14 +220,21 @@ def format_task_details(task: Task) -> Iterator[str]:
         yield from format_quoted_text(task.result)
     if task.commit:
         yield f"  commit     {task.commit[:12]}"
-    for name, value in details["made"].items():
-        yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
-        if name == "check" and details["check"] and details["check"]["status"]:
-            yield from format_quoted_text(details["check"]["output"])
+    yield from _format_result_metadata(details)
     if conflicts := details.get("conflicts"):
         yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
         yield "             `peer task rebase` lets the agent resolve them"
     yield from _format_next_actions(task)
+
+
+def _format_result_metadata(details: Row) -> Iterator[str]:
+    """Yield each fact about a result, with a failed check's output and a reviewer's comments."""
+    for name, value in details["made"].items():
+        yield f"  {sanitize_line(name):<9}  {sanitize_line(_format_metadata(name, value))}"
+        if name == "check" and details["check"] and details["check"]["status"]:
+            yield from format_quoted_text(details["check"]["output"])
+        elif name == "review" and value.get("comments"):
+            yield from format_quoted_text(value["comments"])
 
 
 def format_task_outcome(task: Task, start: int, max_chars: int) -> list[str]:
@@ -278,6 +287,7 @@ _DISPLAYED_OPTIONS = (
     "repo",
     "check_command",
     "review",
+    "reviewer",
     "every",
 )
 SANDBOX_MODES = {
@@ -293,6 +303,8 @@ def _format_metadata(name: str, value: Any) -> str:
         return SANDBOX_MODES.get(value, str(value))
     if name == "stat" and isinstance(value, dict):
         return f"+{value.get('insertions')} -{value.get('deletions')}"
+    if name == "review" and isinstance(value, dict):
+        return _format_review(value)
     if name != "check" or not isinstance(value, dict):
         if isinstance(value, list):
             return ", ".join(map(str, value)) or "nothing"
@@ -303,6 +315,14 @@ def _format_metadata(name: str, value: Any) -> str:
     if paths := value.get("judges"):
         outcome += f"; the task changed files that affect the check: {_format_metadata('', paths)}"
     return outcome
+
+
+def _format_review(review: Row) -> str:
+    """Format the verdict of another agent's review."""
+    outcomes = {"accept": "accepted", "return": "returned", "unclear": "no clear verdict"}
+    outcome = outcomes.get(review.get("verdict") or "", "no verdict")
+    author = ", which also wrote the result" if review.get("is_author") else ""
+    return f"{outcome} ({review['task'][:ID_CHARS]} on {review['reviewer']}{author})"
 
 
 def _format_attempt(attempt: Row) -> str:

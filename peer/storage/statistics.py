@@ -26,7 +26,7 @@ def has_unfinished_tasks(db: Database) -> bool:
     """Return whether any task is unfinished, without loading the task store."""
     if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.
         return False
-    states = ("open", "running", "waiting", "scheduled", "merging", "submitted")
+    states = ("open", "running", "waiting", "scheduled", "merging", "reviewing", "submitted")
     query = " UNION ALL ".join(f"SELECT 1 FROM task WHERE state = '{state}'" for state in states)
     return db.read_one(f"{query} LIMIT 1") is not None
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from soma_protocol import canonical
 from soma_protocol.records import field_names, record
-from soma_protocol.tasks import Level
+from soma_protocol.tasks import Event, Level
 
 Json = dict[str, Any]
 
@@ -24,6 +24,9 @@ class TaskOptions:
         repo: The path of the git repository to work in.
         check: A command that must succeed on the result.
         review: Whether the user must accept the result.
+        reviewer: The peer whose agent must accept the result. It is stored as a full address.
+        review_of: The ID of the task whose result this one reviews.
+        review_cost: The cost of reviews that earlier coordinators ran, in millionths of a dollar.
         risky: Whether the brain marked the task as needing a steward's approval.
         labels: Free-form labels.
         files: The names of the attached files.
@@ -48,6 +51,9 @@ class TaskOptions:
     repo: str = ""
     check: str = ""
     review: bool = False
+    reviewer: str = ""
+    review_of: str = ""
+    review_cost: int = 0
     risky: bool = False
     labels: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
@@ -68,6 +74,13 @@ class TaskOptions:
     def is_remote(self) -> bool:
         """Whether the task is to be assigned to another peer."""
         return bool(self.on or self.squad)
+
+    @property
+    def review_event(self) -> Event | None:
+        """The event that holds a checked result for its first review, or None if it needs none."""
+        if self.reviewer:
+            return "needs reviewer"
+        return "needs review" if self.review else None
 
     @property
     def needs_postprocessing(self) -> bool:

@@ -136,7 +136,8 @@ class Task(NamedTuple):
     @property
     def can_ask(self) -> bool:
         """Whether its agent may pause the task with a question for the submitter."""
-        return not self.options.question and self.method != tasks.THINK
+        options = self.options
+        return not (options.question or options.review_of) and self.method != tasks.THINK
 
     @property
     def is_finished(self) -> bool:
@@ -371,7 +372,7 @@ class TaskStore:
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
         where = "(state = 'done' AND since >= ?) OR state IN"
-        where += " ('submitted', 'waiting', 'open', 'running', 'merging')"
+        where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
         return [Task(*row) for row in rows]
 
@@ -854,6 +855,19 @@ class TaskStore:
         """Replace the spending limit that the tasks of a plan share."""
         sql = "UPDATE task SET options = json_set(options, '$.plan_budget', ?) WHERE plan = ?"
         self._db.write(sql, micro_usd, plan)
+
+    def list_reviewing(self) -> list[Task]:
+        """Return the tasks coordinated here whose results wait for another agent's verdict."""
+        sql = f"{_SELECT_TASKS} WHERE state = 'reviewing' AND coordinator = '' ORDER BY n"
+        return [Task(*row) for row in self._db.read_cached(sql)]
+
+    def list_open_reviews(self) -> list[Task]:
+        """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
+        rows = self._db.read_cached(
+            f"{_SELECT_TASKS} WHERE cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
+            " AND json_extract(options, '$.review_of') IS NOT NULL ORDER BY n"
+        )
+        return [Task(*row) for row in rows]
 
     def list_subtasks(self, task: Task) -> list[Task]:
         """Return the tasks that a task created, oldest first."""

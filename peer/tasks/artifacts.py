@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Literal
@@ -34,7 +35,7 @@ from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
 from peer.storage.transfers import Channel, CommitClaim, CommitRole, PendingTransfer, TransferError
-from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives
+from peer.tasks import attempt_logs, bundles, commit_transfer, copies, private_archives, reviews
 from peer.tasks.commit_transfer import CommitsMissingError as CommitsMissingError  # noqa: PLC0414
 from peer.tasks.commit_verification import import_result, verify_claims
 from peer.tasks.git import infer_object_format
@@ -277,6 +278,8 @@ def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> 
         purpose = "assignment" if task.submitter else "replica"
     sender = item.head.author
     queue = peer.home.merge_queues.find(task.code.queue)
+    if purpose == "result" and task.options.review_of:
+        queue = None  # A reviewer's commits are never imported.
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
     if queue is not None and channel is not None and purpose != "result":
         # A rebase, or a record during a local attempt, leaves the task's commits as they were.
@@ -341,12 +344,30 @@ def unpack_received(peer: Context, task: Task) -> Task:
             if not is_former and not (claims and task.state == "submitted"):
                 raise
             task = _discard_unverified_work(peer, task, claims, error)
+    if task.state == "running" and (reviewed := reviews.find_reviewed_task(peer, task)):
+        _copy_reviewed_files(peer, task, unpack_pending(peer, reviewed))
     refusal = transfers.find_error(task.id)
     # A refused result matters only for a landing. A worker must not start without its input.
     is_result = refusal is not None and refusal.attempt == task.attempt and task.state == "merging"
     if refusal is not None and (refusal.attempt == _EVERY_ATTEMPT or is_result):
         raise (ChangeRefusedError if refusal.is_fixable else SomaError)(refusal.reason)
     return task
+
+
+def _copy_reviewed_files(peer: Context, review: Task, reviewed: Task) -> None:
+    """Give a review the input and result files of the reviewed task as its own input files."""
+    for name in review.options.files:
+        source = os.path.join(RESULT_DIR, name.removeprefix(reviews.RESULT_FILE_PREFIX))
+        if name in reviewed.options.files:
+            source = os.path.join(FILES, name)
+        folder = os.path.join(get_task_dir(peer, review.id), FILES)
+        if not os.path.exists(os.path.join(folder, name)):
+            make_private_folder(folder)
+            with (
+                open(os.path.join(get_task_dir(peer, reviewed.id), source), "rb") as original,
+                open_atomic_private(os.path.join(folder, name)) as copy,
+            ):
+                shutil.copyfileobj(original, copy)
 
 
 def unpack_queue(peer: Context, queue: MergeQueue) -> MergeQueue:

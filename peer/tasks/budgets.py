@@ -187,7 +187,7 @@ def passes_on_budget(peer: Context, parent: Task) -> bool:
 
 def may_spend(task: Task) -> bool:
     """Return whether a task might start an agent on another peer, whose methods are unknown."""
-    return task.method not in (*BUILTIN_METHODS, SHELL)
+    return task.method not in (*BUILTIN_METHODS, SHELL) or bool(task.options.reviewer)
 
 
 def list_spending_tasks(peer: Context, coordinator: str, since_ms: int = 0) -> list[Task]:
@@ -276,7 +276,7 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
             return  # The coordinator has divided the remaining budgets.
         options = ancestor.options
         if options.budget and not options.every:
-            remaining = options.budget - peer.home.tasks.sum_task_usage(ancestor)[_MONEY]
+            remaining = options.budget - _sum_cost(peer, ancestor)
             reason = _describe_task_budget(ancestor, format_dollars(options.budget))
             yield Budget("money", remaining, reason, refills=False)
         if options.plan_budget:
@@ -326,13 +326,18 @@ def _subtract_portions(unspent: int, portions: Sequence[_Portion], index: int) -
     return unspent - sum(portion.amounts[index] for portion in portions), reserved
 
 
+def _sum_cost(peer: Context, task: Task) -> int:
+    """Return the micro-USD that a task has cost, with its subtasks and reviews."""
+    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.options.review_cost
+
+
 def _compute_plan_budget(peer: Context, task: Task) -> Budget:
     """Return the state of the budget that a task shares with the other tasks of its plan."""
     tasks = peer.home.tasks
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
-    spent = sum(tasks.sum_task_usage(member)[_MONEY] for member in members.values())
+    spent = sum(_sum_cost(peer, member) for member in members.values())
     portions = [
         portion
         for portion in _list_portions(peer)

@@ -206,9 +206,10 @@ def apply_command(
         store.apply_event(task, "answered", now_ms)
         store.add_note(task, sender, note, now_ms)
     elif action == "accept":
-        _accept_result(peer, task)
+        queue.apply_acceptance(peer, task)
     elif action == "return":
-        _return_result(peer, task, text, sender)
+        queue.apply_return(peer, task, text)
+        store.add_note(task, sender, f"Your result was returned: {text}", now_ms)
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
@@ -220,25 +221,6 @@ def apply_command(
         if state.id != task.code.queue:
             raise UsageError(f"task {task.id[:8]} belongs to another branch")
         integration.rebase_queue(peer, state)
-
-
-def _accept_result(peer: Context, task: Task) -> None:
-    now_ms = peer.clock.wall_ms()
-    if task.code.queue is None:
-        peer.home.tasks.apply_event(task, "accepted", now_ms, why="")
-        return
-    metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
-    made = integration.encode_metadata(metadata)
-    peer.home.tasks.apply_event(task, "enqueued", now_ms, made=made, why="")
-
-
-def _return_result(peer: Context, task: Task, reason: str, sender: str) -> None:
-    now_ms = peer.clock.wall_ms()
-    metadata = canonical.decode(task.metadata_json.encode()) if task.code.queue else {}
-    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
-    made = integration.encode_metadata(kept)
-    peer.home.tasks.apply_event(task, "returned", now_ms, result=None, made=made, why=reason)
-    peer.home.tasks.add_note(task, sender, f"Your result was returned: {reason}", now_ms)
 
 
 def _retry_task(peer: Context, task: Task, data: dict[str, Any]) -> None:

@@ -94,7 +94,7 @@ def _accept_task(peer: Context, item: Item) -> None:
     record = submission.task
     home = peer.home
     is_remote = record.options.on or record.options.squad
-    if record.submitter != item.head.author or not is_remote:
+    if record.submitter != item.head.author or not is_remote or record.options.review_of:
         raise UsageError("the submission is invalid")
     if not has_matching_queue(record, peer.address):
         raise UsageError("the submission names another peer's merge queue")

@@ -144,6 +144,20 @@ def read_unmerged_diff(
     return _build_diff([commit.task for commit in commits], commits, files)
 
 
+def read_commit_patch(mirror: Mirror, commit: str) -> str:
+    """Return a commit's change as a list of files and a unified diff, which may be cut off.
+
+    Raises:
+        SomaError: Git failed.
+    """
+    command = (*_DIFF_COMMAND, "--numstat", "--patch", f"{commit}^", commit)
+    output = mirror.git.run_bounded(*command, max_bytes=MAX_DIFF_BYTES)
+    if output.error and len(output.stdout) <= MAX_DIFF_BYTES:
+        raise GitError(f"cannot read the changes: {output.error}")
+    ending = "\n… the diff is too large, and was cut off here\n" if output.error else ""
+    return _decode(output.stdout) + ending
+
+
 def _build_diff(
     tasks: Sequence[Task], commits: Sequence[TaskCommit], files: Sequence[FileDiff]
 ) -> TaskDiff:

@@ -20,7 +20,16 @@ from peer.mail.recipients import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import assignee, budgets, integration, leases, publish, submissions, updates
+from peer.tasks import (
+    assignee,
+    budgets,
+    integration,
+    leases,
+    publish,
+    reviews,
+    submissions,
+    updates,
+)
 from peer.tasks.leases import get_advertised_capacity
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.squads import find_squad_coordinator
@@ -156,6 +165,8 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
         # Local workers also promote due tasks, but they may all be busy.
         with peer.home.transaction():
             peer.home.tasks.promote_due(now_ms)
+    if get_authorization(peer).may_act:
+        reviews.advance_reviews(peer)
     for pending in _list_pending_tasks(peer):
         if select_assignee(peer, pending) is None:
             continue
@@ -175,7 +186,7 @@ def dispatch_pending(peer: Context, *, may_pack: bool = True) -> list[str]:
 
 def sync_tasks(peer: Context, tasks: Sequence[Task]) -> None:
     """Tell other peers about a change to some tasks now, without waiting for the next tick."""
-    if any(task.options.is_remote for task in tasks):
+    if any(task.options.is_remote or task.options.reviewer for task in tasks):
         coordinators = [task.coordinator for task in tasks]
         updates.flush_outbox(peer, [*coordinators, *dispatch_pending(peer)])
 
@@ -214,6 +225,7 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
     are ranked by fewest failed attempts, then others before the coordinator, then most free slots.
     Another peer's task goes back to its submitter, which may be asleep, only if `on` names it.
+    The task's reviewer gets it only if no other member could, even after waiting.
 
     Returns:
         The peer's short name, or None if the task has to wait. The name is the local peer's if a
@@ -235,6 +247,7 @@ def select_assignee(peer: Context, task: Task) -> str | None:
         if attempt.outcome in ("error", "declined", "lease_expired")
     ]
     rankings = []
+    capable_names = set()
     for name in list_squad_members(peer, options.squad):
         neighbour = neighbours.get(name)
         is_alive = neighbour is None or neighbour.state == "alive"
@@ -246,8 +259,13 @@ def select_assignee(peer: Context, task: Task) -> str | None:
             continue
         if past_workers[-1:] == [name] and attempts[-1].outcome in _CONTINUED_OUTCOMES:
             return name
-        if (free_slots := _count_free_slots(peer, name, neighbour, task)) > 0:
+        if (free_slots := _count_free_slots(peer, name, neighbour, task)) is None:
+            continue
+        capable_names.add(name)
+        if free_slots > 0:
             rankings.append((failed_workers.count(name), name == peer.name, -free_slots, name))
+    if options.reviewer and len(capable_names) > 1:
+        rankings = [rank for rank in rankings if peer.full_address(rank[-1]) != options.reviewer]
     return min(rankings)[-1] if rankings else None
 
 
@@ -272,8 +290,13 @@ def _supports_method(capacity: Capacity, method: str) -> bool:
     return method in BUILTIN_METHODS or method in capacity.methods
 
 
-def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, task: Task) -> int:
-    """Return how many more such tasks a peer can start, counting those sent since its heartbeat."""
+def _count_free_slots(
+    peer: Context, name: str, neighbour: Neighbour | None, task: Task
+) -> int | None:
+    """Return how many more such tasks a peer can start, or None if it takes none of this kind.
+
+    The tasks that were sent since its heartbeat count as started.
+    """
     tasks = peer.home.tasks
     labels = task.options.labels
     capacity = (
@@ -284,7 +307,7 @@ def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, tas
     if not _supports_method(capacity, task.method) or (
         labels and capacity.labels and not {*labels} & {*capacity.labels}
     ):
-        return 0
+        return None
     if name == peer.name:
         charter = budgets.list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
         return capacity.free if all(budget.remaining > 0 for budget in charter) else 0

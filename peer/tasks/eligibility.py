@@ -5,6 +5,7 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import Task
 from peer.tasks.dispatch import list_squad_members
 from peer.tasks.methods import uses_agent
 from peer.tasks.permissions import list_shared_squads
@@ -44,3 +45,20 @@ def describe_blocker(peer: Context, method: str, options: TaskOptions) -> str | 
         f"{options.on or options.squad} needs a steward's approval first; see `peer approvals`\n"
         f"members of a squad need no approval: `peer squad add {squad_arguments}`"
     )
+
+
+def describe_reviewer_problem(peer: Context, task: Task) -> str | None:
+    """Return a warning if a new task's reviewer is its author, or will need a steward."""
+    options = task.options
+    if not options.reviewer or task.is_finished:
+        return None
+    name = peer.short_name(options.reviewer)
+    workers = {peer.full_address(options.on or peer.name)}
+    if options.squad and not options.on:
+        workers = {peer.full_address(member) for member in list_squad_members(peer, options.squad)}
+        workers -= {peer.address} if task.coordinator else set()
+    if workers == {options.reviewer}:
+        return f"warning: {name} will review its own work, in a new session; name another reviewer"
+    if options.reviewer != peer.address and not list_shared_squads(peer, options.reviewer):
+        return f"{name} shares no squad with you, so each review needs a steward's approval"
+    return None

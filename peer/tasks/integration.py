@@ -110,7 +110,7 @@ def is_baseline_due(queue: MergeQueue) -> bool:
 
 def fix_base(peer: Context, task: Task) -> Task:
     """Start a task's new attempt at the tip of the integration branch, and return the task."""
-    if task.code.queue is None:
+    if task.code.queue is None or task.options.review_of:  # A review keeps the reviewed commit.
         return task
     tip = peer.home.merge_queues.get(task.code.queue).state.tip
     return update_authors(peer, _update_code(peer, task, base=tip, is_withdrawn=False))
@@ -188,7 +188,7 @@ def rebase_queue(peer: Context, state: MergeQueueState) -> None:
     _resume_paused_tasks(peer, queue)
     if is_baseline_due(queue):
         for task in peer.home.tasks.list_by_queue(queue.id):
-            if task.state in ("waiting", "open"):
+            if task.state in ("waiting", "open") and not task.options.review_of:
                 _update_code(peer, task, needs_baseline=True)
                 peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
 
@@ -320,8 +320,9 @@ def record_landing(
     code = current.code
     columns = {"made": encode_metadata(metadata), "why": "", "not_before": 0, "cuts": 0}
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
-    if task.options.review and not metadata.get("accepted") and not code.is_withdrawn:
-        return _apply(peer, _update_code(peer, current, **changes), "needs review", **columns)
+    review_event = task.options.review_event
+    if review_event and not metadata.get("accepted") and not code.is_withdrawn:
+        return _apply(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
         return _apply(peer, current, "failed permanently", why=reason)
@@ -520,7 +521,8 @@ def _finish_merged_task(peer: Context, task: Task) -> bool:
 def _drop_verdicts(task: Task) -> dict[str, Any]:
     """Return a task's result metadata without the check's and the reviewer's verdict."""
     metadata = canonical.decode(task.metadata_json.encode())
-    return {name: value for name, value in metadata.items() if name not in ("check", "accepted")}
+    verdicts = ("check", "review", "accepted")
+    return {name: value for name, value in metadata.items() if name not in verdicts}
 
 
 def _pause_task(peer: Context, task: Task, failure: str, check: Metadata | None) -> None:

@@ -360,6 +360,8 @@ def get_access_level(peer: Context, task: Task) -> AccessLevel:
     """
     if task.options.question:
         return "answer"
+    if task.options.review_of:  # Otherwise, a reviewer could land changes through a subtask.
+        return "folder"
     trusted_squads = set() if task.options.by_agent else {*peer.settings.work.full.split()}
     return (
         "own"
@@ -381,6 +383,8 @@ def list_involved_peers(peer: Context, task: Task) -> set[str]:
     }
     if task.options.is_remote:
         names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
+    if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.
+        names.add(task.options.reviewer)
     if task.term > 1:  # These include the earlier coordinators.
         names.update(peer.home.task_sync.list_subscribers(task.row_id))
     return {name for name in names if "@" in name and name != peer.address}
@@ -466,6 +470,8 @@ def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> Non
     list_ancestry = peer.home.tasks.list_ancestry
     if caller is None:
         return
+    if task.options.review_of:
+        raise HumanNeededError(f"task {task.id[:8]} is a review, which no other task may modify")
     ancestor_ids = [ancestor.row_id for ancestor in list_ancestry(task)[1:]]
     if caller.row_id not in ancestor_ids and not (
         is_note and task.row_id in [ancestor.row_id for ancestor in list_ancestry(caller)[1:]]

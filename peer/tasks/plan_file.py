@@ -52,6 +52,7 @@ class _SharedKeys:
     model: str = ""
     check: str = ""
     review: bool = False
+    reviewer: str = ""
     level: Level = "normal"
     priority: Annotated[int, Between(0, 4)] = 2
     labels: tuple[str, ...] = ()
@@ -197,6 +198,7 @@ def _build_request(table: _TaskTable, options: TaskOptions, directory: str) -> T
         model=table.model,
         check=table.check,
         review=table.review,
+        reviewer=table.reviewer,
         level=table.level,
         labels=table.labels,
         budget=to_micro_usd(table.budget),

@@ -20,7 +20,7 @@ from peer.storage.tasks import Task
 from peer.tasks import budgets, integration
 from peer.tasks.engine_status import ALL_PAUSED_REASON
 from peer.tasks.updates import report_to_coordinator
-from soma_protocol import DAY_MS, tasks
+from soma_protocol import DAY_MS, canonical, tasks
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import THINK, Event, State
 
@@ -37,6 +37,7 @@ OPEN_STATES: tuple[State, ...] = (
     "running",
     "needs_input",
     "merging",
+    "reviewing",
     "review",
 )
 # The two halves of the error for an action that does not apply to a task's state.
@@ -48,6 +49,7 @@ _STATE_DESCRIPTIONS: dict[State, str] = {
     "running": "is running",
     "done": "is done",
     "needs_input": "is waiting for an answer",
+    "reviewing": "is awaiting its reviewer",
     "review": "is awaiting your review",
     "failed": "has failed",
     "cancelled": "was stopped",
@@ -120,8 +122,8 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     """
     if task.coordinator:
         return end_assignment(peer, task, "result", result, metadata)
-    event: Event = "needs review" if task.options.review else "done"
-    if task.code.queue or task.options.check:
+    event: Event = task.options.review_event or "done"
+    if (task.code.queue or task.options.check) and not task.options.review_of:
         event = "enqueued"
     if task.options.question:
         return send_auto_answer(peer, task, result, metadata)
@@ -312,6 +314,26 @@ def end_assignment(
         home.task_sync.update(task.row_id, worker="", slot=None, held=0, result=None, why=reason)
         home.tasks.set_replica_state(task, "waiting", peer.clock.wall_ms())
     return True
+
+
+def apply_acceptance(peer: Context, task: Task) -> None:
+    """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
+    now_ms = peer.clock.wall_ms()
+    if task.code.queue is None:
+        peer.home.tasks.apply_event(task, "accepted", now_ms, why="")
+        return
+    metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
+    made = integration.encode_metadata(metadata)
+    peer.home.tasks.apply_event(task, "enqueued", now_ms, made=made, why="")
+
+
+def apply_return(peer: Context, task: Task, reason: str) -> None:
+    """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
+    now_ms = peer.clock.wall_ms()
+    metadata = canonical.decode(task.metadata_json.encode()) if task.code.queue else {}
+    kept = {name: value for name, value in metadata.items() if name not in ("accepted", "check")}
+    made = integration.encode_metadata(kept)
+    peer.home.tasks.apply_event(task, "returned", now_ms, result=None, made=made, why=reason)
 
 
 def apply_cancellation(peer: Context, task: Task, reason: str) -> bool:

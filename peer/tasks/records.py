@@ -141,6 +141,9 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
         made = replace(
             made, check=replace(made.check, said=output, judges=made.check.judges[:max_paths])
         )
+    if made.review is not None:
+        comments = truncate_for_message(made.review.comments, detail_bytes)
+        made = replace(made, review=replace(made.review, comments=comments))
     if made.changed is not None and len(made.changed) > max_paths:
         made = replace(made, changed=(*made.changed[:max_paths], "… and more"))
     return replace(

@@ -11,6 +11,7 @@ import json
 from peer.core.context import Context
 from peer.governance.authorization import get_authorization
 from peer.storage.merge_queues import MergeQueue
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import (
     artifacts,
@@ -19,6 +20,7 @@ from peer.tasks import (
     integration,
     permissions,
     records,
+    reviews,
     submissions,
     updates,
     usage,
@@ -50,7 +52,7 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
             assignee.reply_to_assignment(peer, author, record, "decline", problem)
         return f"task {record.id[:8]}: {problem}"
     if task is None:
-        task = records.add_foreign_task(peer, record, author)
+        task = _add_replica(peer, record, author)
     if record.rev <= task.rev:
         peer.home.attachments.release([item.id])
         return None
@@ -70,6 +72,27 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
         return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)
     return None
+
+
+def _add_replica(peer: Context, record: TaskRecord, coordinator: str) -> Task:
+    """Store a task that is new here: another peer's, or a review of one of the user's tasks."""
+    task = records.add_foreign_task(peer, record, coordinator)
+    if record.submitter != peer.address:
+        return task
+    reviewed = peer.home.tasks.get(record.options.review_of or "")
+    # The user's own options decide what may happen on this machine.
+    options = TaskOptions(
+        on=task.options.on,
+        review_of=reviewed.id,
+        files=task.options.files,
+        level=reviewed.options.level,
+        repo=reviewed.options.repo,
+        labels=reviewed.options.labels,
+        by_agent=reviewed.options.by_agent,
+    )
+    columns = {"submitter": "", "cause": reviewed.id, "options": options.to_json_text()}
+    peer.home.task_sync.update(task.row_id, **columns)
+    return peer.home.tasks.get_by_row_id(task.row_id)
 
 
 def _find_record_problem(
@@ -92,7 +115,8 @@ def _find_record_problem(
             is_same = is_same and record.code.queue == task.code.queue
         return None if is_same and records.has_same_definition(task, record) else "it was altered"
     if record.submitter == peer.address:
-        return "this peer has not submitted it"
+        is_review = reviews.is_requested_review(peer, record, author)
+        return None if is_review else "this peer has not submitted it"
     term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
     if record.term < term or (record.term == term and author != coordinator):
         return f"{author} is not its coordinator in term {record.term}"

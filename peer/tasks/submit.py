@@ -193,6 +193,8 @@ def prepare_task(
         options = replace(options, engine=parent.options.engine)
     if options.repo:
         options = replace(options, repo=os.path.abspath(options.repo))
+    if options.reviewer:
+        options = replace(options, reviewer=peer.full_address(options.reviewer))
     if files or options.files:
         options = replace(options, files=tuple(files))
     decision = permissions.authorize_task(peer, method, text, parent, options)
@@ -311,6 +313,10 @@ def _validate_task(
         raise UsageError(
             f"invalid sleep duration {text[:40]!r}; use a form such as `5 seconds` or `2 minutes`"
         )
+    if options.review_of or options.review_cost:
+        raise UsageError("only a task's coordinator adds reviews; use the option `reviewer`")
+    if options.reviewer:
+        validate_remote_task(peer, text, tasks.AGENT, TaskOptions(on=options.reviewer))
     if options.is_remote:
         validate_remote_task(peer, text, method, options)
     elif method not in BUILTIN_METHODS and method not in (*list_methods(peer), THINK):

@@ -21,6 +21,7 @@ from peer.tasks import (
     integration,
     leases,
     replica,
+    reviews,
     submissions,
     updates,
 )
@@ -34,7 +35,14 @@ from soma_protocol.tasks import State
 _OWN_EPOCH_KEY = "task-epoch"  # The epoch in which this peer last handled tasks.
 _SILENCE_KEY = "coordinator-silence"
 _RESIGNED_KEY_PREFIX = "resigned:"  # Followed by a coordinator: the highest term that it knows.
-_ACTIVE_STATES: tuple[State, ...] = ("submitted", "waiting", "open", "running", "merging")
+_ACTIVE_STATES: tuple[State, ...] = (
+    "submitted",
+    "waiting",
+    "open",
+    "running",
+    "merging",
+    "reviewing",
+)
 
 
 def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
@@ -90,8 +98,9 @@ def _select_movable(peer: Context, candidates: Sequence[Task]) -> list[Task]:
 
     These are their predecessors, and the cancelled tasks that are linked to any of them. A retry of
     a task that had stayed behind would not get its predecessors' commits. A plan with a budget
-    moves whole, because its coordinator must know all that has been spent.
+    moves whole, because its coordinator must know all that has been spent. Reviews never move.
     """
+    candidates = [task for task in candidates if not task.options.review_of]
     links = {
         task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
         for task in candidates
@@ -144,7 +153,8 @@ def hand_over(peer: Context, tasks: Sequence[Task], new: str, min_term: int = 0)
         term = max(task.term, min_term) + 1
         recipients += _announce_term(peer, task, new, term)
         peer.home.task_sync.update(row_id, term=term, slot=None, held=0, rev=0)
-        options = replace(task.options, lease=0, tokens=0, allowance=0)
+        review_cost = reviews.sum_review_cost(peer, task, new)
+        options = replace(task.options, lease=0, tokens=0, allowance=0, review_cost=review_cost)
         peer.home.task_sync.update(row_id, options=options.to_json_text())
         if state == "waiting":
             peer.home.task_sync.update(row_id, result=None, question=None, not_before=0, why="")
@@ -174,6 +184,8 @@ def _get_checkpoint_state(peer: Context, task: Task) -> State:
         return peer.home.task_sync.get_resume_state(task.row_id)
     if task.state == "done" and task.code.landed and not task.code.merged:
         return "merging"
+    if task.state == "reviewing" and task.code.queue is not None:
+        return "merging"  # A reviewer gets only commits that its coordinator has verified.
     if integration.is_paused_by_baseline(task):
         return "merging" if task.result is not None else "waiting"
     return "waiting" if task.state in ("open", "running") else task.state

@@ -121,7 +121,8 @@ class Task(JsonModel):
     """A snapshot of a background task.
 
     Attributes:
-        state: One of submitted, scheduled, waiting, open, running, needs_input, merging, review,
+        state: One of submitted, scheduled, waiting, open, running, needs_input, merging,
+            reviewing, review,
             done, failed or cancelled.
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.

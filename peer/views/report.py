@@ -20,6 +20,7 @@ from peer.storage.paths import get_home_root, list_identities
 from peer.tasks import permissions
 from peer.tasks.budgets import format_dollars
 from peer.tasks.diff import read_task_diff
+from peer.tasks.reviews import find_reviewed_task, get_review_summary, list_reviews
 from peer.tasks.unmerged import UserBranch
 from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
 from peer.views.questions import is_awaiting_user
@@ -141,6 +142,8 @@ def _describe_ready_task(task: Row) -> Entry:
     if task["files"] is not None:
         facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
     facts.append({None: "no check", 0: "check passed"}.get(task["check"], "check failed"))
+    if task["reviewer"]:
+        facts.append(f"accepted by {task['reviewer']}{', its author' * task['is_self_reviewed']}")
     if task["cost"]:
         facts.append(format_dollars(round(task["cost"] * 1_000_000)))
     if task["conflicts"]:
@@ -152,7 +155,13 @@ def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
     branches: dict[str, UserBranch] = {}
     for task in filter(is_awaiting_user, list_tasks_to_merge(peer)):
         check = get_check_result(task)
-        micro_usd = sum(session.micro_usd for session in peer.home.tasks.list_sessions(task))
+        micro_usd = sum(
+            session.micro_usd
+            for part in (task, *list_reviews(peer, task))
+            for session in peer.home.tasks.list_sessions(part)
+        )
+        review = get_review_summary(task)
+        is_accepted = review.get("verdict") == "accept"
         row: Row = dict.fromkeys(("files", "added", "removed", "conflicts"))
         with suppress(SomaError):  # The report is needed even if a repository is unusable.
             if with_changes:
@@ -169,6 +178,8 @@ def _list_ready_rows(peer: Context, with_changes: bool) -> Iterator[Row]:
             "text": one_line(task.text, 100),
             "check": check and check["status"],
             "cost": micro_usd / 1_000_000,
+            "reviewer": peer.short_name(review["reviewer"]) if is_accepted else None,
+            "is_self_reviewed": bool(review.get("is_author")),
         }
 
 
@@ -260,6 +271,7 @@ def _list_task_rows(
         if (
             task.method not in ROUTINE_METHODS
             and not task.awaiting_approval
+            and not find_reviewed_task(peer, task)
             and (include_received or not task.submitter)
         ):
             state, reason = get_displayed_state(peer, task)

@@ -13,6 +13,7 @@ from peer.views.models import Neighbour, Task
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
 _STATE_LABELS = {
+    "reviewing": "with its reviewer",
     "review": "waiting for your review",
     "needs_input": "waiting for your answer",
     "open": "queued",

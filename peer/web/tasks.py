@@ -31,7 +31,7 @@ _SECTIONS = (
     ("Needs an answer", ("needs_input",)),
     ("Needs review", ("review",)),
     ("Failed", ("failed",)),
-    ("Running", ("running", "merging")),
+    ("Running", ("running", "merging", "reviewing")),
     ("Waiting", ("submitted", "open", "waiting", "scheduled")),
     ("Finished", ("done", "cancelled")),
 )
@@ -40,6 +40,7 @@ _BUTTONS = {
     "submitted": ("stop",),
     "merging": ("stop",),
     "needs_input": ("stop",),
+    "reviewing": ("accept", "stop"),
     "review": ("accept", "return", "stop"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),

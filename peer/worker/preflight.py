@@ -15,7 +15,7 @@ from peer.tasks.config_warnings import list_access_warnings, list_config_warning
 from peer.tasks.confinement import describe_missing_confinement
 from peer.tasks.current_repository import select_repository
 from peer.tasks.dispatch import is_outdated, list_squad_members
-from peer.tasks.eligibility import describe_blocker
+from peer.tasks.eligibility import describe_blocker, describe_reviewer_problem
 from peer.tasks.methods import list_methods, uses_agent
 from peer.tasks.plan_file import Plan
 from peer.tasks.squads import find_squad_coordinator
@@ -23,6 +23,11 @@ from peer.worker import billing, select_engine
 from peer.worker.select_engine import predict_engine
 from soma_protocol.records import replace
 from soma_protocol.tasks import SHELL, infer_method
+
+
+def is_shared(peer: Context, options: TaskOptions) -> bool:
+    """Return whether a new task's repository would go to another peer, if only for a review."""
+    return options.is_remote or peer.full_address(options.reviewer or peer.name) != peer.address
 
 
 def select_current_repository(peer: Context, is_remote: bool) -> tuple[str, str]:
@@ -56,7 +61,7 @@ def prepare_plan(peer: Context, plan: Plan, *, no_repo: bool) -> tuple[Plan, lis
         if not uses_agent(peer, method):
             options = replace(options, repo="")
         elif not options.repo and not no_repo:
-            repo, note = select_once(options.is_remote)
+            repo, note = select_once(is_shared(peer, options))
             options = replace(options, repo=repo)
             warnings.append(note)
         tasks[name] = task._replace(options=options)
@@ -132,12 +137,16 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     remote = [task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task)]
     coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
     notes = list_access_warnings(peer, tasks)
+    is_reviewer = any(task.options.reviewer == peer.address for task in remote)
     if coordinators:
-        may_sleep = all(task.coordinator or task.is_finished for task in tasks)
+        may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
         suffix = ", so this machine may sleep" if may_sleep else ""
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
     if any(not task.coordinator for task in remote):
         notes.append("keep this machine awake: it is the coordinator, which assigns the work")
+    elif is_reviewer:
+        notes.append("keep this machine awake: it is the reviewer")
+    notes += dict.fromkeys(filter(None, (describe_reviewer_problem(peer, task) for task in tasks)))
     for squad in sorted({task.options.squad for task in remote} - {""}):
         if not find_squad_coordinator(peer, squad):
             notes.append(f"to let it sleep next time: `peer squad coordinator {squad} NAME`")

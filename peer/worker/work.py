@@ -15,6 +15,7 @@ from peer.core.text import one_line
 from peer.storage.paths import make_private_folder, write_private
 from peer.tasks import artifacts, attempt_logs, workspace
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
+from peer.tasks.diff import read_commit_patch
 from peer.tasks.integration import encode_metadata
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import RESULT_DIR
@@ -25,7 +26,7 @@ from peer.tasks.setup import list_modified_paths
 from peer.tasks.updates import PACKED, truncate_for_message
 from peer.worker.attempt import Attempt
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.prompt import describe_refusal, describe_workspace
+from peer.worker.prompt import REVIEWED_DIFF, describe_refusal, describe_workspace
 from soma_protocol import HOUR_MS, canonical, wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -107,6 +108,10 @@ def _prepare_directory(attempt: Attempt, refusal: str) -> AttemptOutcome | None:
             is_finished = False
             _store_result(attempt, None, "{}")
     attempt.prepare_inputs()
+    if task.options.review_of and task.code.base:
+        mirror = open_mirror(attempt.peer, attempt.peer.home.merge_queues.get(task.code.queue))
+        patch = read_commit_patch(mirror, task.code.base)
+        write_private(os.path.join(attempt.inputs_directory, REVIEWED_DIFF), patch.encode())
     if is_finished:
         return AttemptOutcome(result=task.result or "", metadata=task.metadata_json)
     return None
@@ -119,7 +124,9 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
     if uses_agent(peer, task.method):
         metadata.setdefault("sandbox", attempt.weakest_sandbox_mode())
-    if task.options.repo:
+    if task.options.review_of:
+        workspace.delete_workspace(attempt.folder)  # A reviewer's changes never count.
+    elif task.options.repo:
         with attempt.confine_snapshot() as confine:
             saved, state = workspace.save_workspace(peer, task, confine)
         with peer.home.transaction():

@@ -14,7 +14,7 @@ from soma_protocol import limits
 from soma_protocol.names import address_pattern
 from soma_protocol.records import record
 from soma_protocol.task_records import MergeQueueState, TaskCode
-from soma_protocol.tasks import Level, Outcome, State
+from soma_protocol.tasks import Level, Outcome, State, Verdict
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -49,6 +49,9 @@ class SharedOptions:
         level: The capability level from which a worker chooses an engine and a model.
         check: A command that must succeed on the result.
         review: Whether the submitter must accept the result.
+        reviewer: The peer whose agent must accept the result.
+        review_of: The task whose result this one reviews. Only a coordinator sets it.
+        review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         files: The names of the attached input files.
         budget: The task's spending limit, in millionths of a dollar, or 0 for none.
         plan_budget: The same for all tasks of its plan together.
@@ -61,6 +64,9 @@ class SharedOptions:
     level: Level = "normal"
     check: Text = ""
     review: bool = False
+    reviewer: AddressText | None = None
+    review_of: ItemId | None = None
+    review_cost: Counter = 0
     labels: Topics = ()
     files: Annotated[tuple[FileName, ...], AtMost(limits.attachments_max)] = ()
     budget: Count = 0
@@ -90,6 +96,26 @@ class CheckSummary:
     command: Text | None = None
     sandbox: Line | None = None
     tree: Line | None = None
+
+
+@record(kw_only=True)
+class ReviewSummary:
+    """The latest review of a task's result by another agent.
+
+    Attributes:
+        task: The id of the task that does the review.
+        attempt: The attempt whose result it reviews.
+        is_author: Whether the reviewer has worked on the reviewed task.
+        verdict: Absent until the review has ended.
+        comments: The reviewer's comments, or the reason why the review failed.
+    """
+
+    task: ItemId
+    reviewer: AddressText
+    attempt: Counter
+    is_author: bool = False
+    verdict: Verdict | None = None
+    comments: Text = ""
 
 
 @record(kw_only=True)
@@ -133,6 +159,7 @@ class ResultMetadata:
     learned: Text | None = None
     sandbox: Line | None = None
     check: CheckSummary | None = None
+    review: ReviewSummary | None = None
     accepted: bool | None = None
 
 

@@ -17,6 +17,7 @@ State = Literal[
     "running",
     "needs_input",
     "merging",
+    "reviewing",
     "review",
     "done",
     "failed",
@@ -35,6 +36,7 @@ Event = Literal[
     "conflicted",
     "baseline pending",
     "baseline failed",
+    "needs reviewer",
     "needs review",
     "asked",
     "answered",
@@ -57,6 +59,8 @@ Outcome = Literal[
     "lease_expired",
     "cancelled",
 ]
+# A reviewer's decision. `failed` means that the review did not finish.
+Verdict = Literal["accept", "return", "unclear", "failed"]
 Level = Literal["light", "normal", "hard"]
 # An agent's access: it may only answer, use its task's folder, or do whatever local tasks may.
 AccessLevel = Literal["answer", "folder", "own"]
@@ -96,6 +100,13 @@ TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("running", "refused"): "open",  # The check failed, and the same agent continues.
     ("running", "asked"): "needs_input",  # Not a failed attempt; the slot and lease are free.
     ("needs_input", "answered"): "open",
+    ("running", "needs reviewer"): "reviewing",  # Another agent reviews the result.
+    ("merging", "needs reviewer"): "reviewing",
+    ("reviewing", "enqueued"): "merging",  # It was accepted.
+    ("reviewing", "accepted"): "done",
+    ("reviewing", "returned"): "open",
+    ("reviewing", "needs review"): "review",  # The user has to decide.
+    ("reviewing", "cancelled"): "cancelled",
     ("review", "accepted"): "done",
     ("review", "returned"): "open",
     ("waiting", "cancelled"): "cancelled",
@@ -142,10 +153,15 @@ MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
 MAX_SUBTASK_DEPTH = 3
+MAX_REVIEW_ROUNDS = 3  # If the last of these reviews returns the result too, the user decides.
 
 is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
 _SLEEP = re.compile(
     r"sleep (?:for )?(\d{1,6}) ?(s|seconds?|m|minutes?|h|hours?)?\.?", re.IGNORECASE
+)
+# Models often format the line as a heading or in bold.
+_VERDICT_LINE = re.compile(
+    r"[#*` ]*verdict[*` ]*:[*` ]*(accept|return)[*`. ]*", re.IGNORECASE | re.ASCII
 )
 _SECONDS_PER_UNIT: Final = {"s": 1, "m": 60, "h": 3_600}
 
@@ -182,3 +198,20 @@ def retry_backoff_ms(failed_attempts: int) -> int:
 def escalate_level(level: Level, failed_attempts: int) -> Level:
     """Raise a task's difficulty level by one step per failed attempt, up to `hard`."""
     return LEVELS[min(LEVELS.index(level) + failed_attempts, len(LEVELS) - 1)]
+
+
+def parse_verdict(result: str) -> tuple[Verdict, str]:
+    """Split the result of a review into its verdict and its comments (REVIEW-2).
+
+    The first line must be `VERDICT: accept` or `VERDICT: return`. The verdict is `unclear` if it is
+    neither, if a later line contradicts it, or if a result is returned without comments.
+    """
+    lines = result.strip().splitlines() or [""]
+    matches = [_VERDICT_LINE.fullmatch(line.strip()) for line in lines]
+    words = {match[1].lower() for match in matches if match}
+    comments = "\n".join(lines[1:]).strip()
+    if matches[0] and words == {"accept"}:
+        return "accept", comments
+    if matches[0] and words == {"return"} and comments:
+        return "return", comments
+    return "unclear", result.strip()

@@ -27,6 +27,7 @@ from peer.views.models import Task
 from peer.worker.preflight import (
     collect_warnings,
     describe_limits,
+    is_shared,
     predict_assignee,
     select_current_repository,
 )
@@ -115,6 +116,12 @@ from soma_protocol.tasks import FINISHED_STATES, TEXTLESS_METHODS, Level, infer_
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or return it")
 @click.option(
+    "--reviewer",
+    default="",
+    metavar="PEER",
+    help="Peer whose agent reviews the result",
+)
+@click.option(
     "--label", "labels", multiple=True, metavar="L", help="Label for filtering and cost reports"
 )
 @click.option(
@@ -146,6 +153,7 @@ def command(
     no_repo: bool,
     check: str,
     review: bool,
+    reviewer: str,
     labels: tuple[str, ...],
     budget: float,
     on: str,
@@ -171,6 +179,7 @@ def command(
         repo=repo,
         check=check,
         review=review,
+        reviewer=reviewer,
         labels=labels,
         budget=to_micro_usd(budget),
         every=every,
@@ -209,7 +218,9 @@ def _run_task(
     method = request.method or infer_method(request.text)
     repository_note = ""
     if not options.repo and not no_repo and uses_agent(peer.context, method):
-        repo, repository_note = select_current_repository(peer.context, options.is_remote)
+        repo, repository_note = select_current_repository(
+            peer.context, is_shared(peer.context, options)
+        )
         options = replace(options, repo=repo)
     assignee = predict_assignee(peer.context, request.text, method, options, key)
     blocker = describe_blocker(peer.context, method, options)

@@ -1,0 +1,41 @@
+"""Claude Code and Codex review each other's work in a repository."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tests.agents.account import AgentAccount
+from tests.agents.model import ModelRequest, ModelResponse, ToolCall
+from tests.agents.support import for_each_agent, open_core_peer, run_task, shell_call
+from tests.support.git_repositories import repo, run_git
+
+__all__ = ["repo"]
+
+
+@for_each_agent
+def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
+    account: AgentAccount, repo: Path, agent: str
+) -> None:
+    """REVIEW-3, REVIEW-4."""
+    author = "codex" if agent == "claude" else "claude"
+
+    def script(request: ModelRequest) -> ModelResponse:
+        steps = len(request.tool_results)
+        if diff := re.search(r"The change is in (\S+\.diff)", request.user):
+            if not steps:
+                return shell_call(agent, f"cat {diff[1]} price.txt; echo mine > reviewer.txt")
+            verdict = "accept" if "+right" in str(request.tool_results) else "return\nBE-EXACT"
+            finish = ToolCall("mcp__peer__finish", {"text": f"VERDICT: {verdict}"})
+            return finish if steps == 1 else "Good bye."
+        if "| BE-EXACT" in request.user:  # The first step is still in this session's history.
+            return shell_call(author, "echo right > price.txt") if steps == 1 else "Corrected."
+        return "Written." if steps else shell_call(author, "echo roughly > price.txt")
+
+    account("config", "set", "work.normal", agent, "--as", "core")
+    with open_core_peer(account, script) as peer:
+        task = run_task(peer, "Fix the price.", engine=author, repo=str(repo), reviewer="core")
+        details = peer.task(task.id).more
+    assert [attempt["outcome"] for attempt in details["attempts"]] == ["returned", "landed"]
+    assert run_git(repo, "ls-tree", "--name-only", task.commit or "").split() == ["price.txt"]
+    assert run_git(repo, "show", f"{task.commit}:price.txt").strip() == "right"
