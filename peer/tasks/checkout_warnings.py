@@ -54,6 +54,13 @@ _EDITABLE_INSTALL = (
     "the check may import your checkout instead of the task's code; create a virtual environment"
     " with `setup` in .peer.toml to bypass this editable install"
 )
+# A problem does not arise if the repository's setup contains this command.
+_FETCH_COMMANDS = {
+    _MISSING_SUBMODULES: "submodule update",
+    _REMOTE_SUBMODULES: "submodule update",
+    _MISSING_LFS_FILES: "lfs pull",
+    _REMOTE_LFS_FILES: "lfs pull",
+}
 _DEPENDENCY_DIRECTORY = re.compile(
     r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
 )
@@ -101,7 +108,9 @@ def list_checkout_warnings(repository: str, check: str, *, is_remote: bool) -> l
         return []  # Submitting the task reports an unusable repository.
     paths_by_problem: dict[str, list[str]] = {}
     for problem, path in problems:
-        paths_by_problem.setdefault(problem, []).append(path)
+        fetch_command = _FETCH_COMMANDS.get(problem)
+        if fetch_command is None or fetch_command not in config.setup:
+            paths_by_problem.setdefault(problem, []).append(path)
     return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
 
 

@@ -40,7 +40,8 @@ _INTERRUPTED = "You were interrupted. Check what your last step did before you r
 _REPOSITORY = (
     "You are in a private git clone, which has the accepted work of earlier tasks. The files that"
     " you leave in it are committed for you, except those that git ignores; your own commits are"
-    " not kept. Submodules and files with a git filter (git-crypt, LFS) are read-only."
+    " not kept. Submodules and files with a git filter (git-crypt, LFS) are read-only, and"
+    " their content may be missing or encrypted; say so if the task needs it."
 )
 _FRESH_CHECKOUT = (
     "Checks run in a fresh checkout of your result. It has the ignored files that .peer.toml copies"

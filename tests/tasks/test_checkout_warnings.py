@@ -79,6 +79,8 @@ def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
     assert "vendor/library/inner" in submodules
     assert "prices.csv" in lfs_files
     assert "model.bin" not in lfs_files
+    _commit_config(repository, 'setup = "git submodule update --init --recursive"\n')
+    assert _list_warnings(repository) == [lfs_files]
 
 
 @needs_lfs
