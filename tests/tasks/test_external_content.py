@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.tasks.commands import submit_command
+from peer.tasks.merge import merge_tasks
 from peer.tasks.read_only import ChangeRefusedError
 from soma_protocol.errors import UsageError
 from tests.support.external_content import (
@@ -53,7 +55,7 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
     is_expanded = f"{READ_ALL_CONTENT} && grep -qa GITCRYPT old.secret"
     is_clean = 'test -z "$(git status --porcelain)"'
     task = shop.add_task(check=f"{is_expanded} && {is_clean} && sh test.sh")
-    shop.run_worker(f"{is_expanded} && {is_clean} && echo right > price.txt; echo ok")
+    shop.run_until_idle(f"{is_expanded} && {is_clean} && echo right > price.txt; echo ok")
     assert (shop.reload(task).state, shop.get_metadata(task)["changed"]) == ("done", ["price.txt"])
 
     # These files now need their filters to be compared, and the merge must run the check again.
@@ -62,7 +64,7 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
     run_git(shop.repo, "config", "user.email", "me@example.org")
     for name in ("old.secret", "prices.csv"):
         (shop.repo / name).touch()
-    shop.cli("task", "merge", "--as", "core")
+    merge_tasks(shop.peer, [])
 
     assert _read_working_tree(shop.repo) == expected | {Path("newer"): b""}
     assert run_git(shop.repo, "status", "--porcelain", "--ignore-submodules=untracked") == ""
@@ -106,7 +108,7 @@ def test_agent_that_restores_a_submodule_finishes_with_the_rest_of_its_work(
     """REPO-1, REPO-3: ignored files and a pointer in place of LFS content are no changes."""
     add_external_content(shop.repo)
     task = shop.add_task()
-    shop.run_worker(
+    shop.run_until_idle(
         "if [ -e new ]; then git -C vendor/library checkout -q part;"
         " else touch new vendor/library/part.o vendor/library/build.log;"
         " git show HEAD:prices.csv > prices.csv; echo more >> vendor/library/part; fi; echo ok"
@@ -120,9 +122,9 @@ def test_checkout_that_moves_to_a_new_base_keeps_its_content(shop: RepositoryPee
     add_external_content(shop.repo)
     returned = shop.add_task()
     shop.add_task("add another file")
-    shop.run_worker(f"{READ_ALL_CONTENT} && touch $$.txt; echo ok")
-    shop.cli("task", "return", returned.id, "once more", "--as", "core")
-    shop.run_worker(f"{READ_ALL_CONTENT} && git diff --quiet && touch again; echo ok")
+    shop.run_until_idle(f"{READ_ALL_CONTENT} && touch $$.txt; echo ok")
+    submit_command(shop.peer, shop.reload(returned), "return", "once more")
+    shop.run_until_idle(f"{READ_ALL_CONTENT} && git diff --quiet && touch again; echo ok")
     assert shop.reload(returned).state == "done"
     assert "again" in shop.get_metadata(returned)["changed"]
 

@@ -12,6 +12,7 @@ from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import commands, dispatch, submit, updates
 from peer.tasks.git_rules import GitRules
+from peer.tasks.merge import merge_tasks
 from peer.tasks.paths import MIRRORS
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror
@@ -19,7 +20,7 @@ from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from tests.support.cli_tasks import open_peer_context
 from tests.support.external_content import (
     READ_ALL_CONTENT,
@@ -269,7 +270,10 @@ def test_plaintext_from_a_coordinator_that_ignores_a_git_filter_is_never_merged(
     monkeypatch.setattr("peer.tasks.artifacts._parse_attributes", lambda _: GitRules())
     _run_remote_task(shop, f"{_ADD_SECRET}; echo done")
     assert b"plaintext" in read_objects(*_list_remote_mirrors(shop))
-    assert shop.cli.run(["task", "merge", "--as", "core"]).exit_code == 1
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
+    with pytest.raises(SomaError):
+        merge_tasks(shop.peer, [])
     assert_no_plaintext(shop.repo)
 
 
@@ -290,7 +294,7 @@ def test_remote_task_gets_no_external_or_decrypted_content_and_cannot_add_any(
         " || touch vendor/library/new; echo done"
     )
     assert _run_remote_task(shop, script, f"{is_missing} && sh test.sh").state == "done"
-    shop.cli("task", "merge", "--as", "core")
+    merge_tasks(shop.peer, [])
     subprocess.run(["sh", "-c", f"{READ_ALL_CONTENT} && sh test.sh"], cwd=shop.repo, check=True)
     assert (shop.repo / "old.secret").read_text() == "plaintext\n"
     assert_no_plaintext(shop.repo, *shop.list_mirrors(), *_list_remote_mirrors(shop))
