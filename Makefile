@@ -98,9 +98,10 @@ sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 bench: $(BENCH)  ## Run the benchmarks
 	$(BIN)/python -m benchmarks
 
-sim: $(DEV) networks  ## Simulate 100 networks, 100 squads and 1,000 worker scenarios
+sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
 	SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) -m slow \
-	  tests/simulation/test_squads.py tests/simulation/test_workers.py
+	  tests/simulation/test_squads.py tests/simulation/test_night.py \
+	  tests/simulation/test_workers.py
 
 networks: $(RUNTIME)  ## Simulate 100 fixed seeds with faults; SEEDS=2000 for more
 	$(BIN)/python -m tests.simulation soak --seeds $(SEEDS) --from 1 --workers $(WORKERS)

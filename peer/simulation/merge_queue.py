@@ -17,7 +17,7 @@ from peer.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.simulation.world import World
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.tasks import Task
-from peer.tasks import dispatch, integration, updates
+from peer.tasks import dispatch, integration, publish, updates
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import canonical
 from soma_protocol.records import replace
@@ -88,6 +88,9 @@ def unpack_results(instance: Instance) -> None:
 
 def run_merge_queues(world: World, instance: Instance, peer: Context) -> None:
     """Run the steps of a peer's merge queues until none is ready or one takes longer."""
+    user_address = world.instances[world.user_name].identity.address
+    if peer.home.sent.count_open_pages(user_address) >= publish.THROTTLE_PAGES:
+        world.totals["throttled_polls"] += 1
     while True:
         if (verdict := instance.merge_step) is not None:
             instance.merge_step = None

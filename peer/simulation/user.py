@@ -31,6 +31,8 @@ from soma_protocol.tasks import AGENT
 
 EVENING_ROUND = 1  # The first plan is submitted once the peers have seen each other.
 MAX_PLAN_TASKS = 5
+LARGE_PLAN_TASKS = 24  # Enough to throttle the records for a sleeping submitter.
+LARGE_PLAN_PERMILLE = 70
 REVIEW_PERMILLE = 150
 PINNED_PERMILLE = 100
 BROKEN_COMMIT_PERMILLE = 150
@@ -90,9 +92,11 @@ def _submit_plan(world: World, peer: Context, rng: SeededRng) -> None:
     workers = [name for name in sorted(world.instances) if name != peer.name]
     earlier = [task for task in _list_tasks(peer) if task.state not in ("failed", "cancelled")]
     earlier = rng.sample(earlier, min(len(earlier), rng.randrange(2)))
+    size = 2 + rng.randrange(MAX_PLAN_TASKS - 1)
+    is_large = world.round == EVENING_ROUND and rng.roll_permille(LARGE_PLAN_PERMILLE)
     added: list[Task] = []
     with peer.home.transaction():
-        for number in range(2 + rng.randrange(MAX_PLAN_TASKS - 1)):
+        for number in range(LARGE_PLAN_TASKS if is_large else size):
             options = TaskOptions(
                 squad=SQUAD,
                 on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
@@ -100,7 +104,9 @@ def _submit_plan(world: World, peer: Context, rng: SeededRng) -> None:
                 review=rng.roll_permille(REVIEW_PERMILLE),
             )
             candidates = [*earlier, *added]
-            after = rng.sample(candidates, min(len(candidates), rng.randrange(3)))
+            after = rng.sample(
+                candidates, min(len(candidates), rng.randrange(2 if is_large else 3))
+            )
             text = f"task {number} of round {world.round}"
             task = submit.prepare_task(peer, text, AGENT, options, 2, (), None)
             task = submit.choose_coordinator(peer, task, after)

@@ -8,12 +8,13 @@ from peer.core.context import Context
 from peer.stewards.decisions import list_approval_requests
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import commands, dispatch, publish, queue, submit, takeover
+from peer.tasks import commands, dispatch, publish, queue, repositories, submit, takeover
 from peer.views.tasks import summarize_task
-from soma_protocol import limits
+from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions, TaskEvent
+from soma_protocol.task_records import MergeQueueState
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
@@ -252,6 +253,68 @@ def test_move_gives_a_task_for_a_dead_peer_to_another(night: Night) -> None:
     assert [attempt.worker for attempt in homes.list_attempts(night["core"], task)] == [
         night["librarian"].address
     ]
+
+
+def test_cancelled_dependent_moves_with_its_predecessor(night: Night) -> None:
+    """TEAM-75: otherwise a retry would start it on a peer that lacks the predecessor's work."""
+    first = night.submit("first")
+    second = night.submit("second", first)
+    third = night.submit("third", second)
+    unrelated = night.submit("unrelated")
+    for task in (third, second, unrelated):
+        commands.cancel_task(night["core"], task.id)
+    night.tick("scout", "core", rounds=2)
+    moved = takeover.move_tasks(night["core"], "scout", "librarian")
+    assert [task.id for task in moved] == [first.id, second.id, third.id]
+
+
+def describe_commit(peer: Context, coordinator: str, commit: str) -> MergeQueueState:
+    queue_id = repositories.name_queue(peer.address, coordinator or peer.address, "a" * 26, "main")
+    return MergeQueueState(id=queue_id, repository="a" * 26, target="main", root=commit, tip=commit)
+
+
+@pytest.fixture
+def repository_task(night: Night, monkeypatch: pytest.MonkeyPatch) -> Task:
+    """Submit a task for a repository at the commit `111…`, which no test opens."""
+    monkeypatch.setattr(
+        repositories,
+        "prepare_submission",
+        lambda peer, path, coordinator: describe_commit(peer, coordinator, "1" * 40),
+    )
+    task = night.submit("paint it", options=replace(SQUAD, repo="/repository"))
+    night.tick("scout", "core")
+    return task
+
+
+def send_commit(night: Night, task: Task, action: str, commit: str) -> None:
+    task = night.get(task)
+    state = describe_commit(night["core"], task.coordinator, commit)
+    commands.submit_command(night["core"], task, action, data={"queue": wire.dump(state)})
+
+
+def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
+    night: Night, repository_task: Task
+) -> None:
+    """TEAM-75: the earlier root lacks the tasks that were merged."""
+    takeover.move_tasks(night["core"], "scout", "core")
+    send_commit(night, repository_task, "merged", "2" * 40)
+    takeover.move_tasks(night["core"], "core", "librarian")
+    night.tick("librarian")
+    moved = night.get(repository_task, "librarian")
+    assert homes.get_merge_queue(night["librarian"], moved).state.root == "2" * 40
+
+
+def test_unconfirmed_rebase_does_not_set_a_moved_task_back(
+    night: Night, repository_task: Task
+) -> None:
+    """TEAM-75."""
+    send_commit(night, repository_task, "rebase", "2" * 40)
+    send_commit(night, repository_task, "merged", "3" * 40)
+    takeover.move_tasks(night["core"], "scout", "librarian")
+    takeover.move_tasks(night["core"], "librarian", "scout")
+    night.tick("scout", "core", rounds=2)
+    moved = night.get(repository_task, "scout")
+    assert homes.get_merge_queue(night["scout"], moved).state.root == "3" * 40
 
 
 def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> None:

@@ -269,6 +269,9 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
             "tasks",
             f"{count['tasks']}; {count['tasks_double']} ran twice at once, wasting {wasted}",
         )
+    if count["merged_commits"]:
+        returned = count["conflicts"] + count["failed_checks"]
+        yield "merges", f"{count['merged_commits']} commits merged, {returned} results sent back"
     ticks = sum(stats.ticks for stats in outcome.rounds)
     if ticks:
         calls = sum(stats.calls for stats in outcome.rounds) / ticks

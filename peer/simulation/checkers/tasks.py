@@ -82,6 +82,9 @@ class TaskChecker(Checker):
         for task_id, row in sorted(before.items()):
             if task_id not in rows:
                 self.fail(instance.name, f"data loss: task {task_id[:8]} disappeared from its home")
+            is_taken_over = row.coordinator and not (row.submitter or rows[task_id].coordinator)
+            if is_taken_over and operation == "tick":
+                self.world.totals["tasks_taken_over"] += 1
             if rows[task_id] != row:
                 self._check_transition(instance, row, rows[task_id])
 

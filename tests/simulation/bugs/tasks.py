@@ -88,8 +88,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.usage:charge_worker",
-                " - sum(session.tokens for session in sessions)",
-                "",
+                "reported - known",
+                "reported",
             ),
         ),
         scenario="squads",

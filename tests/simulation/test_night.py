@@ -1,0 +1,40 @@
+"""Tests that a night of repository tasks ends as merged code under simulated faults.
+
+The invariants are in `peer.simulation.checkers.night` and `peer.simulation.checkers.tasks`. `make
+sim` runs 100 seeds and `make check` runs 10. For 300:
+
+    python -m tests.simulation soak --scenario night --seeds 300 --from 1
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+
+import pytest
+
+from peer.simulation.plan import Plan
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import load_scenario
+
+BATCH = 10
+
+
+def test_short_night_ends_with_every_task_merged_once() -> None:
+    """TEAM-71, TEAM-73, TEAM-74, TEAM-75."""
+    result = run_simulation(Plan(load_scenario("night"), 1, ticks=14))
+    assert not result.violations
+    assert result.injected_faults
+    assert result.totals["merged_commits"] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(1, int(os.environ.get("SEEDS", BATCH)), BATCH))
+def test_no_task_is_lost_or_merged_twice_despite_takeovers_and_restores(first: int) -> None:
+    """TEAM-71, TEAM-73, TEAM-74, TEAM-75, TEAM-76, TEAM-77."""
+    scenario = load_scenario("night")
+    results = [run_simulation(Plan(scenario, seed)) for seed in range(first, first + BATCH)]
+    assert not [(result.seed, result.violations) for result in results if result.violations]
+    totals = sum((Counter(result.totals) for result in results), Counter[str]())
+    events = ("conflicts", "failed_checks", "moves", "tasks_taken_over", "stale_messages")
+    assert [event for event in events if not totals[event]] == []
