@@ -10,6 +10,7 @@ import pytest
 
 from peer.storage.task_options import TaskOptions
 from peer.tasks import dispatch, submit
+from tests.support import homes
 from tests.support.cli_tasks import add_script_engine, open_peer_context
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
@@ -267,8 +268,8 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
         dispatch.dispatch_pending(core)
     peer.tick_all()
     assert id_ in peer("task", "show", id_, "--as", "scout").stdout
-    peer("work", "--as", "scout")
-    peer.tick_all(2)
+    with open_peer_context(peer, "core") as core:
+        homes.start_session(core, homes.get_task(core, id_), "scout@lab", core.clock.wall_ms())
     assert "unknown, run by scout" in peer("spend", *CORE).stdout
 
 

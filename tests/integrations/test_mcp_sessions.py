@@ -302,7 +302,7 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
             connect_session(peer, "core", shop) as session,
             connect_session(peer, "core", blog) as other,
         ):
-            task_id = (await session("add_task", text="Count.")).split()[0]
+            task_id = (await session("add_task", text="Count.", repo="none")).split()[0]
             assert session.claim_wake_notice() is None
             with open_peer_context(peer, "core") as context:
                 task = claim_next_task(context)
@@ -354,7 +354,7 @@ def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as session:
-            task_id = (await session("add_task", text="Count.")).split()[0]
+            task_id = (await session("add_task", text="Count.", repo="none")).split()[0]
             finish_next_task(peer, "x" * 20_000 + "the end")
             assert "the end" not in await session("read_result", id=task_id)
             assert session.claim_wake_notice() is None
@@ -378,7 +378,7 @@ def test_scripted_run_gets_a_remote_result_although_nothing_else_ticks(peer: Pee
             with Peer.open(home=str(peer.home), name="scout") as scout:
                 scout.tick()
                 finish_next_task(peer, "Two tons.", "scout")
-                scout.tick()
+                flush_outbox(scout.context, dispatch_pending(scout.context))
             with fail_after(LONG_WAIT_S):
                 assert "  | Two tons." in await script("read_result", id=task_id)
 
