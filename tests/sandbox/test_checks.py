@@ -124,7 +124,7 @@ def submit_with_port(account: PeerCli, port: int, *options: str) -> str:
     for name in ("core", "scout"):
         account("config", "set", "engines.stub", "sh agent.sh", "--as", name)
         account("config", "set", "work.normal", "stub", "--as", name)
-    return str(account("do", "--json", "--repo", repository, *options, "Work.").json["id"])
+    return str(account("do", "--json", "--repo", str(repository), *options, "Work.").json["id"])
 
 
 def approve_when_waiting(account: PeerCli, task_id: str, name: str) -> None:
@@ -175,7 +175,7 @@ def test_waiting_for_a_task_ends_with_the_command_that_approves_it(account: Peer
     repository.mkdir()
     write_config(repository, check="true", hosts=["example.org"])
     account("config", "set", "engines.stub", "echo")
-    arguments = ("--wait", "--engine", "stub", "--repo", repository, "Work.")
+    arguments = ("--wait", "--engine", "stub", "--repo", str(repository), "Work.")
     errors = account("do", *arguments, code=6).stderr
     [request] = account("task", "allow", "--json").json
     assert f"peer task allow {request['id']}" in errors
