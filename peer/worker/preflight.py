@@ -141,6 +141,8 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     if coordinators:
         may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
         suffix = ", so this machine may sleep" if may_sleep else ""
+        if any(_has_unsent_messages(peer, name) for name in coordinators):
+            suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
     if any(not task.coordinator for task in remote):
         notes.append("keep this machine awake: it is the coordinator, which assigns the work")
@@ -157,6 +159,16 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
                 f"too old to get tasks, until peer is updated there: {', '.join(outdated)}"
             )
     return notes
+
+
+def _has_unsent_messages(peer: Context, name: str) -> bool:
+    """Return whether a submission or another message for a peer is not in the shared folder yet."""
+    address = peer.full_address(name)
+    return bool(
+        any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
+        or peer.home.sent.list_waiting(address, 1)
+        or any(page.placed_at is None for page in peer.home.sent.list_open_pages(address))
+    )
 
 
 def _runs_elsewhere(peer: Context, task: Task) -> bool:

@@ -73,11 +73,12 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
 
 
 def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -> None:
-    halt_workers(peer)
+    assert "may sleep" in peer("do", "--on", "scout", "noop").stderr
+    halt_workers(peer)  # A halted peer sends nothing, so it must not sleep yet.
 
     def submit(*arguments: str) -> tuple[str, bool]:
         result = peer("do", "--json", *arguments, "noop")
-        assert ("may sleep" in result.stderr) == (result.json["coordinator"] != "core")
+        assert "may sleep" not in result.stderr
         return result.json["coordinator"], "awake" in result.stderr
 
     local = peer("do", "--json", "noop").json["id"]

@@ -262,14 +262,16 @@ def test_merge_that_was_interrupted_after_the_fast_forward_is_not_repeated(
 def test_returned_task_holds_back_its_dependents_and_merges_only_its_follow_up(
     shop: RepositoryPeer,
 ) -> None:
-    task = land(shop, {"a": "1\n"})
+    task = land(shop, {"a": "1\n", "edited": "1\n"})
     dependent = land(shop, {"b": "1\n"}, task=add_task(shop, "Next", task))
     homes.apply_task_event(shop.peer, task, "returned", shop.peer.clock.wall_ms())
     outcome = merge.merge_tasks(shop.peer, ())
     assert (outcome.merged, outcome.skipped) == ((), (dependent.id,))
     run_git(shop.repo, "cherry-pick", f"{BRANCH}^")
+    shop.commit_files({"edited": "by the user\n"})
     land(shop, {"a": "2\n"}, task=task)
-    assert [file["path"] for file in call(shop, "task", "diff", task.id)["files"]] == ["a"]
+    files = call(shop, "task", "diff", task.id)["files"]
+    assert [file["path"] for file in files] == ["a", "edited"]
     call(shop, "task", "merge")
     assert list_trailers(shop) == [task.id, dependent.id, task.id]
     assert (shop.repo / "a").read_text() == "2\n"
