@@ -55,10 +55,11 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
     except (OSError, SomaError) as error:
         return _describe_error(error)
     outcome = _run_until_saved(attempt, work)
-    if not attempt.task.coordinator:
+    if not attempt.task.coordinator and not attempt.task.submitter:
         return outcome
     try:
-        return _pack_result(attempt, outcome)
+        outcome = _attach_long_result(attempt, outcome)
+        return _pack_result(attempt, outcome) if attempt.task.coordinator else outcome
     except (OSError, SomaError) as error:
         return outcome if outcome.error else _describe_error(error)
 
@@ -146,17 +147,25 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     return replace(outcome, metadata=encode_metadata(metadata))
 
 
+def _attach_long_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
+    """Add a result to the result files if a message to another peer may have to shorten it."""
+    result = outcome.result
+    if outcome.error or outcome.question or truncate_for_message(result) == result:
+        return outcome
+    folder = os.path.join(attempt.folder, RESULT_DIR)
+    make_private_folder(folder)
+    write_private(os.path.join(folder, _FULL_RESULT_FILE), result.encode())
+    metadata = canonical.decode(outcome.metadata.encode())
+    metadata["files"] = list(dict.fromkeys([*metadata.get("files", ()), _FULL_RESULT_FILE]))
+    return replace(outcome, metadata=encode_metadata(metadata))
+
+
 def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     """Store the files, commits and transcript to return to the coordinator, even after an error."""
     peer = attempt.peer
     metadata: dict[str, Any] = canonical.decode(outcome.metadata.encode())
     metadata.pop(PACKED, None)
     result = None if outcome.error or outcome.question else outcome.result
-    if result and truncate_for_message(result) != result:
-        folder = os.path.join(attempt.folder, RESULT_DIR)
-        make_private_folder(folder)
-        write_private(os.path.join(folder, _FULL_RESULT_FILE), result.encode())
-        metadata["files"] = list(dict.fromkeys([*metadata.get("files", ()), _FULL_RESULT_FILE]))
     if not _store_result(attempt, result, encode_metadata(metadata)):
         return outcome
     task = peer.home.tasks.get_by_row_id(attempt.task.row_id)

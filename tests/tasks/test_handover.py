@@ -159,9 +159,11 @@ def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path:
     scout = Machine(tmp_path, "scout")
     scout.cli("config", "set", "methods.count", "seq 9000")
     check = ("--check", "grep 9000 *")
-    argv = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
+    argv = ("do", "--squad", "dev", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
+    scout.cli("tick")
+    core.cli("tick")
     task = core.cli(*argv).stdout.strip()
-    scout.tick_until(lambda: [row["state"] for row in scout.list_tasks()] == ["done"])
+    scout.tick_until(lambda: any("has ended" in str(row["reason"]) for row in scout.list_tasks()))
     assert core.cli(*argv, "--wait").stdout.endswith("more characters\n")
     content = Path(core.cli("task", "fetch", task).stdout.strip()).read_bytes()
     assert content.decode().split() == [str(number + 1) for number in range(9_000)]

@@ -274,3 +274,10 @@ def test_submitter_can_be_the_worker_of_a_task_that_another_peer_coordinates(
     squad.run_night(first)
     squad.run_night(squad.submit("cat a > b", on="core"), awake=True)
     assert merge_and_read(squad, "b") == "a"
+
+
+def test_long_result_of_the_coordinators_own_attempt_arrives_complete(squad: RemoteSquad) -> None:
+    task = squad.submit("seq 9000", squad="", on="scout", repo="")
+    squad.run_night(task)
+    [path] = fetch_result(squad.submitter, task.id, str(squad.shop.repo), None).files
+    assert Path(path).read_text().split()[-9_000:] == [str(number + 1) for number in range(9_000)]
