@@ -605,7 +605,7 @@ class TaskStore:
     def list_awaiting_merge_queue(self) -> list[Task]:
         """Return the coordinated tasks that are `merging` or ready for a baseline, oldest first."""
         rows = self._db.read_cached(
-            f"{_SELECT_TASKS} WHERE state = 'merging' AND coordinator = '' UNION ALL"
+            f"{_SELECT_TASKS} WHERE state = 'merging' AND held = 0 AND coordinator = '' UNION ALL"
             f" {_SELECT_TASKS} WHERE state = 'waiting' AND waits + held = 0 AND coordinator = ''"
             f" AND {_NEEDS_BASELINE} ORDER BY since, n"
         )
@@ -749,6 +749,10 @@ class TaskStore:
                 row_ids += [revived.row_id for revived in self.retry(dependent, now_ms)]
         return [self.get_by_row_id(row_id) for row_id in row_ids]
 
+    def hold(self, task: Task) -> None:
+        """Keep a task that is `waiting` or `merging` where it is until a steward approves it."""
+        self._db.write("UPDATE task SET held = 1 WHERE n = ?", task.row_id)
+
     def approve(self, task_id: str, now_ms: int) -> None:
         """Release a task that was waiting for a steward's approval."""
         self._db.write(
@@ -758,7 +762,7 @@ class TaskStore:
 
     def is_awaiting_approval(self, task_id: str) -> bool:
         """Return whether a task is waiting for a steward's approval."""
-        sql = "SELECT 1 FROM task WHERE id = ? AND state = 'waiting' AND held = 1"
+        sql = "SELECT 1 FROM task WHERE id = ? AND state IN ('waiting', 'merging') AND held = 1"
         return self._db.read_one(sql, task_id) is not None
 
     def deny(self, task_id: str, reason: str, now_ms: int) -> None:

@@ -80,7 +80,7 @@ def admit_task(peer: Context, task: Task, *, skip_baseline: bool = False) -> Non
     if queue is None:
         if task.options.repo:  # A worker adds it to the queue of the user's current commit.
             task = _update_code(peer, task, needs_baseline=True)
-            _apply(peer, task, "baseline pending")
+            _apply_event(peer, task, "baseline pending")
         return
     if queue.state.baseline == "failed" or (skip_baseline and queue.state.baseline == "pending"):
         queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
@@ -246,7 +246,7 @@ def fail_without_predecessor(peer: Context, task: Task) -> bool:
         if other.is_finished:
             outcome = "failed" if other.state == "failed" else "was cancelled"
             reason = f"its dependency {other.id[:8]} {outcome}"
-            return _apply(peer, task, "failed permanently", why=reason)
+            return _apply_event(peer, task, "failed permanently", why=reason)
     return False
 
 
@@ -322,10 +322,10 @@ def record_landing(
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
     review_event = task.options.review_event
     if review_event and not metadata.get("accepted") and not code.is_withdrawn:
-        return _apply(peer, _update_code(peer, current, **changes), review_event, **columns)
+        return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
-        return _apply(peer, current, "failed permanently", why=reason)
+        return _apply_event(peer, current, "failed permanently", why=reason)
     changes |= {"saved": None, "is_withdrawn": False}
     if commit is not None:
         assert queue is not None
@@ -335,7 +335,7 @@ def record_landing(
         if not code.landed:
             changes |= {"first_rev": rev, "parent": queue.state.tip}
     current = _update_code(peer, current, **changes)
-    return _apply(peer, current, "done" if commit is None else "landed", **columns)
+    return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
 
 
 def record_manual_merge(peer: Context, queue: MergeQueue, task: Task) -> bool:
@@ -411,13 +411,13 @@ def record_invalid_result(peer: Context, task: Task, reason: str) -> bool:
     retry_at_ms = peer.clock.wall_ms() + tasks.retry_backoff_ms(failures)
     reason = one_line(reason, _MAX_REASON_CHARS)
     columns = {"tries": failures, "not_before": retry_at_ms, "result": None, "made": "{}"}
-    return _apply(peer, current, event, why=reason, **columns)
+    return _apply_event(peer, current, event, why=reason, **columns)
 
 
 def fail_task(peer: Context, task: Task, reason: str) -> bool:
     """Fail a task that cannot go through the merge queue until the user has done something."""
     current = _reload_unchanged(peer, None, task)
-    return current is not None and _apply(peer, current, "failed permanently", why=reason)
+    return current is not None and _apply_event(peer, current, "failed permanently", why=reason)
 
 
 def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> None:
@@ -436,7 +436,7 @@ def postpone_task(peer: Context, task: Task, reason: str, *, is_error: bool) -> 
     errors = current.interruptions + is_error
     reason = one_line(reason, _MAX_REASON_CHARS)
     if is_error and errors >= MAX_ERRORS:
-        _apply(peer, current, "failed permanently", why=reason)
+        _apply_event(peer, current, "failed permanently", why=reason)
     else:
         peer.home.tasks.postpone(current, reason, peer.clock.wall_ms() + RETRY_DELAY_MS, errors)
 
@@ -506,16 +506,16 @@ def _return_to_agent(
     peer.home.tasks.set_outcome(task, tasks.EVENT_OUTCOMES[event])
     peer.home.tasks.add_note(task, "", note, peer.clock.wall_ms())
     if is_final:
-        return _apply(peer, task, "failed permanently", **columns)
+        return _apply_event(peer, task, "failed permanently", **columns)
     task = _update_code(peer, task, needs_baseline=False)
-    return _apply(peer, task, event, result=None, not_before=0, **columns)
+    return _apply_event(peer, task, event, result=None, not_before=0, **columns)
 
 
 def _finish_merged_task(peer: Context, task: Task) -> bool:
     landed = (task.code.saved,) if task.code.saved else ()
     changes = {"saved": None, "is_withdrawn": False, "first_rev": 0, "last_rev": 0}
     task = _update_code(peer, task, merged=True, landed=landed, needs_baseline=False, **changes)
-    return _apply(peer, task, "done", why="")
+    return _apply_event(peer, task, "done", why="")
 
 
 def _drop_verdicts(task: Task) -> dict[str, Any]:
@@ -534,7 +534,7 @@ def _pause_task(peer: Context, task: Task, failure: str, check: Metadata | None)
     metadata = canonical.decode(task.metadata_json.encode()) | {"check": dict(check or {})}
     task = _update_code(peer, task, needs_baseline=True)
     columns = {"why": reason, "question": question, "made": encode_metadata(metadata)}
-    _apply(peer, task, "baseline failed", not_before=0, **columns)
+    _apply_event(peer, task, "baseline failed", not_before=0, **columns)
 
 
 def _resume_paused_tasks(peer: Context, queue: MergeQueue) -> None:
@@ -548,7 +548,7 @@ def _resume_task(peer: Context, task: Task) -> None:
     metadata = canonical.decode(task.metadata_json.encode())
     metadata.pop("check", None)
     event: Event = "answered" if task.result is None else "enqueued"
-    _apply(peer, task, event, why="", made=encode_metadata(metadata))
+    _apply_event(peer, task, event, why="", made=encode_metadata(metadata))
 
 
 def _withdraw_task(peer: Context, task: Task) -> None:
@@ -556,7 +556,7 @@ def _withdraw_task(peer: Context, task: Task) -> None:
     code = replace(_withdraw_code(task.code), is_withdrawn=task.state == "done")
     peer.home.tasks.set_code(task, code)
     if task.state == "done":
-        _apply(peer, task, "enqueued", why="the integration branch is being rebuilt")
+        _apply_event(peer, task, "enqueued", why="the integration branch is being rebuilt")
 
 
 def _withdraw_code(code: TaskCode) -> TaskCode:
@@ -565,7 +565,7 @@ def _withdraw_code(code: TaskCode) -> TaskCode:
     return replace(code, saved=saved, landed=(), is_withdrawn=code.saved is None, parent=None)
 
 
-def _apply(peer: Context, task: Task, event: Event, **columns: object) -> bool:
+def _apply_event(peer: Context, task: Task, event: Event, **columns: object) -> bool:
     return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **columns)
 
 

@@ -123,7 +123,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     if task.coordinator:
         return end_assignment(peer, task, "result", result, metadata)
     event: Event = task.options.review_event or "done"
-    if (task.code.queue or task.options.check) and not task.options.review_of:
+    if (task.options.repo or task.options.check) and not task.options.review_of:
         event = "enqueued"
     if task.options.question:
         return send_auto_answer(peer, task, result, metadata)

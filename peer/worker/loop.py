@@ -62,7 +62,7 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
         make_runner: Returns the function that runs tasks in a given slot.
     """
     inhibitor = SleepInhibitor()
-    merge_thread = MergeQueueThread(peer, _dispatch)
+    merge_thread = MergeQueueThread(peer, _dispatch_tasks)
 
     def make_awake_runner(slot: int) -> TaskRunner:
         runner = make_runner(slot)
@@ -83,7 +83,7 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
         inhibitor.release()
 
 
-def _dispatch(peer: Context) -> None:
+def _dispatch_tasks(peer: Context) -> None:
     updates.flush_outbox(peer, dispatch.dispatch_pending(peer))
 
 
@@ -103,7 +103,7 @@ def _run_until_idle(
     while True:
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
-        _dispatch(peer)
+        _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
         merge_thread.wake()

@@ -23,7 +23,7 @@ from peer.core.deletion import delete_tree
 from peer.storage.merge_queues import MergeQueue
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import artifacts, checks, integration, saved_work
+from peer.tasks import artifacts, checks, integration, permissions, saved_work
 from peer.tasks.adoption import adopt_task, lacks_merge_queue
 from peer.tasks.checkout_warnings import list_missing_dependencies
 from peer.tasks.diff import affects_check
@@ -164,7 +164,7 @@ class _Step:
     def run(self) -> None:
         """Do the next thing that the task needs, and record the result."""
         peer = self._peer
-        if not self._receive_commits():
+        if not self._receive_commits() or not self._authorize_commands():
             return
         queue = self._queue
         if queue is None:
@@ -207,6 +207,24 @@ class _Step:
                     integration.record_invalid_result(peer, task, str(error))
             return False
         return (self.task.state, self.task.attempt) == (task.state, task.attempt)
+
+    def _authorize_commands(self) -> bool:
+        """Return whether another peer's commands may run, or else hold or fail the task.
+
+        An approval covers only the commands that were shown, and a rebase can change them.
+        """
+        peer = self._peer
+        task = self.task
+        decision = permissions.find_missing_approval(peer, task) if task.submitter else None
+        if decision is None:
+            return True
+        with peer.home.transaction():
+            if decision.verdict == "forbidden":
+                integration.fail_task(peer, task, decision.rule)
+            elif integration.is_current(peer, self._queue, task):
+                peer.home.tasks.hold(task)
+                permissions.request_run_approval(peer, task, decision)
+        return False
 
     def _should_stop(self) -> bool:
         if self._is_worker_stopping():

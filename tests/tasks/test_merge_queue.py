@@ -10,11 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from peer.storage.tasks import Task
-from peer.tasks import integration, submit
+from peer.tasks import integration, merge, submit
+from peer.tasks.paths import get_task_dir
+from peer.tick.phases import run_tick
+from peer.worker.merge_queue import run_merge_queues
 from tests.support import homes
 from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.transfers import RemoteSquad, squad
 
-__all__ = ["shop"]
+__all__ = ["shop", "squad"]
 
 BRANCH = "peer/core/main"
 # A task's text is the first line of its prompt. This agent runs it as a shell command.
@@ -405,6 +409,39 @@ def test_occurrence_of_a_recurring_task_starts_from_the_users_latest_commit(
         shop.run_until_idle(OBEY)
     (occurrence,) = homes.list_subtasks(shop.peer, template)
     assert shop.read_branch_file(occurrence, "copy") == "1"
+
+
+@pytest.mark.slow
+def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_after_the_merge(
+    squad: RemoteSquad,
+) -> None:
+    """MERGE-4."""
+    text = "if test -e kept.log; then echo both > price.txt; else echo {} | tee *.txt kept.log; fi"
+    tasks = [squad.submit(text.format(side)) for side in ("left", "right")]
+    for _ in range(2):
+        squad.step(squad.coordinator)
+    squad.run_night(*tasks)
+    clones = [Path(get_task_dir(squad.worker, task.id), "repo") for task in tasks]
+    assert all(clone.exists() for clone in clones)
+    merge.merge_tasks(squad.submitter, ())
+    assert (squad.shop.repo / "price.txt").read_text() == "both\n"
+    for _ in range(2):
+        squad.step(squad.submitter, squad.coordinator, squad.worker)
+    assert not any(clone.exists() for clone in clones)
+
+
+@pytest.mark.slow
+def test_coordinator_runs_no_check_that_has_come_to_need_approval(
+    squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("touch a", check=f"test -e a && touch {tmp_path}/checked")
+    squad.step(squad.coordinator, squad.worker)
+    run_tick(squad.coordinator)
+    monkeypatch.setattr("peer.tasks.permissions.list_shared_squads", lambda *_: set())
+    run_merge_queues(squad.coordinator)
+    current = homes.get_task(squad.coordinator, task.id)
+    assert (current.state, current.awaiting_approval) == ("merging", 1)
+    assert not (tmp_path / "checked").exists()
 
 
 def add_old_task(shop: RepositoryPeer, **options: object) -> Task:
