@@ -72,9 +72,16 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
         "core.excludesFile": os.path.join(info, "exclude"),
         **dict(rules.settings),
     }
-    git = Git.isolated(git_directory, GIT_DIR=git_directory)
-    for name, value in settings.items():
-        git.run("config", name, value)
+    # One `git config` per setting would add a dozen processes to every task.
+    with open(os.path.join(git_directory, "config"), "ab") as file:
+        file.writelines(os.fsencode(_format_setting(*setting)) for setting in settings.items())
+
+
+def _format_setting(name: str, value: str) -> str:
+    """Return a setting named `SECTION.KEY` in the syntax of git's configuration files."""
+    section, _, key = name.partition(".")
+    escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'[{section}]\n\t{key} = "{escaped}"\n'
 
 
 def _read_global_file(git: Git, setting: str, default_name: str, working_tree: str) -> str:

@@ -319,7 +319,7 @@ def end_assignment(
 def apply_acceptance(peer: Context, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
-    if task.code.queue is None:
+    if not task.options.repo:
         peer.home.tasks.apply_event(task, "accepted", now_ms, why="")
         return
     metadata = canonical.decode(task.metadata_json.encode()) | {"accepted": True}
