@@ -205,19 +205,19 @@ def import_bundles(
     """
     mirror = open_mirror(peer, queue)
     for parts in list_bundle_parts(attachments):
-        # The header is enough to recognise a bundle that an earlier message has listed too.
-        header = bundles.parse_bundle(next(peer.blobs.read_chunks(parts[0].sha256), b""))
+        # The first chunk suffices to recognise a bundle that an earlier message has listed too.
+        bundle = bundles.parse_bundle(next(peer.blobs.read_chunks(parts[0].sha256), b""))
         shared = filter_stored_commits(mirror, peer.home.transfers.list_commits(channel))
-        if not shared.issuperset(header.heads):
-            mirror.create(header.object_format)
-            if not bundles.has_history(mirror.git, shared, header.prerequisites):
+        if not shared.issuperset(bundle.heads):
+            mirror.create(bundle.object_format)
+            if not bundles.has_history(mirror.git, shared, bundle.prerequisites):
                 continue
             bundle = bundles.parse_bundle(read_attachments(peer, parts))
             with open_staging(peer, mirror, GitRules()) as staging:
                 # Old histories have flaws, but the commits that come back to a user are new.
                 bundles.unpack_bundle(staging, bundle, shared, strict=not queue.submitter)
                 mirror.fetch_from_staging(staging, *bundle.heads)
-        record_shared_commits(peer, mirror, channel, header.heads)
+        record_shared_commits(peer, mirror, channel, bundle.heads)
 
 
 def record_shared_commits(

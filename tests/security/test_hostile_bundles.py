@@ -339,3 +339,15 @@ def test_worker_can_add_only_a_bounded_valid_transcript_of_its_own_attempt(
     assert len(log) <= (256 << 10) + 1
     entries, _ = read_transcript(str(shop.get_task_dir(task)), 1 << 20)
     assert [entry.text for entry in entries] == ["hello"]
+
+
+def test_bundle_cannot_name_a_commit_in_its_first_part_alone(shop: RepositoryPeer) -> None:
+    """XFER-5: the line with the private commit is invalid once the parts are joined."""
+    private = add_private_branch(shop)
+    task = submit_to_scout(shop)
+    task = homes.store_replica(shop.peer, task, "scout@lab", {}, saved=private)
+    rest = f"x\n{run_git(shop.repo, 'rev-parse', 'main')} HEAD\n\n".encode() + build_pack()
+    parts = {_BUNDLE: f"# v2 git bundle\n{private}".encode(), "commits/a/1": rest}
+    receive_attachments(shop.peer, task, "replica", parts)
+    with pytest.raises(CommitsMissingError):
+        unpack_received(shop.peer, task)
