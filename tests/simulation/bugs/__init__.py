@@ -58,8 +58,7 @@ class Constant:
 class Bug:
     """A planted bug: a described mistake and the code changes that introduce it.
 
-    `scenario` is the key in `detection.SCENARIO_OVERRIDES`, or the built-in scenario, under which
-    the bug is detected.
+    `scenario` is the key in `detection.SCENARIO_OVERRIDES` under which the bug is detected.
     """
 
     name: str

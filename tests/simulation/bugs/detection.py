@@ -124,15 +124,20 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"lost-machine": 60},
         "traffic": {"task": 60},
     },
+    "nights": {
+        "peers": (3, 3),
+        "every_ms": 30 * 60_000,
+        "quiet": 24,
+        "faults": {"sleep": 20, "restored": 60, "partition": 60, "vanished": 40, "late-files": 40},
+        "traffic": {"plan": 20, "command": 300},
+    },
     "false-heads": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
 }
 
 
 @cache
 def build_scenario(name: str) -> Scenario:
-    """Return the `any-weather` scenario with the named overrides, or else a built-in scenario."""
-    if name not in SCENARIO_OVERRIDES:
-        return load_scenario(name)
+    """Return the `any-weather` scenario with the named overrides applied."""
     return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
 
 

@@ -116,7 +116,7 @@ BUGS = (
                 "task.term == event.term",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "record-term-not-checked",
@@ -128,19 +128,19 @@ BUGS = (
                 "not task.coordinator",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "command-term-not-checked",
         "Applies a command that was sent in an earlier term.",
         (
             Edit(
-                "peer.tasks.receive:_receive_command",
-                " and task.term == event.term",
-                "",
+                "peer.tasks.receive:_is_commanded",
+                "event.term)",
+                "task.term)",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "restored-coordinator-continues",
@@ -152,7 +152,7 @@ BUGS = (
                 "()",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "landed-work-not-moved",
@@ -164,7 +164,7 @@ BUGS = (
                 "False",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "attempt-starts-at-root",
@@ -176,7 +176,7 @@ BUGS = (
                 ".state.root",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "cancelled-commit-kept",
@@ -188,7 +188,7 @@ BUGS = (
                 "pass",
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
     Bug(
         "last-record-not-sent",
@@ -200,6 +200,6 @@ BUGS = (
                 'task.state == "done" or updates.send_update(peer, address, message, files=files)',
             ),
         ),
-        scenario="night",
+        scenario="nights",
     ),
 )
