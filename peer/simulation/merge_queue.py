@@ -129,7 +129,7 @@ def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -
     metadata = canonical.decode(task.metadata_json.encode())
     metadata.pop("check", None)
     if saved is not None:
-        if task.code.is_withdrawn and _is_merged_by_user(repository, task, saved, queue.state.root):
+        if _is_merged_by_user(peer, repository, task, queue.state.root):
             return partial(integration.record_manual_merge, peer, queue, task)
         tree, conflicts = repository.apply_saved_work(task.id, saved, tip)
         if conflicts:
@@ -145,6 +145,10 @@ def _start_landing(world: World, peer: Context, queue: MergeQueue, task: Task) -
     return partial(integration.record_landing, peer, queue, task, commit, metadata)
 
 
-def _is_merged_by_user(repository: RepositoryModel, task: Task, saved: str, root: str) -> bool:
+def _is_merged_by_user(peer: Context, repository: RepositoryModel, task: Task, root: str) -> bool:
+    if not task.code.is_withdrawn:
+        is_possible = integration.may_have_landed_elsewhere(peer, task)
+        return is_possible and repository.count_trailers("", root)[task.id] > 0
+    saved = task.code.saved or ""
     missing = repository.count_trailers(root, saved)[task.id]
     return repository.count_trailers(saved, root)[task.id] >= missing

@@ -32,7 +32,7 @@ from soma_protocol.tasks import AGENT
 EVENING_ROUND = 1  # The first plan is submitted once the peers have seen each other.
 MAX_PLAN_TASKS = 5
 LARGE_PLAN_TASKS = 24  # Enough to throttle the records for a sleeping submitter.
-LARGE_PLAN_PERMILLE = 70
+LARGE_PLAN_PERMILLE = 40
 REVIEW_PERMILLE = 150
 PINNED_PERMILLE = 100
 BROKEN_COMMIT_PERMILLE = 150

@@ -102,6 +102,9 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
         number: The index of this poll within the round.
         crash_permille: The probability, per thousand, that the worker is killed during the poll.
     """
+    is_busy = instance.agents or instance.merge_step or instance.home.tasks.has_active_task()
+    if world.user_name and not is_busy:  # No worker process is started for a night's idle peer.
+        return
     rng = world.make_rng("work", instance.view.owner, world.round, number)
     with instance.suspend_armed_actions():
         if not world.quiet and rng.roll_permille(crash_permille):

@@ -338,8 +338,17 @@ def record_landing(
     return _apply_event(peer, current, "done" if commit is None else "landed", **columns)
 
 
+def may_have_landed_elsewhere(peer: Context, task: Task) -> bool:
+    """Return whether a task that has never landed here may have done so in a forgotten term.
+
+    A submitter that was restored from a backup runs tasks again that its user has since merged.
+    """
+    outcomes = [attempt.outcome for attempt in peer.home.tasks.list_attempts(task)]
+    return task.term > 1 and "landed" not in outcomes
+
+
 def record_manual_merge(peer: Context, queue: MergeQueue, task: Task) -> bool:
-    """Finish a withdrawn task whose commits turned out to be in the user's new commit."""
+    """Finish a task whose commits turned out to be in the user's new commit."""
     current = _reload_unchanged(peer, queue, task)
     if current is None:
         return False

@@ -61,6 +61,11 @@ def is_merged_by_user(mirror: Mirror, task: Task, saved: str, root: str) -> bool
     return len(_list_task_commits(mirror, task, f"{saved}..{root}")) >= len(missing)
 
 
+def has_task_commit(mirror: Mirror, task: Task, commit: str) -> bool:
+    """Return whether a commit or any of its ancestors has a task's trailer."""
+    return bool(_list_task_commits(mirror, task, commit))
+
+
 def format_commit_message(task: Task) -> str:
     """Return the message of a task's commit on the integration branch."""
     subject = one_line(task.text, _MAX_SUBJECT_CHARS).replace("Peer-Task:", "Peer-Task")

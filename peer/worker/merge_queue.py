@@ -317,7 +317,12 @@ class _Step:
         tip = queue.state.tip
         if saved is None:
             return mirror.git.resolve_tree(tip)
-        if task.code.is_withdrawn and saved_work.is_merged_by_user(mirror, task, saved, root):
+        if task.code.is_withdrawn:
+            is_merged = saved_work.is_merged_by_user(mirror, task, saved, root)
+        else:
+            is_possible = integration.may_have_landed_elsewhere(peer, task)
+            is_merged = is_possible and saved_work.has_task_commit(mirror, task, root)
+        if is_merged:
             with peer.home.transaction():
                 integration.record_manual_merge(peer, queue, task)
             return None
