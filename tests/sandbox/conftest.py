@@ -7,33 +7,16 @@ from __future__ import annotations
 
 import os
 import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
-import psutil
 import pytest
 
 from peer.platform.programs import find_program
+from tests.sandbox.support import stop_workers
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
-
-
-def stop_workers(home: Path) -> None:
-    """Kill the background workers of a home, which may still be writing when a test ends."""
-    workers = [
-        process
-        for process in psutil.process_iter(["cmdline"])
-        if str(home) in (process.info["cmdline"] or ())
-    ]
-    for worker in workers:
-        with suppress(psutil.NoSuchProcess):
-            worker.kill()
-            # An orphan stays a zombie in a container whose first process does not reap it.
-            while worker.status() != psutil.STATUS_ZOMBIE:
-                time.sleep(0.01)
 
 
 @pytest.fixture

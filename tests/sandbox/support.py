@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
+
+import psutil
 
 from tests.support.git_repositories import run_git
 from tests.support.peer_cli import PeerCli
@@ -76,3 +79,18 @@ def run_shell(account: PeerCli, command: str, *options: str) -> str:
     task = run_task(account, "--method", "shell", *options, f"{command}; true")
     assert task["state"] == "done", task
     return str(task["result"])
+
+
+def stop_workers(home: Path) -> None:
+    """Kill the background workers of a home, which may still be writing when a test ends."""
+    workers = [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if str(home) in (process.info["cmdline"] or ())
+    ]
+    for worker in workers:
+        with suppress(psutil.NoSuchProcess):
+            worker.kill()
+            # An orphan stays a zombie in a container whose first process does not reap it.
+            while worker.status() != psutil.STATUS_ZOMBIE:
+                time.sleep(0.01)
