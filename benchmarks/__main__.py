@@ -23,6 +23,7 @@ BENCHMARKS = (
     "wakeup",
     "web",
     "tasks",
+    "night",
     "sandbox",
     "authority",
     "history",
