@@ -214,6 +214,9 @@ def _open_queue(peer: Context, task: Task, new: str, opened: set[str]) -> str:
     queue_id = name_queue(peer.address, new, state.repository, state.target)
     if queue_id not in opened:
         opened.add(queue_id)
+        if old_queue.coordinator:  # This removes its branch from the user's repository.
+            emptied = replace(old_queue.state, root=state.root, tip=state.root)
+            peer.home.merge_queues.put(old_queue._replace(state=emptied))
         state = replace(state, id=queue_id, tip=state.root, rev=0, baseline="pending")
         if new == peer.address:
             integration.accept_submission(peer, "", state, old_queue.path)
