@@ -50,6 +50,10 @@ class Reservation(NamedTuple):
         return self.tokens, self.micro_usd
 
 
+def _decode_terms(text: str) -> Allowance:
+    return wire.trusted(Allowance, canonical.decode(text.encode()))
+
+
 class AllowanceStore:
     """The tables `task_allowance` and `task_reservation`. Writes require a transaction."""
 
@@ -60,8 +64,8 @@ class AllowanceStore:
         """Return the latest allowance of each pair of a submitter and a coordinator."""
         rows = self._db.read_cached("SELECT n, submitter, coordinator, terms FROM task_allowance")
         return [
-            StoredAllowance(*row[:3], wire.trusted(Allowance, canonical.decode(row[3].encode())))
-            for row in rows
+            StoredAllowance(row_id, submitter, coordinator, _decode_terms(terms))
+            for row_id, submitter, coordinator, terms in rows
         ]
 
     def find(self, submitter: str, coordinator: str) -> StoredAllowance | None:

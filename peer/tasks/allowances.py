@@ -31,6 +31,12 @@ def get_terms(peer: Context, coordinator: str) -> Allowance | None:
     return stored.terms if stored else None
 
 
+def lacks_allowance(peer: Context, task: Task) -> bool:
+    """Return whether a task must wait because the charter had nothing left for its coordinator."""
+    terms = get_terms(peer, task.coordinator)
+    return terms is not None and 0 in terms.limits and budgets.may_spend(task)
+
+
 def grant_allowance(peer: Context, coordinator: str, *, was_open: bool) -> Allowance:
     """Open or top up a coordinator's allowance and return its terms, inside a transaction.
 

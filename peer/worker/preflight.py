@@ -10,6 +10,7 @@ from peer.core.context import Context
 from peer.sessions.repository import find_repository
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
+from peer.tasks.allowances import lacks_allowance
 from peer.tasks.checkout_warnings import list_checkout_warnings
 from peer.tasks.config_warnings import list_access_warnings, list_config_warnings
 from peer.tasks.confinement import describe_missing_confinement
@@ -138,12 +139,15 @@ def describe_limits(peer: Context, tasks: Sequence[Task]) -> list[str]:
     coordinators = sorted({peer.short_name(task.coordinator) for task in remote} - {""})
     notes = list_access_warnings(peer, tasks)
     is_reviewer = any(task.options.reviewer == peer.address for task in remote)
+    is_unfunded = any(lacks_allowance(peer, task) for task in remote)
     if coordinators:
         may_sleep = not is_reviewer and all(task.coordinator or task.is_finished for task in tasks)
-        suffix = ", so this machine may sleep" if may_sleep else ""
+        suffix = ", so this machine may sleep" if may_sleep and not is_unfunded else ""
         if any(_has_unsent_messages(peer, name) for name in coordinators):
             suffix = ", but not sent yet; run `peer tick` before this machine sleeps"
         notes.append(f"coordinated by {' and '.join(coordinators)}{suffix}")
+    if is_unfunded:
+        notes.append("keep this machine awake: the work waits for the charter's budget to recover")
     if any(not task.coordinator for task in remote):
         notes.append("keep this machine awake: it is the coordinator, which assigns the work")
     elif is_reviewer:

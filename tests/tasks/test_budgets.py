@@ -10,7 +10,7 @@ import pytest
 from peer.core.context import Context
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import budgets, commands, plans, records, submit, takeover
+from peer.tasks import allowances, budgets, commands, plans, records, submit, takeover
 from peer.tasks.plan_file import read_plan
 from peer.worker.loop import run_slot
 from peer.worker.outcome import AttemptOutcome
@@ -172,6 +172,7 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
     task = send_task(network, on="librarian")
     assert get_outcome(network, task)[0] == "open"
     assert list_attempts(network.peers["librarian"]) == []
+    assert allowances.lacks_allowance(network.peers["core"], task) == (coordinator != "core")
     network.run_rounds(5)
     exchange(network)
     assert run_ready_tasks(network.peers["librarian"]) == ["fix it"]
@@ -316,6 +317,22 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     run_agents(scout, 200)
     exchange(network)
     assert homes.sum_usage(network.peers["core"]) == (500, 500)
+
+
+@any_coordinator
+def test_cost_of_a_review_counts_once_and_comes_out_of_the_allowance(coordinator: str) -> None:
+    """TEAM-24."""
+    network = make_team(coordinator)
+    core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
+    send_task(network, budget=2_000, reviewer=librarian.address)
+    run_agents(scout, 500)
+    exchange(network)
+    [review] = list_attempts(librarian)
+    assert 0 < get_limit(librarian, review) <= 1_500
+    run_agents(librarian, 300)
+    exchange(network)
+    assert [homes.sum_usage(peer)[1] for peer in (core, scout, librarian)] == [800, 500, 300]
+    assert get_unreserved(core) == CHARTER_AMOUNT - 800
 
 
 def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> None:
