@@ -89,11 +89,11 @@ class RepositoryModel:
 
     def apply_commit(self, commit: str, tree: Tree) -> MergeResult:
         """Apply the difference between a commit and its parent to a tree."""
-        parent, theirs, _ = self.commits[commit]
+        parent, changed, _ = self.commits[commit]
         base = self.get_tree(parent)
-        changed_here = {edit.file for edit in tree - base - theirs}
-        conflicts = {edit.file for edit in theirs - base - tree} & changed_here
-        return MergeResult((tree - (base - theirs)) | (theirs - base), tuple(sorted(conflicts)))
+        changed_here = {edit.file for edit in tree - base - changed}
+        conflicts = {edit.file for edit in changed - base - tree} & changed_here
+        return MergeResult((tree - (base - changed)) | (changed - base), tuple(sorted(conflicts)))
 
     def apply_saved_work(self, task_id: str, saved: str, base: str) -> MergeResult:
         """Apply a task's saved work to a commit, as `saved_work.merge_saved_work` does."""

@@ -60,12 +60,15 @@ def plan_actions(world: World, instance: Instance) -> list[tuple[int, Callable[[
         actions = [_submit_plan] if has_plan else []
         actions += [rng.choice(_COMMANDS) for _ in range(count)]
     return [
-        (rng.randrange(world.every_ms), partial(_act, world, instance, action, rng.fork(number)))
+        (
+            rng.randrange(world.every_ms),
+            partial(_run_action, world, instance, action, rng.fork(number)),
+        )
         for number, action in enumerate(actions)
     ]
 
 
-def _act(world: World, instance: Instance, action: Action, rng: SeededRng) -> None:
+def _run_action(world: World, instance: Instance, action: Action, rng: SeededRng) -> None:
     def run_command() -> None:
         peer = instance.get_context()
         if not find_work_blocker(peer):

@@ -286,6 +286,22 @@ def test_rebase_recognises_commits_that_the_user_has_taken(shop: RepositoryPeer,
     assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
 
 
+def test_task_that_ran_again_after_a_restore_does_not_land_on_its_merged_version(
+    shop: RepositoryPeer,
+) -> None:
+    """TEAM-75: the record from the backup does not show that the user has merged the task."""
+    task = shop.add_task("touch second-version")
+    shop.run_merge_queues()
+    shop.run_agents(OBEY)
+    homes.set_term(shop.peer, task, 2)
+    run_git(shop.repo, "commit", "--allow-empty", "-m", f"First version\n\nPeer-Task: {task.id}")
+    shop.advance_branch({"users": "1"})
+    shop.run_merge_queues()
+    assert shop.reload(task).code.merged
+    state = shop.get_queue(task).state
+    assert state.tip == state.root
+
+
 def test_cancelling_a_landed_task_removes_it_and_fails_its_dependents(shop: RepositoryPeer) -> None:
     """MERGE-8."""
     earlier, cancelled, later = run_in_parallel(shop, "touch a", "touch b", "touch c")

@@ -193,6 +193,12 @@ def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
         _get_home(owner).merge_queues.put(queue)
 
 
+def set_term(owner: HomeOwner, task: Task, term: int) -> None:
+    """Make a task look as if it had been given to a coordinator several times."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).task_sync.update(task.row_id, term=term)
+
+
 def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
     """Make a local task look as if another peer had submitted it here, and return it."""
     home = _get_home(owner)
