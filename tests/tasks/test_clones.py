@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import shutil
 import subprocess
@@ -12,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from peer.core.deletion import delete_tree
+from peer.storage.tasks import Task
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror, prepare_submission
 from peer.tasks.user_repository import count_uncommitted_files
 from soma_protocol.errors import SomaError, UsageError
+from tests.support.cli_tasks import open_peer_context
 from tests.support.git_repositories import (
     RepositoryPeer,
     global_config,
@@ -77,8 +80,14 @@ def test_each_coordinator_submitter_and_repository_gets_a_separate_git_mirror(
 
 def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: RepositoryPeer) -> None:
     tasks = [shop.add_task() for _ in range(4)]
+
+    def run_in_thread(task: Task) -> None:
+        own_shop = copy.copy(shop)
+        with open_peer_context(shop.cli, "core") as own_shop.peer:
+            run_attempt(own_shop, task, f"echo {task.id} > id")
+
     with ThreadPoolExecutor(len(tasks)) as pool:
-        list(pool.map(lambda task: run_attempt(shop, task, f"echo {task.id} > id"), tasks))
+        list(pool.map(run_in_thread, tasks))
     (mirror,) = shop.list_mirrors()
     for task in tasks:
         assert run_git(mirror, "show", f"{shop.reload(task).code.saved}:id") == task.id

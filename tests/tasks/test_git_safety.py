@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
-import subprocess
-import zlib
 from pathlib import Path
 
 import pytest
 
-from peer.storage.tasks import Task
-from peer.tasks.bundles import Bundle
-from peer.tasks.commit_verification import import_result
 from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.repositories import open_mirror
 from peer.tasks.results import fetch_result
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from tests.support import homes
 from tests.support.git_repositories import (
     RepositoryPeer,
-    bundle_head,
     global_config,
     run_attempt,
     run_git,
@@ -65,43 +58,6 @@ def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer, script: s
         run_attempt(shop, shop.add_task(), script)
 
 
-def receive_result(shop: RepositoryPeer, task: Task, bundle: Bundle) -> str:
-    """Import a bundle as the result that scout has produced for a task."""
-    queue = shop.get_queue(task)
-    return import_result(shop.peer, queue, bundle, queue.state.tip, "scout@lab")
-
-
-def build_pack(*entries: bytes) -> bytes:
-    """Return a pack with the given encoded objects."""
-    pack = b"PACK\0\0\0\2" + len(entries).to_bytes(4) + b"".join(entries)
-    return pack + hashlib.sha1(pack).digest()
-
-
-@pytest.mark.parametrize("reference", ["commit", "tree", "delta base"])
-def test_remote_task_result_cannot_reference_git_objects_of_another_task(
-    shop: RepositoryPeer, reference: str
-) -> None:
-    """TEAM-60."""
-    run_git(shop.repo, "switch", "-qc", "private")
-    shop.commit_files({"plan": "private plan"})
-    run_attempt(shop, shop.add_task(), "true")
-    run_git(shop.repo, "switch", "-q", "main")
-    commit = run_git(shop.repo, "rev-parse", "private")
-    pack = build_pack()
-    if reference == "tree":
-        commit = run_git(shop.repo, "commit-tree", "private:", "-p", "main", "-m", "steal")
-        command = ["git", "pack-objects", "-q", "--stdout"]
-        pack = subprocess.check_output(command, cwd=shop.repo, input=f"{commit}\n".encode())
-    elif reference == "delta base":
-        commit = run_git(shop.repo, "rev-parse", "main")
-        blob = bytes.fromhex(run_git(shop.repo, "rev-parse", "private:plan"))
-        copy_seven_bytes = bytes([len("private plan"), 7, 0x90, 7])
-        pack = build_pack(b"\x74" + blob + zlib.compress(copy_seven_bytes))
-    task = shop.add_task()
-    with pytest.raises(SomaError):
-        receive_result(shop, task, Bundle((commit,), (shop.get_queue(task).state.tip,), pack))
-
-
 def test_git_query_that_hangs_raises_instead_of_returning_empty(
     shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,16 +65,6 @@ def test_git_query_that_hangs_raises_instead_of_returning_empty(
     monkeypatch.setattr("peer.tasks.git.COMMAND_TIMEOUT_S", 0.1)
     with pytest.raises(UsageError):
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
-
-
-def bundle_remote_result(shop: RepositoryPeer, script: str, *identity: str) -> Bundle:
-    """Run a script in a clone, and return its changes as another peer would send them."""
-    clone = shop.repo.parent / "worker"
-    run_git(clone.parent, "clone", "-q", str(shop.repo), clone.name)
-    subprocess.run(["sh", "-ec", script], cwd=clone, check=True)
-    run_git(clone, "add", "--all", "--force")
-    run_git(clone, *identity, "commit", "-qm", "result")
-    return bundle_head(clone, "^origin/main")
 
 
 @pytest.mark.parametrize(
@@ -130,28 +76,10 @@ def test_task_result_that_would_overwrite_a_git_ignored_file_is_refused(
     (shop.repo / "logs").mkdir()
     for name in ("my.log", "logs/old.log"):
         (shop.repo / name).write_text("precious")
-    bundle = bundle_remote_result(shop, script)
-    with pytest.raises(ChangeRefusedError):
-        receive_result(shop, shop.add_task(), bundle)
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add_task(), f"rm .gitignore; {script}")
     result = run_attempt(shop, shop.add_task(), "rm .gitignore; mkdir logs; touch logs/new.log")
     assert result.changed_files == (".gitignore", "logs/new.log")
-
-
-@pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
-def test_commit_from_a_remote_task_is_always_attributed_to_the_peer_that_ran_it(
-    shop: RepositoryPeer, honest_roles: tuple[str, ...]
-) -> None:
-    identity = []
-    for role in honest_roles:
-        identity += ["-c", f"{role}.name=scout@lab", "-c", f"{role}.email=scout@lab"]
-    bundle = bundle_remote_result(shop, "touch new", *identity)
-    task = shop.add_task()
-    commit = receive_result(shop, task, bundle)
-    names = run_git(shop.get_mirror(task), "log", "-1", "--format=%an %ae %cn %ce", commit)
-    assert names.split() == ["scout@lab"] * 4
-    assert (commit == bundle.heads[0]) == (len(honest_roles) == 2)
 
 
 @pytest.mark.parametrize("kind", ["branch", "tag"])

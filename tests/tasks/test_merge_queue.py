@@ -26,7 +26,7 @@ OBEY = 'eval "$(printf "%s\\n" "$1" | head -n 1)"; echo ok'
 RESOLVE = "grep -v '^[<=>]' price.txt > merged; mv merged price.txt; echo ok"
 
 
-def configure(shop: RepositoryPeer, **commands: str) -> None:
+def commit_config(shop: RepositoryPeer, **commands: str) -> None:
     lines = [f"{name} = {json.dumps(command)}\n" for name, command in commands.items()]
     shop.commit_files({".peer.toml": "".join(lines)})
 
@@ -139,7 +139,7 @@ def test_check_that_fails_only_after_the_merge_can_be_reproduced_by_the_agent(
     shop: RepositoryPeer,
 ) -> None:
     """MERGE-2, MERGE-4."""
-    configure(shop, check="! ls a b")
+    commit_config(shop, check="! ls a b")
     first, second = run_in_parallel(shop, "touch a", "touch b")
     assert list_branch_tasks(shop) == [first.id]
     shop.run_until_idle("ls a b && mv b c && echo ok")
@@ -185,7 +185,7 @@ def test_red_result_does_not_reach_review(shop: RepositoryPeer) -> None:
 @pytest.mark.parametrize("remedy", ["rebase", "skip"])
 def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer, remedy: str) -> None:
     """MERGE-7."""
-    configure(shop, check="echo too expensive; sh test.sh")
+    commit_config(shop, check="echo too expensive; sh test.sh")
     first = shop.add_task("echo right > price.txt")
     second = shop.add_task("touch b", first)
     third = shop.add_task("echo right > price.txt; touch c")
@@ -206,7 +206,7 @@ def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer, r
 
 
 def test_baseline_runs_once_per_tree(shop: RepositoryPeer, tmp_path: Path) -> None:
-    configure(shop, check=f"echo >> {tmp_path}/runs")
+    commit_config(shop, check=f"echo >> {tmp_path}/runs")
     for _ in range(2):
         run_git(shop.repo, "commit", "-qm", "same files", "--allow-empty")
         tasks = [shop.add_task(), shop.add_task()]
@@ -247,7 +247,7 @@ def test_submission_on_a_newer_commit_rebuilds_the_branch_without_agents(
 
 def test_rebuild_on_a_red_commit_waits_for_the_user(shop: RepositoryPeer) -> None:
     """MERGE-7."""
-    configure(shop, check="test ! -s broken")
+    commit_config(shop, check="test ! -s broken")
     (task,) = run_in_parallel(shop, "touch a")
     for content, state in (("yes", "needs_input"), ("", "done")):
         shop.advance_branch({"broken": content})
