@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from threading import Condition, Thread
+from concurrent.futures import Future, ThreadPoolExecutor
+from threading import Condition
 
 from peer.core.context import Context, open_peer
 from peer.tasks.launcher import list_free_merge_queues, start_parallel_worker
@@ -26,8 +27,9 @@ class MergeQueueThread:
         self._peer = peer
         self._after_step = after_step
         self._condition = Condition()
-        self._thread: Thread | None = None
-        self._error: BaseException | None = None
+        self._executor = ThreadPoolExecutor(1, "merge-queues")
+        self._future: Future[None] | None = None
+        self._has_ended = False
         self._has_work = False
         self._is_running = False
         self._has_progressed = False
@@ -46,26 +48,24 @@ class MergeQueueThread:
         with self._condition:
             self._has_work = True
             self._condition.notify_all()
-        if self._thread is None:
-            self._thread = Thread(target=self._run, name="merge queues", daemon=True)
-            self._thread.start()
+        if self._future is None:
+            self._future = self._executor.submit(self._run)
 
     def wait_for_step(self) -> bool:
         """Wait until a step has ended since the last call; return False if none will.
 
-        Raises:
-            BaseException: The error that has ended the thread.
+        An error that has ended the thread is raised here.
         """
         with self._condition:
             self._is_slot_idle = True
             self._condition.wait_for(
-                lambda: self._error or self._has_progressed or not self.is_busy
+                lambda: self._has_ended or self._has_progressed or not self.is_busy
             )
             self._is_slot_idle = False
-            if self._error is not None:
-                raise self._error
             has_progressed = self._has_progressed
             self._has_progressed = False
+        if self._has_ended and self._future is not None:
+            self._future.result()
         return has_progressed
 
     def stop(self) -> None:
@@ -73,8 +73,7 @@ class MergeQueueThread:
         with self._condition:
             self._is_stopping = True
             self._condition.notify_all()
-        if self._thread is not None:
-            self._thread.join()
+        self._executor.shutdown()
 
     def _run(self) -> None:
         try:
@@ -84,9 +83,9 @@ class MergeQueueThread:
                     run_merge_queues(peer, lambda: self._end_step(peer), lambda: self._is_stopping)
             finally:
                 peer.home.close()
-        except BaseException as error:  # noqa: BLE001  # `wait_for_step` raises it.
+        finally:
             with self._condition:
-                self._error = error
+                self._has_ended = True
                 self._condition.notify_all()
 
     def _wait_for_work(self) -> bool:

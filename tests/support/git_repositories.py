@@ -17,7 +17,6 @@ from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import retention, submit
-from peer.tasks.bundles import Bundle, parse_bundle
 from peer.tasks.commands import submit_command
 from peer.tasks.integration import rebase_queue
 from peer.tasks.paths import MIRRORS, get_task_dir
@@ -59,7 +58,7 @@ class RepositoryPeer:
         self.script = base / "agent.sh"
         self.prompts = base / "prompts"
         # With a second slot, a worker would start another one that outlives it.
-        settings = {"engines.hand": f"sh {self.script}", "work.slots": 1}
+        settings: dict[str, str | int] = {"engines.hand": f"sh {self.script}", "work.slots": 1}
         update_settings(str(self.cli.get_peer_dir("core")), settings)
         self.peer: Context = open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
 
@@ -210,9 +209,3 @@ def read_objects(repository: Path) -> bytes:
     """Return the content of all objects in a repository, reachable or not."""
     command = ["git", "cat-file", "--batch-all-objects", "--batch"]
     return subprocess.check_output(command, cwd=repository)
-
-
-def bundle_head(repository: Path, *excluded: str) -> Bundle:
-    """Return a bundle of a repository's HEAD, as another peer would send it."""
-    command = ["git", "bundle", "create", "-q", "-", "HEAD", *excluded]
-    return parse_bundle(subprocess.check_output(command, cwd=repository))
