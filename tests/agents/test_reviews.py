@@ -28,8 +28,9 @@ def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
             verdict = "accept" if "+right" in str(request.tool_results) else "return\nBE-EXACT"
             finish = ToolCall("mcp__peer__finish", {"text": f"VERDICT: {verdict}"})
             return finish if steps == 1 else "Good bye."
-        if "| BE-EXACT" in request.user:  # The first step is still in this session's history.
-            return shell_call(author, "echo right > price.txt") if steps == 1 else "Corrected."
+        # Only a new session would be sent the task's text again.
+        if "| BE-EXACT" in request.user and "Fix the price." not in request.user:
+            return "Corrected." if steps else shell_call(author, "echo right > price.txt")
         return "Written." if steps else shell_call(author, "echo roughly > price.txt")
 
     account("config", "set", "work.normal", agent, "--as", "core")
