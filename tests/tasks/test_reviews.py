@@ -279,6 +279,15 @@ def test_submitter_can_be_the_reviewer(network: Network) -> None:
     assert get_state(network, task) == "done"
 
 
+def test_reviewer_outside_the_squad_waits_for_approval(network: Network) -> None:
+    core = network.peers["core"]
+    task = start_review(network, reviewer="kay", on="scout")
+    review = homes.get_task(core, get_summary(network, task)["task"])
+    assert (review.state, review.awaiting_approval) == ("waiting", True)
+    assert run_agent(network, "kay", ACCEPT) == 0
+    assert review.reason in homes.get_task(core, task.id).reason
+
+
 def test_unknown_reviewer_is_refused(network: Network) -> None:
     with pytest.raises(NotFoundError):
         submit_task(network, reviewer="nobody")
