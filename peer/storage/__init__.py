@@ -47,8 +47,8 @@ if TYPE_CHECKING:
     from peer.storage.relays import RelayStore
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
+    from peer.storage.task_store import TaskStore
     from peer.storage.task_sync import TaskSyncStore
-    from peer.storage.tasks import TaskStore
     from peer.storage.transfers import TransferStore
     from peer.storage.vectors import VectorStore
     from peer.storage.votes import VoteStore
@@ -121,7 +121,7 @@ class Home:
     merge_queues: _LazyStore[MergeQueueStore] = _LazyStore("merge_queues", "MergeQueueStore")
     allowances: _LazyStore[AllowanceStore] = _LazyStore("allowances", "AllowanceStore")
     task_sync: _LazyStore[TaskSyncStore] = _LazyStore("task_sync", "TaskSyncStore")
-    tasks: _LazyStore[TaskStore] = _LazyStore("tasks", "TaskStore")
+    tasks: _LazyStore[TaskStore] = _LazyStore("task_store", "TaskStore")
     transfers: _LazyStore[TransferStore] = _LazyStore("transfers", "TransferStore")
     vectors: _LazyStore[VectorStore] = _LazyStore("vectors", "VectorStore")
     votes: _LazyStore[VoteStore] = _LazyStore("votes", "VoteStore")

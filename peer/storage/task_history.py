@@ -1,0 +1,230 @@
+"""Store the history of tasks: their attempts, their notes and the agent sessions that ran them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+from peer.storage.database import Database
+from peer.storage.statistics import LEASE_EXPIRED
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import MAX_USAGE, Session, SessionUsage, Task, TaskAttempt, TaskNote
+from soma_protocol.tasks import Lifecycle, Outcome
+
+_SELECT_SESSIONS = (
+    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state"
+    " FROM session"
+)
+
+
+class TaskHistory:
+    """The tables `task_attempt`, `task_note` and `session`. Writes require a transaction."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+
+    def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
+        """Add or replace an attempt at a task."""
+        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
+        self._db.write(sql, task.row_id, *attempt)
+
+    def set_outcome(self, task: Task, outcome: Outcome) -> None:
+        """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
+        self._db.write(
+            "UPDATE task_attempt SET outcome = ? WHERE task = ? AND attempt = ?"
+            " AND outcome IS NULL",
+            outcome,
+            task.row_id,
+            task.attempt,
+        )
+
+    def list_attempts(self, task: Task) -> list[TaskAttempt]:
+        """Return the attempts at a task, oldest first."""
+        sql = "SELECT attempt, worker, outcome FROM task_attempt WHERE task = ? ORDER BY attempt"
+        return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
+
+    def add_note(self, task: Task, sender: str, text: str, now_ms: int) -> None:
+        """Add a note for the agent that runs a task.
+
+        Args:
+            task: The task.
+            sender: The note's author.
+            text: The note.
+            now_ms: The current time.
+        """
+        self._db.write(
+            "INSERT INTO task_note (task, sender, text, at) VALUES (?, ?, ?, ?)",
+            task.row_id,
+            sender,
+            text,
+            now_ms,
+        )
+
+    def list_notes(self, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
+        """Return a task's notes, oldest first, or with `undelivered` only those its agent lacks."""
+        rows = self._db.read_cached(
+            "SELECT n, sender, text, at, told FROM task_note WHERE task = ? AND told <= ?"
+            " ORDER BY n",
+            task.row_id,
+            0 if undelivered else 1,
+        )
+        return [TaskNote(*row) for row in rows]
+
+    def mark_notes_delivered(self, notes: Iterable[TaskNote]) -> None:
+        """Record that the task's agent has received these notes."""
+        self._db.write_many(
+            "UPDATE task_note SET told = 1 WHERE n = ?", [(note.row_id,) for note in notes]
+        )
+
+    def start_session(
+        self, task: Task, engine: str, model: str, handle: str | None, now_ms: int
+    ) -> int:
+        """Record the start of an agent session, and return its row id.
+
+        Args:
+            task: The running task.
+            engine: The engine's name, or the address of a remote assignee.
+            model: The model's name, or "".
+            handle: The engine's id of an earlier session that is being resumed, or None.
+            now_ms: The current time.
+        """
+        # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
+        shared = (each for each in self.list_ancestry(task) if each.submitter or each.coordinator)
+        owner = next(shared, task)
+        return self._db.insert(
+            "INSERT INTO session (task, attempt, engine, model, handle, began, own, allowance)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?,"
+            " (SELECT n FROM task_allowance WHERE submitter = ? AND coordinator = ?))",
+            task.row_id,
+            task.attempt,
+            engine,
+            model,
+            handle,
+            now_ms,
+            not (task.submitter and "@" in engine),
+            owner.submitter,
+            owner.coordinator,
+        )
+
+    def update_session(
+        self, session_id: int, handle: str | None, tokens: int, micro_usd: int
+    ) -> None:
+        """Update a session's handle and its cumulative usage.
+
+        Args:
+            session_id: The session's row id.
+            handle: The engine's session id, or None to keep the stored one.
+            tokens: The total number of tokens used.
+            micro_usd: The total cost, in millionths of a US dollar.
+        """
+        self._db.write(
+            "UPDATE session SET handle = coalesce(?, handle), tokens = ?, micros = ? WHERE n = ?",
+            handle,
+            min(tokens, MAX_USAGE),
+            min(micro_usd, MAX_USAGE),
+            session_id,
+        )
+
+    def set_session_state(self, session_id: int, state: Lifecycle | Literal["held"]) -> None:
+        """Record an agent session's latest lifecycle state."""
+        self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session_id)
+
+    def end_session(self, session_id: int, reason: str, ended_ms: int | None) -> None:
+        """Record the end of an agent session.
+
+        Args:
+            session_id: The session's row id.
+            reason: The reason for a failure, or "" if it ended normally.
+            ended_ms: The end time, or None if it was interrupted and can be resumed.
+        """
+        self._db.write(
+            "UPDATE session SET ended = ?, why = ? WHERE n = ?", ended_ms, reason, session_id
+        )
+        for row in self._db.read("SELECT task FROM session WHERE n = ?", session_id):
+            self.republish_usage(row[0])
+
+    def republish_usage(self, row_id: int) -> None:
+        """Have the records sent again that show the usage of a task to its submitter."""
+        self._db.write(
+            "UPDATE task SET rev = rev + 1 WHERE submitter <> '' AND coordinator = '' AND n IN"
+            " (WITH RECURSIVE chain (n, cause) AS (SELECT n, cause FROM task WHERE n = ? UNION"
+            " SELECT task.n, task.cause FROM task JOIN chain ON task.id = chain.cause)"
+            " SELECT n FROM chain)",
+            row_id,
+        )
+
+    def mark_lease_expired(self, task: Task) -> None:
+        """Record that a task's latest session ended because its assignee did not renew in time."""
+        session_id = self.list_sessions(task)[-1].row_id
+        self._db.write("UPDATE session SET state = ? WHERE n = ?", LEASE_EXPIRED, session_id)
+
+    def sum_cost_by_day(self, since_ms: int) -> dict[str, int]:
+        """Return the cost since a time in micro-USD, by local date (`2026-12-21`)."""
+        rows = self._db.read(
+            "SELECT date(began / 1000, 'unixepoch', 'localtime'), sum(micros) FROM session"
+            " WHERE began >= ? AND own GROUP BY 1",
+            since_ms,
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def list_sessions(self, task: Task) -> list[Session]:
+        """Return the agent sessions of a task, oldest first. Attempt 0 counts as the oldest."""
+        sql = f"{_SELECT_SESSIONS} WHERE task = ? ORDER BY attempt > 0, n"
+        rows = self._db.read(sql, task.row_id)
+        return [Session(*row) for row in rows]
+
+    def sum_usage(self, since_ms: int, *, include_received: bool = True) -> tuple[int, int]:
+        """Return the tokens and micro-USD used by the sessions that started since a time.
+
+        Like the other totals, it leaves out the attempts that this peer only coordinated.
+
+        Args:
+            since_ms: The earliest start time.
+            include_received: Whether to include the tasks run for other peers.
+        """
+        rows = self._db.read_cached(
+            "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
+            " WHERE began >= ? AND own"
+            " AND (? OR task NOT IN (SELECT n FROM task WHERE submitter <> ''))",
+            since_ms,
+            include_received,
+        )
+        return rows[0][0], rows[0][1]
+
+    def list_usage(self, since_ms: int) -> list[SessionUsage]:
+        """Return the usage of each session that started since a time."""
+        rows = self._db.read(
+            "SELECT engine, model, options, tokens, micros FROM session LEFT JOIN task"
+            " ON task.n = session.task WHERE began >= ? AND own",
+            since_ms,
+        )
+        return [
+            SessionUsage(
+                engine,
+                model,
+                TaskOptions.from_json_text(options_json or "{}").labels,
+                tokens,
+                micro_usd,
+            )
+            for engine, model, options_json, tokens, micro_usd in rows
+        ]
+
+    def sum_task_usage(self, task: Task) -> tuple[int, int]:
+        """Return the tokens and micro-USD used by a task and its subtasks."""
+        return self._sum_tree_usage(task, "1", "1")
+
+    def sum_local_usage(self, task: Task) -> tuple[int, int]:
+        """Return the same as `sum_task_usage`, without reviews and other peers' attempts at it."""
+        is_no_review = "json_extract(options, '$.review_of') IS NULL"
+        return self._sum_tree_usage(task, is_no_review, "(task <> ?1 OR instr(engine, '@') = 0)")
+
+    def _sum_tree_usage(self, task: Task, subtasks: str, sessions: str) -> tuple[int, int]:
+        rows = self._db.read_cached(
+            "WITH RECURSIVE tree (n, id) AS (SELECT n, id FROM task WHERE n = ?1"
+            " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id"
+            f" WHERE {subtasks})"
+            " SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
+            f" WHERE task IN (SELECT n FROM tree) AND {sessions}",
+            task.row_id,
+        )
+        return rows[0][0], rows[0][1]
