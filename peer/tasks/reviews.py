@@ -192,9 +192,11 @@ def _apply_verdict(peer: Context, task: Task, review: Task) -> None:
     name = peer.short_name(task.options.reviewer)
     verdict, comments = parse_verdict(review.result or "")
     if review.state != "done":
-        verdict, comments = "failed", review.reason
+        verdict = "failed"
+        comments = review.reason
     elif (store.list_attempts(review)[-1].worker or peer.address) != task.options.reviewer:
-        verdict, comments = "failed", f"another peer than {name} did the review"
+        verdict = "failed"
+        comments = f"another peer than {name} did the review"
     metadata = _load_metadata(task)
     metadata["review"] |= {"verdict": verdict, "comments": comments[:_MAX_COMMENT_CHARS]}
     peer.home.task_sync.update(task.row_id, made=integration.encode_metadata(metadata))
