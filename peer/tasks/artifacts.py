@@ -257,7 +257,9 @@ def _pack_result(
     return parts
 
 
-def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> None:
+def record_received(
+    peer: Context, task: Task, item: Item, purpose: Purpose, *, keeps_code: bool = False
+) -> None:
     """Queue a message's attachments for unpacking, and note the commits that its record names.
 
     Must be called inside the transaction that stores the record, also for a message without
@@ -268,6 +270,7 @@ def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> 
         task: The task. Its row and its merge queue already hold the record.
         item: The message.
         purpose: The kind of message. On the task's submitter, an assignment counts as a replica.
+        keeps_code: Whether the task's commits were left as they were, as during a local attempt.
     """
     if peer.folder is None:
         peer.home.attachments.release([item.id])
@@ -282,8 +285,7 @@ def record_received(peer: Context, task: Task, item: Item, purpose: Purpose) -> 
         queue = None  # A reviewer's commits are never imported.
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
     if queue is not None and channel is not None and purpose != "result":
-        # A rebase, or a record during a local attempt, leaves the task's commits as they were.
-        if purpose != "rebase" and not (task.coordinator and task.assignee is None):
+        if not keeps_code:
             _record_claims(peer, task.id, _list_task_commits(task, purpose), channel)
         if purpose != "assignment":
             _record_claims(peer, queue.id, _list_queue_commits(queue), channel)

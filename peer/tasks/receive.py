@@ -45,7 +45,7 @@ def _receive_event(peer: Context, item: Item, event: TaskEvent) -> str | None:
         return coordinator.apply_worker_event(peer, task, item, event)
     if task is not None and event.action == "rebase" and _is_commanded(task, author, event):
         coordinator.apply_command_event(peer, task, event, author)
-        artifacts.record_received(peer, task, item, "rebase")
+        artifacts.record_received(peer, task, item, "rebase", keeps_code=True)
         return None
     peer.home.attachments.release([item.id])
     if event.action == "move":

@@ -63,11 +63,13 @@ def store_record(peer: Context, item: Item, message: TaskState) -> str | None:
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
     peer.home.task_sync.update(task.row_id, rev=record.rev)
-    if is_new_attempt or not is_assigned:
+    keeps_state = is_assigned and not is_new_attempt
+    if not keeps_state:
         assignee.report_stopped_attempt(peer, task)
         _store_state(peer, task, record)
     current = store.get_by_row_id(task.row_id)
-    artifacts.record_received(peer, current, item, "assignment" if is_assigned else "replica")
+    purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
+    artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
     if message.assignment is not None and is_new_attempt:
         was_claimed = (task.state, task.assignee) == ("open", peer.address)
         return assignee.start_assignment(peer, current, message.assignment, was_claimed=was_claimed)

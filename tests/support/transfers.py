@@ -150,7 +150,11 @@ def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rem
     shop.script.write_text(
         'echo ready; eval "$(printf %s "$1" | sed -n "s/.*RUN \\(.*\\) END.*/\\1/p")"\n'
     )
-    settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.slots": 1}
+    settings: dict[str, Any] = {
+        "engines.hand": f"sh {shop.script}",
+        "work.normal": "hand",
+        "work.slots": 1,
+    }
     for name in ("scout", "librarian"):
         update_settings(str(shop.cli.get_peer_dir(name)), settings)
     with (
