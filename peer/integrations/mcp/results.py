@@ -87,7 +87,7 @@ def _has_ended(peer: Peer, task_id: str) -> bool:
 
 
 def _receive_task_updates(peer: Peer, task_id: str) -> None:
-    """Receive halts and updates from a task's worker or coordinator, even if nothing else runs ticks."""
+    """Receive halts and the updates of a remote task, even if nothing else runs ticks."""
     if _has_ended(peer, task_id):
         return
     peer.inbox()
