@@ -31,9 +31,10 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
         details = peer.task(task.id).more
     first, second = details["attempts"]
-    assert (task.state, task.result, details["tries"]) == ("done", "Fixed.", 1)
+    assert (task.state, task.result) == ("done", "Fixed.")
+    assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")
     assert details["made"]["changed"] == ["price"]
-    assert run_git(shop, "show", f"peer/{task.id[:8]}:price") == "right"
+    assert run_git(shop, "show", f"{details['made']['branch']}:price") == "right"
     assert first["session"] == second["session"]
 
 

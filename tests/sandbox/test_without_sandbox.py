@@ -225,7 +225,7 @@ def test_dependency_results_and_check_output_are_passed_as_files_not_in_the_prom
     earlier = run_task(user, "echo earlier-result @~/.ssh/id_test")
     check = "echo check-$((6 * 7)); false"
     task = run_task(user, *options, "--after", earlier["id"], "--check", check, "Continue.")
-    assert task["state"] == "review"
+    assert task["state"] == "failed"
     for text in ("earlier-result", "check-42"):
         assert text in read_recording(user, "inputs")
         assert text not in read_recording(user, "prompts")

@@ -14,8 +14,7 @@ from peer.core.settings_editor import update_settings
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
 from peer.worker.attempt import format_attempt_id
-from peer.worker.loop import run_slot
-from peer.worker.methods import make_task_runner
+from peer.worker.merge_queue import run_merge_queues
 from soma_protocol.tasks import THINK
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task, open_peer_context
@@ -52,8 +51,8 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
         task = claim_next_task(core)
         metadata = '{"by":"scout@lab"}'
         with core.home.transaction():
-            homes.apply_task_event(core, task, "released", 0, result="fixed", made=metadata)
-        run_slot(core, 0, make_task_runner(0))
+            homes.apply_task_event(core, task, "enqueued", 0, result="fixed", made=metadata)
+        run_merge_queues(core)
         output = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
     assert output == "JAVA_HOME=https://copper"
 
