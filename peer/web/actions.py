@@ -7,7 +7,7 @@ every signature; see `peer.web.stewards`.
 from __future__ import annotations
 
 from peer.api.peer import Peer
-from peer.web import stewards, tasks
+from peer.web import merging, stewards, tasks
 from peer.web.models import Form, FormHandler, FormResult, require_form_text
 from soma_protocol.errors import NotFoundError
 
@@ -126,5 +126,7 @@ FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
     ("/approvals/{id}/{decision}", decide_approval),
     ("/peers/{name}/{action}", control_peer),
     ("/do", tasks.submit_task),
+    ("/merge", merging.start_merge),
+    ("/rebase", merging.rebase_tasks),
     ("/tasks/{id}/{action}", tasks.control_task),
 )

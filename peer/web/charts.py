@@ -15,7 +15,6 @@ from markupsafe import Markup, escape
 from peer.core.text import truncate
 
 OpinionLine = tuple[str, str, float]  # (peer name, stance, weight from 0 to 1)
-AttemptBar = tuple[str, float, float, str]  # (label, start minute, end minute, state)
 # The CSS class, top and height of the stroke for each `Peer.liveness_history` symbol.
 _STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-soft", 6, 3)}
 # Other states use "-".
@@ -138,31 +137,6 @@ def draw_claim_support(
     return _render_svg(
         440, height, f"{len(supporters)} in support, {len(opponents)} opposed", parts
     )
-
-
-def draw_attempt_timeline(attempts: Sequence[AttemptBar], total_minutes: float) -> Markup:
-    """Draw a task's attempts as bars on a shared time axis."""
-    width = 696
-    parts = list[str]()
-    scale = (width - 2) / max(total_minutes, 1)
-    height = len(attempts) * 34
-    for index, (label, start, end, state) in enumerate(attempts):
-        x = start * scale + 1
-        y = index * 34 + 20
-        length = max((end - start) * scale, 3)
-        is_near_right_edge = x > width * 0.7
-        parts.append(
-            _render_text(
-                x + length if is_near_right_edge else x,
-                y - 5,
-                label,
-                "t-end" if is_near_right_edge else "",
-            )
-        )
-        parts.append(_render_rect("f-bad" if state == "failed" else "f", x, y, length, 6))
-        if state == "running":
-            parts.append(_render_path("f-paper", f"M{x + length - 6:.1f} {y - 1}l7 0v8h-7l4 -4z"))
-    return _render_svg(width, height + 22, f"{len(attempts)} attempts", parts)
 
 
 def draw_daily_costs(days: Sequence[tuple[str, float]], width: int = 1080) -> Markup:

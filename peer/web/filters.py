@@ -12,10 +12,15 @@ from peer.views.models import Neighbour, Task
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
-_STATE_LABELS = {
+_PHASE_LABELS = {
+    "submitted": "not accepted yet",
+    "merging": "being checked",
     "reviewing": "with its reviewer",
     "review": "waiting for your review",
     "needs_input": "waiting for your answer",
+    "baseline": "baseline failed",
+    "foreign": "with its submitter",
+    "unmerged": "ready to merge",
     "open": "queued",
     "cancelled": "stopped",
 }
@@ -87,11 +92,33 @@ def format_day(timestamp_ms: int, *, short: bool = False) -> str:
     return f"{local_time.day} {local_time:%b}" if short else f"{local_time:%Y-%m-%d}"
 
 
+def classify_task(task: Task) -> str:
+    """Return a task's phase, which decides its label, its section in the list and its buttons.
+
+    Returns:
+        `pending` if the coordinator has not confirmed a command that changes the task, `foreign`
+        if it waits for another user, `baseline` if its baseline failed, `unmerged` or `merged` if
+        it is done and has a commit, and otherwise its state.
+    """
+    if task.pending_action not in (None, "tell", "merged"):
+        return "pending"
+    if not task.is_own and (task.is_unmerged or task.state in ("needs_input", "review")):
+        return "foreign"
+    if task.state == "needs_input" and task.question is None:
+        return "baseline"
+    if task.state == "done" and task.commit:
+        return "merged" if task.merged else "unmerged"
+    return task.state
+
+
 def describe_state(task: Task) -> str:
     """Describe a task's state in a few words, such as "waiting for your review"."""
-    if task.held and task.state == "waiting":
+    phase = classify_task(task)
+    if phase == "pending":
+        return f"“{task.pending_action}” sent"
+    if task.held and phase == "waiting":
         return "waiting for approval"
-    return _STATE_LABELS.get(task.state, task.state)
+    return _PHASE_LABELS.get(phase, phase)
 
 
 def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:

@@ -22,7 +22,7 @@ from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.describe import format_key_fingerprint
 from peer.views.models import Neighbour, Status
-from peer.web import charts, filters, plans, stewards, tasks
+from peer.web import charts, filters, merging, plans, stewards, tasks
 from peer.web.models import FormResult, Page, PageBuilder, PageRequest
 from peer.web.topology import build_topology
 from soma_protocol import HOUR_MS, canonical
@@ -128,6 +128,7 @@ def _load_templates() -> Environment:
         "code": filters.render_inline_code,
         "counted": partial(format_count, group_digits=True),
         "state": filters.describe_state,
+        "phase": filters.classify_task,
         "fingerprint": format_key_fingerprint,
     }
     return environment
@@ -192,7 +193,7 @@ def _list_headline_problems(status: Status) -> list[str]:
 
 
 def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> list[Row]:
-    """Return the approvals, questions, votes and problems that need the user to act.
+    """Return the approvals, questions, votes, problems and merges that need the user to act.
 
     Args:
         peer: The local peer.
@@ -219,6 +220,8 @@ def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> li
         and not item.key.startswith("request:")
         and item.key not in listed_keys
     ]
+    if mergeable := merging.list_mergeable_tasks(peer):
+        items.append({"kind": "merge", "record": mergeable})
     return items
 
 
@@ -419,6 +422,7 @@ PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
     ("/network", build_network_page),
     ("/tasks", tasks.build_task_list_page),
     ("/tasks/{id}", tasks.build_task_page),
+    ("/merge", merging.build_merge_page),
     ("/plans/{id}", plans.build_plan_page),
     ("/spending", tasks.build_usage_page),
 )

@@ -38,9 +38,11 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     counts = Counter(filters.describe_state(task) for task in tasks)
     values = _lay_out_graph(tasks, dependencies) | {
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
+        "has_unmerged": any(filters.classify_task(task) == "unmerged" for task in tasks),
         "cost": sum(task.cost for task in tasks),
     }
-    title = f"{counts['done']} of {format_count(len(tasks), 'task')} done."
+    done_count = sum(task.state == "done" for task in tasks)
+    title = f"{done_count} of {format_count(len(tasks), 'task')} done."
     return Page("plan.html", "Tasks", title, values)
 
 

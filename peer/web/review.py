@@ -48,10 +48,13 @@ class DiffLine(NamedTuple):
     text: str
 
 
-def build_changes(peer: Peer, task: Task) -> Row | None:
-    """Return the template values of a task's diff, or None if the task has no commits."""
+def build_changes(peer: Peer, task_id: str) -> Row | None:
+    """Return the template values of a task's diff, or None if the task has no commits.
+
+    If `task_id` is empty, the diff is that of all tasks that are ready to merge.
+    """
     try:
-        diff = peer.task_diff(task.id)
+        diff = peer.task_diff(task_id)
     except NotFoundError:
         return None
     except SomaError as error:

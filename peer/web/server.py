@@ -4,9 +4,9 @@ It listens only on the loopback interface. The host, origin and credential are c
 data is read, and every response forbids third-party scripts and framing. Paths under `/a2a/` accept
 only the A2A bearer token; all other paths accept only a session cookie.
 
-A GET changes nothing except read markers. Each request opens its own `Peer` in the thread that
-serves it. Forms are idempotent: each has an id and is executed only once. Pages are built in
-`pages`, and forms are handled in `actions`.
+A GET only sets read markers and does the bookkeeping of `peer task show`. Each request opens its
+own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
+once. Pages are built in `pages`, and forms are handled in `actions`.
 """
 
 from __future__ import annotations

@@ -12,43 +12,48 @@ from peer.core.text import Row, format_count
 from peer.governance.authorization import get_authorization
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
+from peer.tasks.assignee import holds_attempt
 from peer.tasks.methods import uses_agent
 from peer.tasks.paths import LOG
 from peer.views.models import Neighbour, Task
-from peer.web import charts, filters, review
+from peer.web import charts, filters, merging, review
 from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.worker import select_engine
 from soma_protocol import DAY_MS
-from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-from soma_protocol.tasks import Level, infer_method
+from soma_protocol.tasks import SETTLED_STATES, Level, infer_method
 
 MAX_LISTED_TASKS = 60
 MAX_LOG_BYTES = 40_000
 USAGE_DAYS = 30
 MAX_USAGE_ROWS = 20
+# The phases are those of `filters.classify_task`.
 _SECTIONS = (
     ("Needs an answer", ("needs_input",)),
+    ("Cannot start", ("baseline",)),
     ("Needs review", ("review",)),
+    ("Ready to merge", ("unmerged",)),
     ("Failed", ("failed",)),
     ("Running", ("running", "merging", "reviewing")),
-    ("Waiting", ("submitted", "open", "waiting", "scheduled")),
-    ("Finished", ("done", "cancelled")),
+    ("Waiting", ("pending", "foreign", "submitted", "open", "waiting", "scheduled")),
+    ("Finished", ("done", "merged", "cancelled")),
 )
-# The actions available for a task in each state.
+# The actions available for one of the user's tasks in each phase.
 _BUTTONS = {
     "submitted": ("stop",),
     "merging": ("stop",),
-    "needs_input": ("stop",),
-    "reviewing": ("accept", "stop"),
+    "needs_input": ("answer", "stop"),
+    "baseline": ("rebase", "start", "stop"),
+    "reviewing": ("accept", "return", "stop"),
     "review": ("accept", "return", "stop"),
+    "unmerged": ("merge", "return", "stop"),
     "failed": ("retry", "stop"),
     "cancelled": ("retry",),
     "running": ("tell", "stop"),
     "open": ("tell", "stop"),
     "waiting": ("tell", "stop"),
     "scheduled": ("stop",),
-    "done": (),
 }
 _ACTION_MESSAGES = {
     "answer": "The agent will continue with your answer.",
@@ -56,30 +61,54 @@ _ACTION_MESSAGES = {
     "return": "The result was returned to the agent.",
     "stop": "The task was stopped.",
     "retry": "The task was restarted.",
+    "start": "The task will start without a working baseline.",
     "accept": "The result was accepted.",
 }
 
 
 def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that lists tasks by state, newest first."""
-    tasks = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
+    # Finished tasks must not push the others off the page.
+    recent = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
+    tasks = list({task.id: task for task in recent + peer.tasks(limit=MAX_LISTED_TASKS)}.values())
     sections = [
-        (title, [task for task in tasks if task.state in states]) for title, states in _SECTIONS
+        (title, [task for task in tasks if filters.classify_task(task) in phases])
+        for title, phases in _SECTIONS
     ]
-    counts = peer.home.tasks.count_by_state()
-    running = counts.get("running", 0)
-    waiting = counts.get("open", 0) + counts.get("waiting", 0)
-    sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
-    if questions := counts.get("needs_input"):
-        sentences.append(f"{format_count(questions, 'question')} to answer.")
-    if in_review := counts.get("review"):
-        sentences.append(f"{format_count(in_review, 'result')} to review.")
     plans: dict[str, list[str]] = {}
     for task in tasks:
         if task.plan:
             plans.setdefault(task.plan, []).append(task.name or task.id[:8])
-    values = {"sections": sections, "plans": plans, "targets": list_targets(peer, peer.peers())}
-    return Page("tasks.html", "Tasks", " ".join(sentences) or "No pending tasks.", values)
+    values = {
+        "sections": sections,
+        "plans": plans,
+        "run": merging.load_merge_run(peer),
+        "targets": list_targets(peer, peer.peers()),
+    }
+    return Page("tasks.html", "Tasks", _summarize_tasks(peer, tasks), values)
+
+
+def _summarize_tasks(peer: Peer, tasks: Sequence[Task]) -> str:
+    """Count the active tasks, and those of the listed tasks that need the user."""
+    states = Counter(peer.home.tasks.count_by_state())
+    phases = Counter(map(filters.classify_task, tasks))
+    running = states["running"] + states["merging"] + states["reviewing"]
+    waiting = states["submitted"] + states["open"] + states["waiting"]
+    waiting += phases["foreign"] + sum(
+        filters.classify_task(task) == "pending" and task.state in SETTLED_STATES for task in tasks
+    )
+    sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
+    sentences += [
+        f"{format_count(phases[phase], noun)} {need}."
+        for phase, noun, need in (
+            ("needs_input", "question", "to answer"),
+            ("baseline", "task", "cannot start"),
+            ("review", "result", "to review"),
+            ("unmerged", "task", "to merge"),
+        )
+        if phases[phase]
+    ]
+    return " ".join(sentences) or "No pending tasks."
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
@@ -101,17 +130,44 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, with its question, result, check, diff and transcript."""
-    task = peer.task(request.path["id"])
+    task = peer.review_task(request.path["id"])
+    is_being_merged = merging.is_being_merged(peer, task.id)
+    buttons = () if is_being_merged else _list_buttons(peer, task)
     values = {
         "task": task,
         "check": task.more["made"].get("check"),
-        "changes": review.build_changes(peer, task),
+        "changes": review.build_changes(peer, task.id),
         "transcript": review.build_transcript(task),
         "log": _read_log_tail(task),
-        "attempts_chart": _draw_attempts(peer, task),
-        "buttons": _BUTTONS[task.state],
+        "buttons": buttons,
+        "is_being_merged": is_being_merged,
+        "merge": _plan_merge(peer, task) if "merge" in buttons else None,
     }
     return Page("task.html", "Tasks", filters.format_title(task.text or task.method), values)
+
+
+def _list_buttons(peer: Peer, task: Task) -> tuple[str, ...]:
+    """Return the actions that the user can take on a task now."""
+    if task.is_own:
+        return _BUTTONS.get(filters.classify_task(task), ())
+    # This machine's owner may only advise or stop the work that it runs or coordinates.
+    stored = peer.home.tasks.get(task.id)
+    if stored.is_finished or (stored.coordinator and not holds_attempt(peer.context, stored)):
+        return ()
+    return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
+
+
+def _plan_merge(peer: Peer, task: Task) -> Row:
+    """Return the form value that merges a task and the `predecessors` in it, or an `error`."""
+    try:
+        tasks = merging.list_mergeable_tasks(peer, [task.id])
+    except UsageError as error:
+        return {"error": str(error), "selection": "", "predecessors": []}
+    return {
+        "error": "",
+        "selection": merging.encode_selection(tasks),
+        "predecessors": [other for other in tasks if other.id != task.id],
+    }
 
 
 def _read_log_tail(task: Task) -> str:
@@ -122,26 +178,6 @@ def _read_log_tail(task: Task) -> str:
             return file.read().decode(errors="replace")
     except OSError:  # The task has not started.
         return ""
-
-
-def _draw_attempts(peer: Peer, task: Task) -> object:
-    """Draw the timeline of a task's attempts, or return None if it had fewer than two."""
-    now_ms = peer.context.clock.wall_ms()
-    sessions = peer.home.tasks.list_sessions(peer.home.tasks.get(task.id))
-    if len(sessions) < 2:
-        return None
-    start_ms = sessions[0].started_ms
-    bars = []
-    for session in sessions:
-        agent = f"{session.engine} {session.model}".strip()
-        label = ": ".join(filter(None, (agent, session.reason[:60])))
-        state = "failed" if session.reason else "done"
-        if session.ended_ms is None:
-            state = "running"
-        start_minute = (session.started_ms - start_ms) / 60_000
-        end_minute = ((session.ended_ms or now_ms) - start_ms) / 60_000
-        bars.append((label, start_minute, end_minute, state))
-    return charts.draw_attempt_timeline(bars, max(end for _, _, end, _ in bars))
 
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
@@ -225,26 +261,34 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
             result, which may also have line comments.
         id: The task's id.
-        action: "answer", "tell", "stop", "retry", "accept" or "return".
+        action: "answer", "tell", "stop", "retry", "accept", "return", or "start" for a retry
+            that skips the baseline.
     """
     if action not in _ACTION_MESSAGES:
         raise NotFoundError(
             f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
         )
+    if merging.is_being_merged(peer, peer.home.tasks.get(id).id):
+        raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
+    command = f"peer task {action} {id[:8]}"
     match action:
         case "answer":
-            peer.answer_task(id, require_form_text(form))
+            task = peer.answer_task(id, require_form_text(form))
         case "tell":
-            peer.tell_task(id, require_form_text(form))
+            task = peer.tell_task(id, require_form_text(form))
         case "return":
-            peer.return_task(id, review.compose_feedback(peer, id, form))
+            task = peer.return_task(id, review.compose_feedback(peer, id, form))
         case "stop":
-            peer.stop_task(id)
+            task = peer.stop_task(id)
         case "retry":
-            peer.retry_task(id)
+            task = peer.retry_task(id)
+        case "start":
+            task = peer.retry_task(id, baseline=False)
+            command = f"peer task retry {id[:8]} --no-baseline"
         case _:
-            peer.accept_task(id)
+            task = peer.accept_task(id)
+    message = _ACTION_MESSAGES[action]
+    if task.pending_action:
+        message = f"The command was sent to {task.coordinator}, which coordinates the task."
     text = " TEXT" if action in ("answer", "tell", "return") else ""
-    return FormResult(
-        f"/tasks/{id}", _ACTION_MESSAGES[action], f"peer task {action} {id[:8]}{text}"
-    )
+    return FormResult(f"/tasks/{id}", message, command + text)

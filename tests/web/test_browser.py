@@ -1,5 +1,6 @@
 """Tests of the dashboard in a real browser. They need Chromium and its driver.
 
+Without those the tests are skipped, unless REQUIRE_BROWSER is set.
 Set WEB_SHOTS to a directory to save screenshots of every page at two widths, light and dark.
 """
 
@@ -11,40 +12,51 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from peer.api.peer import Peer
+from peer.core.settings_editor import update_settings
+from peer.storage.tasks import Task
+from tests.support import homes
+from tests.support.git_repositories import run_git, shop
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.transfers import RemoteSquad, squad
 from tests.support.web_client import find_free_port
+
+__all__ = ["shop", "squad"]
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(
-        not (BROWSER and DRIVER), reason="needs the packages chromium and chromium-driver"
+        not (BROWSER and DRIVER) and not os.environ.get("REQUIRE_BROWSER"),
+        reason="needs the packages chromium and chromium-driver",
     ),
 ]
 VIEWPORTS = [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")]
 
 
 class Browser:
-    """A browser window that is logged in to kay's dashboard."""
+    """A browser window that is logged in to a dashboard."""
 
     def __init__(self, link: str) -> None:
         from selenium import webdriver
 
+        assert BROWSER, "install the package chromium"
+        assert DRIVER, "install the package chromium-driver"
         options = webdriver.ChromeOptions()
-        options.binary_location = str(BROWSER)
+        options.binary_location = BROWSER
         for flag in ("--headless=new", "--disable-gpu", "--hide-scrollbars"):
             options.add_argument(flag)
         if os.geteuid() == 0:  # Chromium needs this to start as root.
             options.add_argument("--no-sandbox")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        service = webdriver.ChromeService(executable_path=str(DRIVER))
+        service = webdriver.ChromeService(executable_path=DRIVER)
         self.driver = webdriver.Chrome(options=options, service=service)
         self.base_url = link.partition("/enter")[0]
         self.driver.get(link)
@@ -77,12 +89,51 @@ class Browser:
         """The messages logged to the browser's console since the last access."""
         return [entry["message"] for entry in self.driver.get_log("browser")]
 
-    def set_viewport(self, width: int, colours: str) -> None:
-        """Set the window's width and its preferred colour scheme."""
-        size = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500}
+    def set_viewport(self, width: int, colours: str, height: int = 900) -> None:
+        """Set the window's size and its preferred colour scheme."""
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
         media = {"features": [{"name": "prefers-color-scheme", "value": colours}]}
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", media)
+
+    def press(self, label: str) -> None:
+        """Submit a form with the button that has a label, and wait for the next page."""
+        url = self.driver.current_url
+        button = self.driver.find_element("xpath", f"//button[text()='{label}']")
+        button.send_keys("\n")
+        self.wait_until(lambda: self.driver.current_url != url and self.read(".done"))
+
+    def check_layout(self, name: str) -> None:
+        """Assert that the open page fits every viewport, and save screenshots if asked to."""
+        for width, colours in VIEWPORTS:
+            self.set_viewport(width, colours)
+            page = self.driver.execute_script(
+                "const {scrollWidth: width, scrollHeight: height} = document.documentElement;"
+                "return {width, height}"
+            )
+            assert page["width"] <= width, name
+            if shots := os.environ.get("WEB_SHOTS"):
+                self.set_viewport(width, colours, page["height"])
+                self.driver.save_screenshot(str(Path(shots) / f"{name}-{width}-{colours}.png"))
+        self.set_viewport(1280, "light")
+
+
+@contextmanager
+def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
+    """Start a peer's dashboard, and log a browser in to it."""
+    argv = cli.build_argv("web", "--as", name, "--no-open", "--json", "--port", find_free_port())
+    with subprocess.Popen(
+        argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
+    ) as server:
+        assert server.stdout is not None
+        try:
+            window = Browser(json.loads(server.stdout.readline())["link"])
+            try:
+                yield window
+            finally:
+                window.driver.quit()
+        finally:
+            server.terminate()
 
 
 @pytest.fixture(scope="module")
@@ -104,17 +155,8 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
 
 @pytest.fixture(scope="module")
 def browser(cli: PeerCli) -> Iterator[Browser]:
-    argv = cli.build_argv("web", "--as", "kay", "--no-open", "--json", "--port", find_free_port())
-    with subprocess.Popen(
-        argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
-    ) as server:
-        assert server.stdout is not None
-        window = Browser(json.loads(server.stdout.readline())["link"])
-        try:
-            yield window
-        finally:
-            window.driver.quit()
-            server.terminate()
+    with open_dashboard(cli, "kay") as window:
+        yield window
 
 
 def list_page_paths(browser: Browser) -> list[str]:
@@ -132,19 +174,9 @@ def list_page_paths(browser: Browser) -> list[str]:
 def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
     browser: Browser,
 ) -> None:
-    shots = os.environ.get("WEB_SHOTS")
     for path in list_page_paths(browser):
-        for width, colours in VIEWPORTS:
-            browser.set_viewport(width, colours)
-            browser.visit(path)
-            page_width = browser.driver.execute_script(
-                "return document.documentElement.scrollWidth"
-            )
-            assert page_width <= width, path
-            if shots:
-                name = f"{path.strip('/').replace('/', '-')[:20] or 'now'}-{width}-{colours}.png"
-                browser.driver.save_screenshot(str(Path(shots) / name))
-    browser.set_viewport(1280, "light")
+        browser.visit(path)
+        browser.check_layout(path.strip("/").replace("/", "-")[:20] or "overview")
     assert browser.console_messages == []
 
 
@@ -215,3 +247,74 @@ def test_nine_open_dashboard_tabs_do_not_stop_a_tenth_from_loading(browser: Brow
             browser.driver.switch_to.window(handle)
             browser.driver.close()
     browser.driver.switch_to.window(first)
+
+
+REVIEWED_AGENT = """
+case "$1" in
+  *"price.py:2:"*"Charge 12."*) sed -i s/10/12/ price.py; echo "The price is now 12.";;
+  *"Use euros."*) echo EUR > currency.txt; echo "Prices are in euros.";;
+  *"Add a price"*) printf 'def get_price():\\n    return 10  # per item\\n' > price.py
+     echo "Added get_price.";;
+  *) echo '{"question": "Which currency?"}';;
+esac
+"""
+
+
+def submit_reviewed_tasks(squad: RemoteSquad, gate: Path) -> tuple[Task, Task]:
+    """Return a done task and one with a question. With a file `mine`, a check waits for `gate`."""
+    shop = squad.shop
+    shop.script.write_text(REVIEWED_AGENT)
+    check = f"echo first; echo second; while [ -e mine ] && [ ! -e {gate} ]; do sleep 0.1; done"
+    shop.commit_files({".peer.toml": f"check = '{check}'\n"})
+    update_settings(str(shop.cli.get_peer_dir("core")), {"work.sandbox": "off"})
+    price = squad.submit("Add a price")
+    currency = squad.submit("Name the currency")
+    squad.run_night(price)
+    squad.run_night(currency, state="needs_input")
+    return price, currency
+
+
+def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
+    squad: RemoteSquad, tmp_path: Path
+) -> None:
+    """The coordinator and the worker advance only when the test lets them."""
+    shop = squad.shop
+    gate = tmp_path / "gate"
+    price, currency = submit_reviewed_tasks(squad, gate)
+    with open_dashboard(shop.cli, "core") as browser:
+        browser.visit("/tasks")
+        browser.check_layout("review-list")
+        browser.visit(f"/tasks/{price.id}")
+        assert "return 10" in browser.read(".diff")
+        assert "first\nsecond" in browser.read("#result")
+        assert "Added get_price." in browser.read("#transcript")
+        browser.find("button[aria-label='Comment on added line 2']").send_keys("\n")
+        browser.driver.switch_to.active_element.send_keys("Charge 12.")
+        browser.check_layout("review-comment")
+        browser.press("Request changes")
+        assert browser.read("#changes .acts") == ""  # The command has only been sent.
+        browser.check_layout("review-sent")
+
+        browser.visit(f"/tasks/{currency.id}")
+        assert "Which currency?" in browser.read("#question")
+        browser.find("#question textarea").send_keys("Use euros.")
+        browser.check_layout("review-question")
+        browser.press("Answer")
+        squad.run_night(price, currency)
+        browser.wait_until(lambda: "EUR" in browser.read(".diff"))
+        browser.check_layout("review-answered")
+
+        shop.commit_files({"mine": ""})  # The merge has to run the check, which waits for the gate.
+        browser.visit("/merge")
+        browser.check_layout("review-ready")
+        browser.press("Merge 2 tasks")
+        assert browser.read("#run[data-state=running]")
+        browser.check_layout("review-merging")
+        assert not (shop.repo / "price.py").exists()
+        gate.touch()
+        browser.wait_until(lambda: browser.read("#run[data-state=merged]"))
+        browser.check_layout("review-merged")
+        assert browser.console_messages == []
+    assert "return 12" in (shop.repo / "price.py").read_text()
+    assert run_git(shop.repo, "show", "main:currency.txt") == "EUR"
+    assert all(homes.get_task(shop.peer, task.id).is_merged for task in (price, currency))

@@ -1,23 +1,27 @@
-"""Tests of reviewing tasks in the dashboard: diffs, comments, transcripts, questions and plans."""
+"""Tests of reviewing tasks in the dashboard: diffs, comments, questions, plans and merges."""
 
 from __future__ import annotations
 
 import json
 import re
+from pathlib import Path
 
 import pytest
 
+from peer.core.settings_editor import update_settings
 from peer.tasks import launcher
 from peer.tasks.transcript import append_transcript
-from peer.web import highlight
+from peer.web import highlight, merging
 from peer.worker.engines.claude import ClaudeEngine
 from peer.worker.engines.codex import CodexEngine
 from tests.support import homes
 from tests.support.cli_tasks import claim_next_task
-from tests.support.git_repositories import RepositoryPeer, shop
+from tests.support.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.polling import wait_until
+from tests.support.transfers import RemoteSquad, squad
 from tests.support.web_client import ParsedPage, WebClient
 
-__all__ = ["shop"]
+__all__ = ["shop", "squad"]
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 
@@ -25,6 +29,8 @@ HOSTILE = "<img src=x onerror=alert(1)>"
 @pytest.fixture
 def web(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> WebClient:
     """Return a client whose forms start no background worker."""
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
     monkeypatch.setattr(launcher, "start_worker", lambda peer: False)
     return WebClient(shop.cli, "core").log_in()
 
@@ -121,3 +127,114 @@ def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebCl
         web.post("/do", form=target, text="echo hello", target=target)
         task = homes.get_task(shop.peer, web.json("tasks")[0]["id"])
         assert (task.options.on, task.options.squad) == expected
+
+
+def list_actions(page: str) -> set[str]:
+    """Return the last path segment of each form on a page."""
+    return set(re.findall(r'<form [^>]*action="[^"]*/(\w+)"', page))
+
+
+def find_selection(page: str) -> str:
+    return str(re.findall(r'name="selection" value="([^"]+)"', page)[0])
+
+
+def wait_for_merge(web: WebClient) -> str:
+    """Wait until the running merge has ended, and return the merge page."""
+    wait_until(lambda: 'data-state="running"' not in web.get("/merge"))
+    return web.get("/merge")
+
+
+def test_merge_runs_once_in_the_background_and_only_for_the_commits_shown(
+    shop: RepositoryPeer, web: WebClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """WEB-4."""
+    gate = tmp_path / "gate"
+    update_settings(str(shop.cli.get_peer_dir("core")), {"work.sandbox": "off"})
+    task = shop.add_task(check=f"while [ -e mine ] && [ ! -e {gate} ]; do sleep 0.1; done")
+    other = shop.add_task("add a logo")
+    agent = 'case "$1" in *logo*) touch logo;; *) echo right >> price.txt;; esac; echo done'
+    shop.run_until_idle(agent)
+    stale = find_selection(web.get(f"/tasks/{task.id}"))
+    web.post(f"/tasks/{task.id}/return", form="a", text="Once more.")
+    shop.run_until_idle(agent)
+    web.post("/merge", 400, form="b", selection=stale)
+    web.post("/merge", 400, form="c")
+
+    shop.commit_files({"mine": ""})
+    selection = find_selection(web.get(f"/tasks/{task.id}"))
+    form = {"form": "d", "selection": selection}
+    assert web.client.post("/merge", data=form, headers={"origin": "http://x"}).status_code == 403
+    try:
+        for _ in range(2):  # A double click.
+            assert 'data-state="running"' in web.post("/merge", 303, **form)
+        web.post("/merge", 400, form="e", selection=selection)
+        web.post(f"/tasks/{task.id}/stop", 400, form="f")
+        assert list_actions(web.get(f"/tasks/{task.id}")) == set()
+        with monkeypatch.context() as patch:
+            patch.setattr(merging, "_SERVER_ID", "restarted")
+            assert 'data-state="failed"' in web.get("/merge")
+    finally:
+        gate.touch()
+        page = wait_for_merge(web)
+    assert 'data-state="merged"' in page
+    assert (shop.repo / "price.txt").read_text() == "wrong\nright\nright\n"
+    assert (shop.reload(task).is_merged, shop.reload(other).is_merged) == (True, False)
+    assert list_actions(web.get(f"/tasks/{task.id}")) == set()
+
+
+@pytest.mark.parametrize("changed_file", ["price.txt", "mine"])
+def test_conflict_or_failed_check_merges_nothing_and_offers_a_rebase(
+    shop: RepositoryPeer, web: WebClient, changed_file: str
+) -> None:
+    task = shop.add_task(check=f"echo '{HOSTILE}'; test ! -e mine")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    shop.commit_files({changed_file: "changed\n"})
+    head = run_git(shop.repo, "rev-parse", "HEAD")
+    assert ("rebase" in list_actions(web.get(f"/tasks/{task.id}"))) == (changed_file != "mine")
+    web.post("/merge", form="a", selection=find_selection(web.get("/merge")))
+    page = wait_for_merge(web)
+    assert 'data-state="failed"' in page
+    assert "rebase" in list_actions(page)
+    if changed_file == "mine":
+        assert_is_inert(page)
+    assert run_git(shop.repo, "rev-parse", "HEAD") == head
+    web.post("/rebase", form="b")
+    assert shop.get_queue(task).state.root == head
+    assert 'data-state="failed"' not in web.get("/merge")
+
+
+def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    shop.commit_files({".peer.toml": f"check = \"echo '{HOSTILE}'; false\"\n"})
+    task = shop.add_task()
+    shop.run_merge_queues()
+    page = web.get(f"/tasks/{task.id}")
+    assert_is_inert(page)
+    assert list_actions(page) == {"rebase", "start", "stop"}
+    web.post(f"/tasks/{task.id}/start", form="a")
+    assert shop.reload(task).state == "open"
+
+
+@pytest.mark.slow
+def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSquad) -> None:
+    squad.shop.script.write_text(
+        """case "$1" in *logo*) touch logo; echo done;; *) echo '{"question": "Which?"}';; esac"""
+    )
+    done = squad.submit("Add a logo")
+    asking = squad.submit("Pick a colour")
+    submitter = WebClient(squad.shop.cli, "core").log_in()
+    assert list_actions(submitter.get(f"/tasks/{done.id}")) == {"stop"}
+    squad.run_night(done)
+    squad.run_night(asking, state="needs_input")
+    squad.step(squad.worker)
+    for name, expected in (
+        ("core", [{"merge", "return", "stop"}, {"answer", "stop"}]),
+        ("scout", [set(), {"stop"}]),
+        ("librarian", [set(), set()]),
+    ):
+        web = WebClient(squad.shop.cli, name).log_in()
+        assert [list_actions(web.get(f"/tasks/{task.id}")) for task in (done, asking)] == expected
+        assert ("merge" in list_actions(web.get("/merge"))) == (name == "core")
+        assert done.id in web.get("/tasks")
+    assert list_actions(submitter.post(f"/tasks/{asking.id}/answer", form="a", text="B")) == set()
