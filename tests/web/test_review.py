@@ -62,7 +62,7 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     path = f"/tasks/{task.id}/return"
     assert "Name the currency." in web.post(path, 400, form="a", commit="stale", **comment)
     assert shop.reload(task).state == "review"
-    web.post(path, 303, form="b", commit=shop.reload(task).code.saved, **comment)
+    web.post(path, 303, form="b", commit=str(shop.reload(task).code.saved), **comment)
     [note] = homes.list_task_notes(shop.peer, task)
     assert "\n| price.txt:1: right\nName the currency." in note.text
 
