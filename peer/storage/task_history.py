@@ -59,6 +59,9 @@ class TaskHistory:
             text,
             now_ms,
         )
+        # A trigger would write to `task` without invalidating the cached queries on that table.
+        sql = "UPDATE task SET rev = rev + 1 WHERE n = ? AND coordinator = ''"
+        self._db.write(sql, task.row_id)
 
     def list_notes(self, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
         """Return a task's notes, oldest first, or with `undelivered` only those its agent lacks."""

@@ -103,7 +103,7 @@ def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandb
     assert parse_escapes(task["result"]) == parse_escapes(metadata["check"]["said"]) == []
     assert "committed" in task["result"]
     assert metadata["changed"] == ["price"]
-    assert run_git(repository, "show", f"{metadata['commit']}:price") == "2"
+    assert run_git(repository, "show", f"{task['commit']}:price") == "2"
 
 
 def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:

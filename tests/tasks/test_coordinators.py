@@ -338,7 +338,7 @@ def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: N
     scout = night["scout"]
     for number in range(limits.stream_pages_unreceipted_max + 10):
         commands.add_note(scout, task.id, f"note {number}")
-    assert night.network.count_open_pages("scout", "core") <= publish.THROTTLE_PAGES + 1
+    assert night.network.count_open_pages("scout", "core") == publish.THROTTLE_PAGES
     queue.finish_attempt(night["librarian"], running, "painted")
     night.tick("librarian", "scout", rounds=2)
     night.tick("core")

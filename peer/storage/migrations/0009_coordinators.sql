@@ -78,9 +78,6 @@ AFTER UPDATE OF state, why, result, made, code, worker, waits, held, commands, o
 WHEN NEW.coordinator = ''
 BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.n; END;
 
-CREATE TRIGGER task_note_added AFTER INSERT ON task_note
-BEGIN UPDATE task SET rev = rev + 1 WHERE n = NEW.task AND coordinator = ''; END;
-
 -- The tables of `peer.storage.transfers`. A `channel` is another peer and a repository.
 CREATE TABLE transfer_pending (
     n           INTEGER PRIMARY KEY,
