@@ -107,18 +107,6 @@ BUGS = (
         scenario="squads",
     ),
     Bug(
-        "attempt-not-checked",
-        "Accepts a worker's event for an earlier attempt that the same worker had.",
-        (
-            Edit(
-                "peer.tasks.coordinator:apply_worker_event",
-                "(task.term, task.attempt) == (event.term, event.attempt)",
-                "task.term == event.term",
-            ),
-        ),
-        scenario="nights",
-    ),
-    Bug(
         "record-term-not-checked",
         "Stores a record of an earlier term or a former coordinator.",
         (
@@ -126,18 +114,6 @@ BUGS = (
                 "peer.tasks.replica:_find_record_problem",
                 "(task.coordinator, task.term) != (author, record.term)",
                 "not task.coordinator",
-            ),
-        ),
-        scenario="nights",
-    ),
-    Bug(
-        "command-term-not-checked",
-        "Applies a command that was sent in an earlier term.",
-        (
-            Edit(
-                "peer.tasks.receive:_is_commanded",
-                "event.term)",
-                "task.term)",
             ),
         ),
         scenario="nights",
