@@ -76,8 +76,8 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.replica:store_record",
-                "if is_new_attempt or not is_assigned:",
-                "if is_new_attempt or not (is_assigned or assignee.holds_attempt(peer, task)):",
+                "if not keeps_state:",
+                "if is_new_attempt or not (keeps_state or assignee.holds_attempt(peer, task)):",
             ),
         ),
         scenario="squads",
