@@ -395,7 +395,11 @@ class TasksApi(RuntimeApi):
             HumanNeededError: The caller is an agent.
         """
         from peer.tasks import takeover
+        from peer.tasks.environment import is_called_by_agent
 
+        if not is_called_by_agent():
+            with suppress(ShareError):
+                self.tick()  # The shared folder may hold later records of the old coordinator.
         return self._start_worker_for_all(takeover.move_tasks(self.context, source, destination))
 
     def finish_task(self, id: str, text: str) -> Task:

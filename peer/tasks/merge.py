@@ -230,7 +230,7 @@ def _replay_tasks(
     for task, parent, commit in originals:
         merged = merge_trees(branch.mirror, parent, tip, commit, attributes_from=branch.head)
         if merged.conflicts:
-            raise MergeError(_describe_conflict(branch, task, merged.conflicts))
+            raise MergeError(_describe_conflict(branch, task, merged.conflicts, len(group)))
         if merged.tree != git.resolve_tree(tip):
             replayed = git.create_commit(merged.tree, [tip], peer.address, "Replay a task")
             commits.append(TaskCommit(task, tip, replayed))
@@ -242,7 +242,13 @@ def _replay_tasks(
     return replay
 
 
-def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str]) -> str:
+def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
+    if queues > 1:  # A rebase does not show an agent the commits of another coordinator.
+        return (
+            f"task {task.id[:8]} conflicts with {branch.name} or another coordinator's tasks in "
+            f"{format_paths(paths)}, so nothing was merged; merge the others with `peer task merge "
+            "ID...`, then run `peer task rebase`"
+        )
     return (
         f"task {task.id[:8]} conflicts with {branch.name} in {format_paths(paths)}, so nothing was "
         "merged; to have its agent resolve that, run `peer task rebase`"

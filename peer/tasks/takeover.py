@@ -70,6 +70,8 @@ def move_tasks(peer: Context, source: str, destination: str) -> list[Task]:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
     if new != peer.address and not dispatch.can_assign_to(peer, new):
         raise UsageError(f"{destination} cannot be sent tasks; update it, or check the charter")
+    if peer.folder is not None:
+        artifacts.unpack_all(peer)  # A result of the old term is dropped unless it is unpacked.
     with peer.home.transaction():
         candidates = [
             task

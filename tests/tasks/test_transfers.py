@@ -183,6 +183,20 @@ def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinato
     assert merge_and_read(squad, "a") == "a"
 
 
+def test_result_that_has_not_been_unpacked_survives_a_move(squad: RemoteSquad) -> None:
+    task = squad.submit("echo a > a")
+    takeover.move_tasks(squad.submitter, "scout", "core")
+    for _ in range(2):
+        squad.step(squad.submitter)
+    squad.step(squad.worker)
+    run_tick(squad.submitter)
+    assert squad.shop.reload(task).state == "merging"
+    takeover.move_tasks(squad.submitter, "core", "scout")
+    squad.run_night(task)
+    assert squad.shop.list_outcomes(task) == ["landed"]
+    assert merge_and_read(squad, "a") == "a"
+
+
 @pytest.mark.parametrize("send_copies", [False, True])
 def test_copied_files_reach_other_peers_only_on_request_and_encrypted(
     squad: RemoteSquad, send_copies: bool
