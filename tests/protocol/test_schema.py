@@ -123,7 +123,9 @@ def find_object_violations(
     for name, member in value.items():
         if name in properties:
             yield from find_violations(member, properties[name], root_schema, f"{path}.{name}")
-        elif not schema.get("additionalProperties", True):
+        elif isinstance(others := schema.get("additionalProperties", True), dict):
+            yield from find_violations(member, others, root_schema, f"{path}.{name}")
+        elif not others:
             yield f"{path}.{name} is unknown"
 
 

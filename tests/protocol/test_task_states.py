@@ -8,13 +8,13 @@ from soma_protocol import tasks
 from soma_protocol.tasks import FINISHED_STATES, TRANSITIONS
 
 
-def test_every_task_state_can_finish_and_only_retry_cancel_or_reassign_applies_afterwards() -> None:
+def test_every_task_state_can_finish_and_reopens_only_for_the_user_or_a_rebuild() -> None:
     reached = set(FINISHED_STATES)
     for _ in TRANSITIONS:
         reached |= {state for (state, _), target in TRANSITIONS.items() if target in reached}
     assert reached == {state for state, _ in TRANSITIONS} | set(FINISHED_STATES)
     exit_events = {event for (state, event) in TRANSITIONS if state in FINISHED_STATES}
-    assert exit_events == {"retried", "cancelled", "reassigned"}
+    assert exit_events == {"retried", "cancelled", "returned", "enqueued"}
     assert tasks.next_state("done", "retried") is None
 
 

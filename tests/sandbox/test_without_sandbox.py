@@ -119,8 +119,12 @@ def test_remote_verification_command_is_refused_without_a_sandbox_even_with_a_wr
     """SANDBOX-4."""
     join_squad(user)
     user("config", "set", "work.wrap", "env")
-    user("do", "--on", "scout", "--check", "true", "Fix it.", code=2)
+    user("do", "--squad", "dev", "--check", "true", "Fix it.", code=2)
     assert user("tasks", "--all", "--json").json == []
+    user("config", "set", "work.wrap", "env", "--as", "scout")
+    coordinated_there = run_task(user, "--on", "scout", "--check", "touch $HOME/ran", "Fix it.")
+    assert coordinated_there["state"] == "failed"
+    assert not (user_home(user) / "ran").exists()
 
 
 @pytest.mark.parametrize("options", [("--method", "shell"), ("--check", "touch $HOME/ran")])

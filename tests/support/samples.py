@@ -52,6 +52,7 @@ from soma_protocol.messages import (
     Relay,
     Request,
     Retraction,
+    TaskCommits,
     TaskRequest,
     Vote,
     build_item,
@@ -158,6 +159,7 @@ BODIES: tuple[Body, ...] = (
     TaskSubmission(task=TASK_RECORD, batch=SALT),
     TaskState(task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease=1, context={"a": "b"})),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
+    TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
     Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
 )
 
