@@ -276,6 +276,24 @@ class TasksApi(RuntimeApi):
                 return changes
         return last_changes
 
+    def sync_tasks(self) -> None:
+        """Tick if other peers have this peer's tasks and something has arrived since the last tick.
+
+        If the shared folder cannot be read, `self.warning` says that the tasks may be out of date.
+        """
+        from peer.mail.mailbox import poll_for_changes
+
+        self.warning = None
+        if not self.home.tasks.has_delegated():
+            return
+        try:
+            poll = poll_for_changes(self.home, self.identity)
+            self.warning = poll.warning
+            if not poll.warning and (poll.changes or self.home.received.count_ready_items()):
+                self.tick()
+        except SomaError as error:
+            self.warning = f"tasks on other machines may be out of date: {error}"
+
     def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
         """Copy a task's result: its git branch to a repository, or its files to a directory.
 

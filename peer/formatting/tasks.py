@@ -204,7 +204,7 @@ def format_task_details(task: Task) -> Iterator[str]:
         yield f"  file       {sanitize_line(name)}"
     yield from map(_format_attempt, details["attempts"])
     for note in details["notes"]:
-        delivery = "" if note["delivered"] else " (not delivered yet)"
+        delivery = " (not delivered yet)" if note["delivered"] is False else ""
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""
         first_line, _, other_lines = note["text"].strip().partition("\n")
         yield (
@@ -380,6 +380,10 @@ def _format_next_actions(task: Task) -> Iterator[str]:
         actions = ("diff", "merge", "return {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("rebase {}", "retry {} --no-baseline", "cancel")
+    elif task.state == "failed" and task.waits_for:
+        # It can be retried only together with its dependency.
+        yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")
+        return
     elif task.state == "review" and task.more.get("repo"):
         actions = ("diff", *actions)
     commands = [

@@ -184,6 +184,11 @@ class TaskStore(TaskHistory):
         rows = self._db.read(f"{_SELECT_TASKS} WHERE {where} ORDER BY n DESC", since_ms)
         return [Task(*row) for row in rows]
 
+    def has_delegated(self) -> bool:
+        """Return whether another peer coordinates or runs a task that this peer has submitted."""
+        where = "submitter = '' AND (coordinator != '' OR worker != '')"
+        return bool(self._db.read(f"SELECT 1 FROM task WHERE {where} LIMIT 1"))
+
     def count_by_state(self, label: str = "") -> dict[str, int]:
         """Count the tasks in each state, optionally only those with a label.
 

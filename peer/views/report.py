@@ -49,6 +49,7 @@ class WorkReport(JsonModel):
             and the files in which it `conflicts` with the user's branch. Unknown values are None.
         done: The completed tasks, oldest first. Each has an `id`, `peer`, `text`, the start of its
             `result`, and `brain`, which is true if the peer's planning agent proposed it.
+            `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
         happened: Other recent events.
         cost: The agents' cost in US dollars.
@@ -130,6 +131,10 @@ class WorkReport(JsonModel):
             if task["brain"]:
                 labels.append("self-initiated")
             labels.append(task["id"][:8])
+            if task["state"] != "done":
+                labels.append(task["state"])
+            if task["pending_action"] not in (None, "merged"):
+                labels.append(f'"{task["pending_action"]}" is not confirmed')
             quote = f"| {task['result']}" if task["result"] else ""
             entries.append(Entry(f"{task['text']} ({', '.join(labels)})", quote))
         earlier = tasks[:-MAX_SECTION_ENTRIES]
@@ -267,7 +272,11 @@ def _open_local_peers(peer: Context) -> Iterator[Context]:
 def _list_task_rows(
     peer: Context, since_ms: int, *, include_received: bool = True
 ) -> Iterator[Row]:
-    for task in reversed(peer.home.tasks.list_recent(since_ms)):
+    # A task that failed with its dependency has no notice of its own.
+    blocked = [
+        task for task in peer.home.tasks.list_by_state(("failed",)) if task.open_dependencies
+    ]
+    for task in reversed([*peer.home.tasks.list_recent(since_ms), *blocked]):
         if (
             task.method not in ROUTINE_METHODS
             and not task.awaiting_approval
@@ -282,5 +291,8 @@ def _list_task_rows(
                 "since": task.since_ms,
                 "text": one_line(task.text or task.method, 100),
                 "brain": permissions.is_brain_task(peer, task),
-                "result": one_line(task.result or reason, _MAX_QUOTE_CHARS),
+                "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
+                "pending_action": next(
+                    (command["action"] for command in reversed(task.pending_commands)), None
+                ),
             }

@@ -203,7 +203,7 @@ def get_task_details(peer: Context, task: Task) -> Row:
                 "at": format_timestamp(note.timestamp_ms),
                 "from": note.sender,
                 "text": note.text,
-                "delivered": bool(note.delivered),
+                "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
             }
             for note in peer.home.tasks.list_notes(task)
         ],
@@ -218,6 +218,11 @@ def get_check_result(task: Task) -> Row | None:
     if not check or not isinstance(check, dict):
         return None
     return {"status": check.get("status"), "output": str(check.get("said", ""))}
+
+
+def _is_delegated(task: Task) -> bool:
+    """Return whether another peer coordinates an own task, and so alone tracks its notes."""
+    return bool(task.coordinator) and not task.submitter
 
 
 def _summarize_attempts(peer: Context, task: Task) -> list[Row]:

@@ -154,9 +154,12 @@ def predict_engine(peer: Context, options: TaskOptions) -> str:
     if not installed and API in candidates:
         raise HumanNeededError(f"the api engine is disabled; {ApiEngine.install_hint}")
     if not installed:
+        remedy = "see `peer engines` for instructions"
+        unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
+        if unused and not options.engine:
+            remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
         raise HumanNeededError(
-            f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); see `peer "
-            "engines` for instructions"
+            f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); {remedy}"
         )
     return next((name for name in installed if is_engine_available(peer, name)), installed[0])
 

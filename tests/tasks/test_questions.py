@@ -97,6 +97,24 @@ def test_answer_resumes_a_task_in_the_same_directory(
     kay("task", "answer", task_id, "again", code=UsageError.exit_code)
 
 
+def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -> None:
+    kay = make_network(tmp_path)
+    kay.env["PEER_NAME"] = "core"
+    add_script_engine(kay, "painter", ASKING_AGENT)
+    kay("config", "set", "work.normal", "absent")
+    remedy = "peer config set work.normal painter"
+    assert remedy in kay("do", "Paint it.", code=HumanNeededError.exit_code).stderr
+    assert remedy in kay("engines").stdout
+
+
+def test_question_is_recognised_after_log_output(tmp_path: Path) -> None:
+    kay = make_network(tmp_path)
+    kay.env["PEER_NAME"] = "core"
+    add_script_engine(kay, "painter", f"echo starting >&2{ASKING_AGENT}")
+    kay("do", "--wait", "Paint it.", code=HumanNeededError.exit_code)
+    assert [task["question"] for task in kay("tasks", "--json").json] == [QUESTION]
+
+
 def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_path: Path) -> None:
     kay = make_network(tmp_path)
     kay.env["PEER_NAME"] = "core"

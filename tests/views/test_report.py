@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from peer.core import settings
 from peer.storage.task_options import TaskOptions
 from peer.tasks import submit
@@ -12,6 +14,7 @@ from peer.worker.methods import make_task_runner
 from tests.support.cli_tasks import open_peer_context
 from tests.support.json_server import serve_json
 from tests.support.peer_cli import make_network, run_on_terminal
+from tests.support.polling import wait_until
 from tests.support.task_network import make_governed_network
 
 
@@ -30,6 +33,40 @@ def test_steward_report_covers_local_peers_and_fits_80_columns(tmp_path: Path) -
     assert max(map(len, output.splitlines())) <= 80
     assert "no tasks done" in cli("report", "--as", "scout").stdout
     cli("report", "--hours", "nan", "--as", "kay", code=2)
+
+
+@pytest.mark.parametrize("command", ["report", "tasks"])
+def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> None:
+    cli = make_network(tmp_path)
+    cli("squad", "add", "dev", "core", "scout")
+    cli.tick_all()
+    task_id = cli("do", "--on", "scout", "echo copper", "--as", "core", "--json").json["id"]
+    cli("task", "tell", task_id, "hurry", "--as", "core")
+
+    def is_done() -> bool:
+        cli("tick", "--as", "scout")
+        cli("work", "--as", "scout")
+        if command == "report":
+            return bool(cli("report", "--as", "core", "--json").json["done"])
+        return not cli("tasks", "--as", "core", "--json").json
+
+    wait_until(is_done)
+    notes = cli("task", "show", task_id, "--as", "core", "--json").json["notes"]
+    assert all(note["delivered"] is None for note in notes)
+    cli.share.rename(tmp_path / "unmounted")
+    assert cli(command, "--as", "core").stderr
+
+
+def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    cli.env["PEER_NAME"] = "core"
+    with open_peer_context(cli, "core") as core:
+        first = submit.add_task(core, "sleep 9 minutes")
+        second = submit.add_task(core, "echo tin", after=[first.id])
+    cli("task", "cancel", first.id)
+    rows = cli("report", "--json").json["open"]
+    assert [(row["id"], row["state"]) for row in rows] == [(second.id, "failed")]
+    assert f"peer task retry {second.id[:8]}" not in cli("task", "show", second.id).stdout
 
 
 def test_stopped_recurring_report_can_be_scheduled_again(tmp_path: Path) -> None:

@@ -51,9 +51,14 @@ def _format_engines(summary: Json) -> Iterator[str]:
         if engine["installed"] and engine["api_key_notice"]:
             yield f"          {engine['api_key_notice']}"
     yield ""
+    ready = [
+        engine["name"]
+        for engine in summary["engines"]
+        if engine["installed"] and not engine["rests_until"]
+    ]
     for level, selected in summary["levels"].items():
-        yield (
-            f"{level:<8}  "
-            f"{output.sanitize_line(selected) if selected else output.style_error('no engine')}"
-        )
+        choice = output.sanitize_line(selected) if selected else output.style_error("no engine")
+        if ready and not selected:
+            choice += f"; to use {ready[0]}: `peer config set work.{level} {ready[0]}`"
+        yield f"{level:<8}  {choice}"
     yield output.dim('to set the order: `peer config set work.normal "codex claude:haiku"`')

@@ -39,6 +39,9 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     """
     peer = invocation.open_peer()
     if not every:
+        peer.sync_tasks()
+        if peer.warning is not None:
+            output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
         peer.refresh_merges()
         report = build_report(peer.context, hours, with_changes=True)
         steward_notices = collect_steward_notices(invocation, [need.key for need in report.needs])

@@ -40,6 +40,9 @@ def command(invocation: Invocation, include_all: bool, label: str, count: bool, 
     A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
     """
     peer = invocation.open_peer()
+    peer.sync_tasks()
+    if peer.warning is not None:
+        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
     counts = peer.home.tasks.count_by_state(label)
     if count:
         count_lines = [

@@ -2,7 +2,8 @@
 
 The prompt replaces `{prompt}` in the command, or is appended as the last argument. If the command
 prints one JSON object, the answer is its field `result`, `response`, `answer`, `text` or `output`.
-Without any of these, the field `question` is a question for the task's submitter.
+Without any of these, the field `question` is a question for the task's submitter. The output
+includes stderr, so a question may also be the last line after others.
 """
 
 from __future__ import annotations
@@ -79,15 +80,22 @@ class CommandEngine:
         text = "\n".join(self._output_lines).strip()
         if exit_code:
             return EngineEvent(error=f"the agent exited with code {exit_code}: {text[-200:]}")
-        try:
-            document = json.loads(text)
-        except ValueError:
-            return EngineEvent(answer=text)
-        if not isinstance(document, dict):
-            return EngineEvent(answer=text)
+        document = _parse_object(text)
+        last_object = _parse_object(text.rpartition("\n")[2])
+        if not document and last_object.keys() == {"question"}:
+            document = last_object
         answer = next((str(document[name]) for name in _ANSWER_KEYS if document.get(name)), "")
         question = document.get("question")
         if not answer and isinstance(question, str) and question.strip():
             # JSON can hold a lone surrogate, which cannot be stored.
             return EngineEvent(question=question.encode(errors="replace").decode())
         return EngineEvent(answer=answer or text)
+
+
+def _parse_object(text: str) -> dict[str, object]:
+    """Return the JSON object in `text`, or an empty one if `text` is anything else."""
+    try:
+        document = json.loads(text)
+    except ValueError:
+        return {}
+    return document if isinstance(document, dict) else {}
